@@ -56,7 +56,7 @@ class Site:
         access = access_control(self.reviewer, self._clock, self.leader.log)
         guard = CallGuard(listener, CallLimiter(), _metrics(), deadlines, authenticator=access.authenticator)
         service = AuthorizingService(self.leader.service, access.authorizer)
-        add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines, guard.turns), guard)
+        add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines, guard.read_throttle), guard)
         add_GroupServiceServicer_to_server(GroupServicer(service, deadlines), guard)
         return listener
 

@@ -1,6 +1,8 @@
 """`berth-server doctor`: checks whether a server with the given flags would work on its cluster.
 
 It changes nothing. It prints the problems first, each with a remedy, and then a few lines on what is fine.
+
+`kinds.followed` has the resources that the server would list and watch, by kind. A `Checkup` queries the API server.
 """
 
 import asyncio
@@ -42,11 +44,13 @@ from berth_server.objects.timestamps import micros
 from berth_server.observability.memory import memory_limit
 
 KRUNTIMES_LEASE: Final = "kruntimes-scheduler.kruntimes.com"
+"""The Lease of kruntimes' own scheduler, which Berth replaces."""
 MOST_SKEW: Final = 10.0
 """The tolerated clock skew in seconds. Berth rejects heartbeats that are more than 30 s off from its own clock."""
 ALIVE_SECONDS: Final = 60.0
 """A Lease that has not been renewed for this long counts as expired."""
 ENDS_SOON_DAYS: Final = 14
+"""A certificate that expires within this many days gets a warning."""
 _BASE_BYTES: Final = 160 * 2**20
 _BYTES_FOR_EACH_POD: Final = 11 * 2**10
 """The memory for one Pod, with its share of Nodes, volumes and controllers.
@@ -135,6 +139,7 @@ async def _resources(config: Config, kinds: Kinds, client: LibraryClient, unserv
     """Check which of the watched resources the API server serves, and add the others to `unserved`."""
     connection = client.connection
     for followed in kinds.followed.values():
+        # An older cluster may serve the resource only in an earlier API version, such as v1beta1.
         api = followed.served_as(await older_api(connection, followed))
         if not await serves(connection, api):
             unserved.add(followed.api)
@@ -153,7 +158,8 @@ async def _rights(
 
     A *limitation* says what Berth cannot do without a right. It is empty if Berth cannot work at all.
     """
-    unlisted = set()
+    unlisted = set()  # the resources that Berth may not list
+    # LIMITATIONS covers the resources that are read on demand and not watched, such as Events.
     limitations = LIMITATIONS | {kind: followed.limitation for kind, followed in kinds.followed.items()}
     for right in rights:
         granted = await checkup.may(right)
@@ -161,9 +167,11 @@ async def _rights(
             unlisted.add(right.api)
         # An optional resource that can be listed but not watched would go stale, so that is a failure.
         limitation = limitations[right.api.name] if right.api in unlisted else ""
+        # A write that prepares a bind, such as one to a claim, has a limitation of its own.
         target = kinds.followed.get(right.api.name)
         if target is not None and (right.verb, right.subresource) in target.writes:
             limitation = target.write_limitation
+        # Another verb may do instead: Berth can renew its Lease with `patch` in place of `update`.
         if not granted and right.fallback and await checkup.may(replace(right, verb=right.fallback)):
             limitation = f"Berth uses {right.fallback}, which no built-in FlowSchema prioritizes"
         yield _right(right, limitation, granted=granted, served=right.api not in unserved)
@@ -183,18 +191,24 @@ async def _leases(
         yield finding
     runs = kinds.followed.get("Run")
     schedules_runs = settings.role == "scheduler" and runs is not None and runs.api not in unserved
+    # If Berth shares that scheduler's Lease, only one of the two leads at a time.
     if schedules_runs and settings.lease_name != KRUNTIMES_LEASE:
         async for finding in _kruntimes_scheduler(checkup, namespace, now):
             yield finding
     if (rival := rival_lease(settings, config, namespace)) is not None:
-        yield await _kube_scheduler(checkup, *rival, now)
+        rival_namespace, rival_name = rival
+        yield await _kube_scheduler(checkup, rival_namespace, rival_name, now)
 
 
 async def _memory(kinds: Kinds, checkup: Checkup) -> Iterable[Finding]:
     """Compare the limit of the container in which doctor runs with what a server would need for the cluster's Pods."""
     limit = memory_limit()
     pods = kinds.followed["Pod"]
-    if not limit or pods.selector or not await checkup.may(NeededRight("list", pods.api)):
+    if not limit:
+        return ()
+    if pods.selector:
+        return ()  # the server would watch only the Runtime Pods, so the number of all Pods says nothing
+    if not await checkup.may(NeededRight("list", pods.api)):
         return ()
     count = await checkup.count(pods.api)
     needed = _BASE_BYTES + count * _BYTES_FOR_EACH_POD
@@ -211,6 +225,7 @@ async def _has_workload_api(connection: Connection) -> bool:
 def _served(followed: Followed, version: str, *, served: bool) -> Finding:
     """Return the finding for one watched resource. `version` is the API version that Berth would use."""
     api = f"{followed.api.resource} {version}"
+    # Berth never writes in an older API version, and can read only some of those versions.
     if version != followed.api.version and (followed.writes or not followed.reads(version)):
         problem = f"only {api} is served, so {followed.limitation}"
         return Finding("served", State.WARNING, problem, f"Upgrade Kubernetes until it serves {followed.api.version}.")
@@ -219,7 +234,7 @@ def _served(followed: Followed, version: str, *, served: bool) -> Finding:
     if followed.role is Role.GROUP:
         remedy = "Enable that API in kube-apiserver, or set `groups` in the configuration to a version that is served."
         return Finding("served", State.WARNING, f"{api} is not served: members of groups wait", remedy)
-    if followed.addon:
+    if followed.addon:  # an API that a cluster may lack
         return Finding("add-on", State.OK, f"{api} is not served: it counts as empty until it is installed")
     remedy = "Install kruntimes, or set kinds.run.mode to auto." if followed.api.group else "Check the server's URL."
     return Finding("served", State.FAILED, f"{api} is not served", remedy)
@@ -244,8 +259,10 @@ def _clock(local_time: int, server_time: int | None) -> Finding:
     if server_time is None:
         return Finding("clock", State.WARNING, "the API server sends no Date header", "Compare the clocks by hand.")
     skew = (local_time - server_time) / SECOND
-    # The Date header is truncated to whole seconds.
-    message = f"{max(abs(skew - 0.5) - 0.5, 0.0):.0f} s {'ahead of' if skew > 0 else 'behind'} the API server's"
+    # The Date header is truncated to whole seconds, so equal clocks show a skew of 0 to 1 s. Report only what is
+    # beyond.
+    certain_skew = max(0.0, skew - 1, -skew)
+    message = f"{certain_skew:.0f} s {'ahead of' if skew > 0 else 'behind'} the API server's"
     if abs(skew) <= MOST_SKEW:
         return Finding("clock", State.OK, message)
     return Finding("clock", State.FAILED, message, "Synchronize the clocks with NTP: Berth may reject heartbeats.")

@@ -39,6 +39,7 @@ async def _drive(settings: DriveSettings, log: Log) -> bool:
     """Drive until a signal arrives. Return False if the server refuses the driver."""
     stopping = listen_for_signals()
     async with berth.StreamClient(settings.target, credentials=_credentials(settings)) as client:
+        # `lease` is how long this driver may work on a popped item before the server queues the item again.
         placing = RemotePlacing(client, SystemClock(), log, lease=settings.lease)
         # A random owner name keeps our reservations apart from those of other drivers with the same credentials.
         driver = Driver(placing, log, owner=f"driver-{secrets.token_hex(4)}", pipelined=True)
@@ -56,7 +57,7 @@ async def _drive(settings: DriveSettings, log: Log) -> bool:
             return False
         with suppress(TimeoutError):
             async with asyncio.timeout(SETTLE_SECONDS):
-                await driver.settle()
+                await driver.settle()  # waits for the binds in flight
     log.info("stopped")
     return True
 

@@ -67,6 +67,7 @@ from berth_server.state.refusals import RefusedPlace
 from berth_server.state.reservations import Reservation, State
 
 RECORDS: Final = Registry(
+    # Each entry pairs a name in the dump with the class that it is read into.
     # The header
     Record("Header", Header),
     Record("Config", Config),
@@ -79,6 +80,7 @@ RECORDS: Final = Registry(
     Record("PreemptionConfig", PreemptionConfig),
     Record("ReservationsConfig", ReservationsConfig),
     # Objects of every kind
+    # Many items have an equal spec, so a dump stores each distinct spec only once.
     Record("Item", Item, shared="spec"),
     Record("ItemStage", Stage),
     Record("Candidate", Candidate),

@@ -37,6 +37,7 @@ def extender_of(service: PlacementService, profile: str = "") -> ExtenderService
     It runs the custom plugins of `profile`, and the built-in filters that guard what Berth holds for other Pods.
     """
     custom = service.reader.engine(profile, POD).profile.only_custom()
+    # Each `build` makes a small profile that has only the given plugins, in their default configuration.
     filters = GuardFilters(
         capacity=build("capacity", (), (NodeResourcesFit, NodeStandingReservations)),
         claims=build("claims", (), (NodeVolumes, VolumeBinding, DynamicResources)),
@@ -52,17 +53,21 @@ def build_extension(settings: Settings, parts: Parts, limits: CallLimits, log: L
     service = extender_of(parts.service, settings.extender_profile)
     replica = parts.service.reader.replica
 
+    # The URL to which a standby redirects kube-scheduler's calls, or "" for no redirect. `replica.extender` is the URL
+    # that the leader has published. `own_url` is set below, once the port is bound.
     def leader_url() -> str:
         # Sidecars on different machines publish the same loopback URL, and cannot reach each other.
         return "" if replica.leader or replica.extender == own_url else replica.extender
 
+    # `access` is None if authentication is off.
     authenticator, authorizer = parts.access or (None, None)
     verbs = Verbs(service, authorizer, audit_log())
     handler = Handler(verbs, limits, authenticator, leader_url, parts.metrics, parts.service.clock, log)
     tls = settings.extender_tls
-    files = None if tls is None else Pair(tls.certificate, tls.key, tls.client_ca)
+    files = None if tls is None else Pair(tls.certificate, tls.key, tls.client_ca)  # the paths of the TLS files
     server = ExtenderServer(handler, settings.extender_listen, files)
     own_url = url_of(settings, server.address)
+    # With leader election, the Lease tells the other replicas where to redirect to.
     if parts.candidacy is not None:
         parts.candidacy.publish_extender(own_url)
     return ExtenderParts(service, server)
@@ -70,6 +75,7 @@ def build_extension(settings: Settings, parts: Parts, limits: CallLimits, log: L
 
 def url_of(settings: Settings, address: TcpAddress) -> str:
     """Return the URL of this replica's extender, or an empty string if its host is unknown."""
+    # Nobody can connect to an address such as 0.0.0.0, so take the host from --advertise.
     if address.is_wildcard:
         if settings.advertise is None:
             return ""

@@ -39,11 +39,14 @@ def scheduler_configuration(settings: Settings, config: Config, side: SchedulerS
     address = settings.extender_listen
     if address is None:
         raise StartError("--extender-listen: pass the address that the server uses, such as 127.0.0.1:8888")
+    # With port 0, the server chooses a port when it starts, so only --url can give the address.
     url = side.url or (url_of(settings, address) if address.port else "")
     if faults := list(_faults(settings, side, url)):
         raise StartError("\n".join(faults))
     engines = engines_of(config, Kinds(kinds_of(settings, config)))
-    custom = engines[settings.extender_profile or next(iter(engines))][POD].profile.only_custom()
+    first_profile = next(iter(engines))
+    profile = engines[settings.extender_profile or first_profile][POD].profile
+    custom = profile.only_custom()  # kube-scheduler runs its own built-in plugins
     verbs: dict[str, Any] = {"filterVerb": "filter", "bindVerb": "bind"}
     # With the sum of the weights, a plugin counts as much in kube-scheduler as in Berth. If no custom plugin scores,
     # leave `prioritize` out, which saves a call.
@@ -58,12 +61,13 @@ def scheduler_configuration(settings: Settings, config: Config, side: SchedulerS
             "keyFile": side.scheduler_key_file,
         }
         transport |= {"enableHTTPS": True, "tlsConfig": {key: value for key, value in tls.items() if value}}
-    # `preempt` gets an entry of its own, which is always ignorable. Otherwise kube-scheduler gives up a preemption if
-    # the call fails, or if the answer names a victim on another Node, as it must for a group of mode `all`. No write to
-    # the Pod makes kube-scheduler try again.
+    # `preempt` gets an entry of its own, which is always ignorable. Otherwise kube-scheduler would give up a preemption
+    # if the call failed, or if the answer named a victim on another Node, as it must for a group that is evicted whole.
+    # Berth would then have no way to make kube-scheduler try again, not even by a write to the Pod.
     extenders = [
         {"urlPrefix": url, **verbs, "ignorable": side.ignorable, **transport},
-        {"urlPrefix": url, "preemptVerb": "preempt", "ignorable": True, **deepcopy(transport)},  # or YAML has aliases
+        # Without the copy, YAML would print the shared `tlsConfig` as an alias.
+        {"urlPrefix": url, "preemptVerb": "preempt", "ignorable": True, **deepcopy(transport)},
     ]
     connection = {"clientConnection": {"kubeconfig": side.scheduler_kubeconfig}} if side.scheduler_kubeconfig else {}
     return {

@@ -30,6 +30,7 @@ def rival_lease(settings: Settings, config: Config, own_namespace: str) -> tuple
 
 def preemption_warnings(settings: Settings, config: Config) -> list[str]:
     """Return a warning if the imported profiles preempt, and nobody has decided whether Berth may evict."""
+    # An imported profile has scheduler names, and `preemption` if it has the plugin DefaultPreemption.
     preempting = (profile for profile in config.profiles if profile.scheduler_names and profile.preemption)
     is_undecided = config.pods.mode == "schedule" and config.preemption.enabled is None
     if settings.scheduler_config is None or not is_undecided or not any(preempting):
@@ -47,11 +48,12 @@ async def watch_rival(
 ) -> None:
     """Log an error for every check that finds the Lease renewed. It runs until it is cancelled."""
     title = "/".join(lease)
-    last_renewed = None  # the Lease's renewTime at the previous check, or None if that is unknown
+    # The Lease's renewTime at the previous check: "" if there was no Lease, and None if that is unknown.
+    last_renewed = None
     has_failed = False
     while True:
         try:
-            record = await read(CHECK_SECONDS)
+            record = await read(CHECK_SECONDS)  # the argument is the timeout
         except KubeError as error:
             if not has_failed:
                 log.warning("cannot tell whether kube-scheduler still runs", lease=title, problem=str(error))

@@ -83,7 +83,7 @@ class Candidacy:
         If the Lease is free, and no other replica leads from now on, the lists contain every earlier leader's writes.
         This replica can then lead without waiting for its watches.
         """
-        if self._elector.election.candidate:
+        if self._elector.election.candidate:  # false for a reader, which never leads
             await self._elector.look()
 
     async def run(self, service: PlacementService, address: str, lead: Lead) -> None:
@@ -112,6 +112,8 @@ class Candidacy:
         """Release the Lease for a fast handover. If a write may still be applied, let the Lease expire instead."""
         if self._elector.election.state is not LeaderState.LEADING:
             return
+        # Count the binds that are in flight or have an unknown outcome, and then such writes to claims and of
+        # preemptions.
         open_writes = sum(
             reservation.state in {State.BINDING, State.UNCONFIRMED} for reservation in service.reservations
         )
@@ -127,11 +129,12 @@ class Candidacy:
         await self._leads.wait()
         began = self._clock.monotonic()
         optional: dict[str, asyncio.Task[None]] = {}
+        # `is_first`: nobody else has led since before the cluster was listed, so there is nothing to catch up with.
         if not self._elector.is_first:
             self._log.info("acquired the lease: waiting for the watches to catch up")
             required = []
             for kind, followed in service.kinds.followed.items():
-                if followed.role is not Role.RELATED:
+                if followed.role is not Role.RELATED:  # items, candidates and groups
                     required.append(self._catch_up(service, kind))
                 elif followed.writes and not service.ingest.views[kind].listed_absent:
                     # The previous leader may also have written claims, if it could list them.
@@ -140,7 +143,7 @@ class Candidacy:
         if not self._replica.has_lease():
             return  # the Lease lapsed while the watches caught up
         self._replica.leader = True
-        service.callers.take_over()
+        service.callers.take_over()  # restores the callers' reservations and turns
         await service.derive_standing_reservations()
         self._log.info("leading", after_seconds=round(self._clock.monotonic() - began, 3))
         await lead()
@@ -151,7 +154,9 @@ class Candidacy:
         # A quiet watch never shows that it is up to date, so wait no longer than a new list would take.
         view = service.ingest.views[kind]
         version = await self._version_of(kind)
-        list_seconds = _LEAST_PATIENCE_SECONDS + len(view.held) / _LISTED_PER_SECOND
+        list_seconds = _LEAST_PATIENCE_SECONDS + len(view.held) / _LISTED_PER_SECOND  # `held` has the kind's objects
+        # The current version also counts writes to other kinds. If a new list is slow, first ask when this kind last
+        # changed: the watch may have reached that version already.
         if list_seconds > _PROBE_SECONDS and view.version < version and self._last_change is not None:
             version = await self._last_change(kind, view.version, version)
         await service.ingest.catch_up(kind, version, min(PATIENCE_SECONDS, list_seconds))
@@ -174,7 +179,7 @@ class Candidacy:
         leader = election.leader(self._clock.monotonic())
         if leader is not None and leader.address and leader.address == self._elector.address:
             leader = None  # the Lease is that of this replica before a restart, and nobody leads until it expires
-        self._replica.other = leader is not None
+        self._replica.other = leader is not None  # whether another replica leads
         self._replica.address = "" if leader is None else leader.address
         self._replica.extender = "" if leader is None else leader.extender
         self._replica.tls_name = "" if leader is None else leader.tls_name
@@ -199,5 +204,6 @@ async def keep_health(service: PlacementService, report: Callable[[bool], Awaita
     """Report every second, until cancelled, whether this process is the leader and its watches are up to date."""
     while True:
         replica = service.reader.replica
+        # A leader that is still taking over from its predecessor refuses calls.
         await report(replica.leader and not replica.is_taking_over and service.reader.view_age() <= FRESH_SECONDS)
         await asyncio.sleep(_HEALTH_SECONDS)

@@ -6,7 +6,10 @@ from berth_server.objects.clock import Clock, sleep
 from berth_server.observability.metrics import Metrics
 
 _PERIOD_SECONDS: Final = 0.25
-"""A stall is measured from the first timer that falls into it, so it can appear this much shorter."""
+"""The time between two timers. If the loop is blocked, the lag counts only from when the next timer was due.
+
+So a block of 1 s shows as a lag of 0.75 s to 1 s.
+"""
 
 
 async def measure_lag(clock: Clock, metrics: Metrics) -> None:

@@ -19,9 +19,11 @@ from berth_server.objects.reports import CORE_EVENTS, CRON_JOBS, DEPLOYMENTS, KU
 def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namespace: str) -> Iterator[NeededRight]:
     """Yield every right that is used, in the order of docs/reference/permissions.md."""
     is_scheduler = settings.role == "scheduler"
+    # The watched resources. A scheduler also reads single items, to learn the outcome of a write.
     for followed in kinds.followed.values():
         verbs = ("get", "list", "watch") if followed.role is Role.ITEM and is_scheduler else ("list", "watch")
         yield from (NeededRight(verb, followed.api) for verb in verbs)
+    # These resources are not watched. They are listed on demand, to explain why a Pod waits.
     if "Pod" in kinds:
         yield from (NeededRight("list", api) for api in (CORE_EVENTS, KUEUE_WORKLOADS, DEPLOYMENTS, CRON_JOBS))
     if is_scheduler:
@@ -30,9 +32,10 @@ def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namesp
         for verb in ("get", "create", "update") if is_scheduler else ("get",):
             # RBAC cannot restrict `create` with resourceNames.
             name = "" if verb == "create" else settings.lease_name
+            # Without the right to update the Lease, Berth patches it.
             fallback = "patch" if verb == "update" else ""
             yield NeededRight(verb, LEASES, namespace=lease_namespace, name=name, fallback=fallback)
-    if settings.reviews_callers:
+    if settings.reviews_callers:  # the API server authenticates and authorizes Berth's callers
         yield NeededRight("create", TOKEN_REVIEWS)
         yield NeededRight("create", ACCESS_REVIEWS)
 
@@ -49,6 +52,7 @@ def _writes(settings: Settings, config: Config, kinds: Kinds) -> Iterator[Needed
             yield NeededRight("delete", kinds.followed["Pod"].api)
             if config.preemption.taint_nodes:
                 yield NeededRight("patch", kinds.followed["Node"].api)
+        # The writes that prepare a bind, such as those to a Pod's claims.
         for resource in kinds.followed.values():
             yield from (NeededRight(verb, resource.api, subresource) for verb, subresource in resource.writes)
     for followed in kinds.followed.values():

@@ -19,7 +19,7 @@ from berth_server.kube.checkup import Checkup, NeededRight
 
 _RUNNING: Final = "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Failed"
 _PER_NODE: Final = ("DaemonSet", "Node")
-"""The owners of the Pods that every Node has. They rarely wait for capacity."""
+"""The owners of the Pods that every Node has, where `Node` owns static Pods. Such Pods rarely wait for capacity."""
 _NAMED: Final = 3
 """The most Nodes or pools that a warning names."""
 
@@ -47,11 +47,11 @@ async def neighbours(settings: Settings, config: Config, kinds: Kinds, checkup: 
         return
     nodes, is_ours = await _use_of_nodes(config, kinds, checkup)
     pools = await _use_of_device_pools(config, kinds, checkup, is_ours)
-    # Berth has no Pods yet, so every Node of the others counts, except those that its profiles rule out.
+    # If Berth has no Pods yet, every Node of the others counts, except those that its profiles rule out.
     if nodes.shared() and not nodes.own:
         nodes.foreign -= await _avoided_nodes(config, kinds, checkup)
 
-    # The taint of a preemption does not count: both schedulers use the Node before and after it.
+    # Only the extender counts as a guard here. `preemption.taintNodes` protects a Node only during a preemption.
     if nodes.shared() and settings.extender_listen is None:
         remedy = f"Either {SHARED_NODES_REMEDY}."
         yield Finding("neighbours", State.WARNING, _unguarded("Nodes", nodes.shared()), remedy)
@@ -74,8 +74,10 @@ async def _use_of_nodes(config: Config, kinds: Kinds, checkup: Checkup) -> tuple
         named = spec.get("schedulerName", "")
         namespace = metadata["namespace"]
         priority = spec.get("priority", 0)
+        # A Pod counts for the scheduler that its replacement would get, after Berth's routing policy.
         next_scheduler = router.scheduler_of(named, namespace, priority, metadata.get("labels") or {})
         is_ours[metadata["uid"]] = next_scheduler in config.pods.scheduler_names
+        # Routing leaves some Pods to kube-scheduler on purpose, such as those of kube-system. They do not count.
         if not router.is_exempt(named, namespace, priority):
             nodes.add([spec["nodeName"]], is_ours=is_ours[metadata["uid"]])
     return nodes, is_ours
@@ -99,6 +101,7 @@ async def _avoided_nodes(config: Config, kinds: Kinds, checkup: Checkup) -> set[
     """Return the Nodes that the `addedAffinity` of each of Berth's scheduler names rules out."""
     profiles = [of_kinds["Pod"].profile for of_kinds in engines_of(config, kinds).values()]
     by_name = {name: profile for profile in profiles for name in profile.scheduler_names}
+    # A scheduler name that no profile lists uses the first profile.
     used = [by_name.get(name, profiles[0]) for name in config.pods.scheduler_names]
     filters = [plugin for profile in used for plugin in profile.filters]
     affinities = [plugin for plugin in filters if isinstance(plugin, NodeAffinity)]

@@ -22,6 +22,7 @@ def profiles_of(config: Config, kinds: Sequence[Kind]) -> dict[str, dict[str, Pr
     profiles = {profile.name: _of_kinds(profile, kinds) for profile in config.profiles}
     # All profiles share one queue, so only the first may have a plugin that orders it.
     for later in config.profiles[1:]:
+        # A choice is one entry of a profile's `plugins` in the configuration file.
         for choice in later.plugins:
             if any(
                 isinstance(profile.custom.get(choice.name), QueueOrder) for profile in profiles[later.name].values()
@@ -34,7 +35,7 @@ def profiles_of(config: Config, kinds: Sequence[Kind]) -> dict[str, dict[str, Pr
 def _of_kinds(config: ProfileConfig, kinds: Sequence[Kind]) -> dict[str, Profile]:
     """Build one profile for each kind, by the kind's name."""
     custom = {kind.name: [plugin for plugin in _load(config, kinds) if kind.name in plugin.kinds] for kind in kinds}
-    # A custom plugin is valid, but unused, if it is disabled or if its kinds are off.
+    # Drop the entries for custom plugins that are disabled, or whose kinds are off. Such an entry is no error.
     used = {*_built_in(kinds), *(plugin.NAME for of_kind in custom.values() for plugin in of_kind)}
     choices = [choice for choice in config.plugins if choice.name in used]
     profiles = build_all(config.name, choices, {kind.name: kind.plugins for kind in kinds}, custom)
@@ -63,6 +64,7 @@ def keep_metadata(config: Config, kinds: Sequence[Kind]) -> None:
     """Make each kind keep the metadata that the custom plugins of any profile read. Raises ProfileError."""
     plugins = [plugin for profile in config.profiles for plugin in _load(profile, kinds)]
     for kind in kinds:
+        # `reads` names the labels and annotations that a plugin needs. Decoding drops most others, to save memory.
         kind.decoding.kept = KeptMetadata(plugin.reads for plugin in plugins if kind.name in plugin.kinds)
 
 
@@ -72,7 +74,7 @@ def names_in(engines: Engines) -> set[str]:
 
 
 def reads_in(engines: Engines) -> list[tuple[str, Reads]]:
-    """Return the name of each custom plugin, with what it reads."""
+    """Return the name of each custom plugin, with the labels and annotations that it reads."""
     plugins = (plugin for profile in _profiles(engines) for plugin in profile.custom.values())
     return list(dict.fromkeys((plugin.NAME, plugin.reads) for plugin in plugins))
 
@@ -106,10 +108,12 @@ class _Observer(PluginObserver):
 
 
 def _load(config: ProfileConfig, kinds: Sequence[Kind]) -> list[Adapter]:
+    """Import and create the custom plugins that a profile names. Raises ProfileError."""
     return load(config.plugins, _built_in(kinds))
 
 
 def _built_in(kinds: Sequence[Kind]) -> list[str]:
+    """Return the names of the built-in plugins."""
     return [factory.NAME for kind in kinds for factory in kind.plugins]  # type: ignore[attr-defined]  # a plugin class
 
 

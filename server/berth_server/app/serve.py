@@ -47,7 +47,7 @@ from berth_server.rpc.tls import Certificates, ListenerTlsError
 GRACE_SECONDS: Final = 25.0
 """How long shutdown waits for gRPC calls. It is shorter than a Pod's default termination grace period of 30 s."""
 SHORT_GRACE_SECONDS: Final = 3.0
-"""For the extender's calls, and for those of a deposed leader, whose callers must reach its successor in time."""
+"""The wait for the extender's calls, and for gRPC calls after the Lease was lost: callers must reach the new leader."""
 OPEN_FILES: Final = 65_536
 
 
@@ -72,7 +72,7 @@ def _raise_file_limit() -> None:
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = OPEN_FILES if hard == resource.RLIM_INFINITY else min(OPEN_FILES, hard)
-    if 0 <= soft < wanted:
+    if 0 <= soft < wanted:  # a negative limit means unlimited
         with suppress(ValueError, OSError):
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
@@ -93,6 +93,7 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
             stack.callback(parts.tracer.close)
         certificates = None if settings.tls is None else Certificates(settings.tls, log)
         forwarder = None
+        # `candidacy` is this replica's part in leader election. A standby forwards calls to the leader's address.
         if parts.candidacy is not None:
             forwarder = Forwarder(lambda: parts.service.reader.replica.address, certificates, parts.service.clock, log)
             stack.push_async_callback(forwarder.close)
@@ -113,10 +114,12 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
         )
         if settings.metrics_listen is not None:
             stack.callback(_serve_metrics(parts, settings, settings.metrics_listen).close)
-        extension = build_extension(settings, parts, CallLimits(server.guard.admission, server.guard.pace), log)
-        if extension is not None:
-            stack.push_async_callback(extension.server.stop)
-            await extension.server.start()
+        extender_parts = build_extension(
+            settings, parts, CallLimits(server.guard.admission, server.guard.rate_limiter), log
+        )
+        if extender_parts is not None:
+            stack.push_async_callback(extender_parts.server.stop)
+            await extender_parts.server.start()
         if parts.connection is not None:
             await stack.enter_async_context(parts.connection)
         stopping = listen_for_signals()
@@ -129,9 +132,9 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
         await server.set_synced(synced=True)
         # With --show, the console prints the cluster's description, wrapped to its width, so the log omits it.
         origin = {} if settings.show else {"cluster": parts.origin}
-        extender = {} if extension is None else {"extender": str(extension.server.address)}
+        extender = {} if extender_parts is None else {"extender": str(extender_parts.server.address)}
         log.info("serving", listen=[str(address) for address in server.addresses], **extender, **origin)
-        await _run_until(stopping, settings, parts, server, extension, log)
+        await _run_until(stopping, settings, parts, server, extender_parts, log)
     log.info("stopped")
     return stopping
 
@@ -139,9 +142,11 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
 async def _start(settings: Settings, parts: Parts) -> None:
     """Load the cluster. With leader election, the promotion derives the standing reservations instead."""
     if parts.candidacy is not None:
-        await parts.candidacy.look()
+        await parts.candidacy.look()  # reads the Lease, which must come before the lists
+    # On a real cluster, do not wait for an optional resource whose list fails.
     await parts.service.start(needs_all=parts.connection is None)
     if settings.role == "scheduler":
+        # Build the filters' indexes now, so that the first decision need not.
         await build_shared_indexes(parts.service.reader)
     if parts.candidacy is None:
         await parts.service.derive_standing_reservations()
@@ -162,7 +167,12 @@ def _serve_metrics(parts: Parts, settings: Settings, address: TcpAddress) -> Exp
 
 
 async def _run_until(
-    stopping: Stopping, settings: Settings, parts: Parts, server: RpcServer, extension: ExtenderParts | None, log: Log
+    stopping: Stopping,
+    settings: Settings,
+    parts: Parts,
+    server: RpcServer,
+    extender_parts: ExtenderParts | None,
+    log: Log,
 ) -> None:
     """Run the background tasks until `stopping` is set, and then shut down in order.
 
@@ -176,19 +186,22 @@ async def _run_until(
     service = parts.service
     candidacy = parts.candidacy
     started = {name: supervised(name, begin()) for name, begin in parts.background.items()}
+    # EVENTS names the task that sends Kubernetes Events.
     ended_last = [started.pop(EVENTS)] if EVENTS in started else []
     background = list(started.values())
-    background.append(supervised("collector", Collector(service.clock.monotonic, log).run()))
+    background.append(supervised("collector", Collector(service.clock.monotonic, log).run()))  # collects garbage
     background.append(supervised("loop lag", measure_lag(service.clock, service.metrics)))
     driver = Driver(parts.service, log) if settings.driver == "in-process" else None
+    # The health check `berth.v1.Writer` tells clients whether this replica leads.
     ended_first = [supervised("health", keep_health(service, lambda writer: server.set_writer(writer=writer)))]
 
     async def lead() -> None:
         await server.set_writer(writer=service.reader.replica.leader)
         if driver is not None and not stopping.is_set():
             ended_first.append(supervised("driver", drive(driver)))
-        if extension is not None and not stopping.is_set():
-            ended_first.append(supervised("extender wake-ups", extension.service.waker.run()))
+        if extender_parts is not None and not stopping.is_set():
+            # This task has kube-scheduler retry the Pods that the extender has rejected.
+            ended_first.append(supervised("extender wake-ups", extender_parts.service.waker.run()))
 
     if candidacy is None:
         await lead()
@@ -205,7 +218,7 @@ async def _run_until(
     await stopping.wait()
     log.info("stopping")
     await _cancel(ended_first)
-    await _finish_work(parts, server, extension, driver)
+    await _finish_work(parts, server, extender_parts, driver)
     await _cancel(background)
     await service.stop()
     if candidacy is not None:
@@ -215,20 +228,22 @@ async def _run_until(
     await _cancel(ended_last)
 
 
-async def _finish_work(parts: Parts, server: RpcServer, extension: ExtenderParts | None, driver: Driver | None) -> None:
+async def _finish_work(
+    parts: Parts, server: RpcServer, extender_parts: ExtenderParts | None, driver: Driver | None
+) -> None:
     """Refuse new calls, complete the calls and writes in flight, and store what the next leader needs."""
     service = parts.service
     is_deposed = parts.candidacy is not None and parts.candidacy.is_deposed
     closing = asyncio.create_task(_close(server, SHORT_GRACE_SECONDS if is_deposed else GRACE_SECONDS))
     if driver is not None:
-        await driver.settle()
-    service.writes.reconciler.stop()
+        await driver.settle()  # waits for the driver's binds
+    service.writes.reconciler.stop()  # no more status writes are started
     await service.drain()
-    await service.preemption.tainter.remove_all()
+    await service.preemption.tainter.remove_all()  # there may be no next leader to remove the taints from Nodes
     await closing
-    await service.callers.records.hand_over()
-    if extension is not None:
-        await extension.server.stop(SHORT_GRACE_SECONDS)
+    await service.callers.records.hand_over()  # stores the callers' reservations
+    if extender_parts is not None:
+        await extender_parts.server.stop(SHORT_GRACE_SECONDS)
 
 
 async def _elect(candidacy: Candidacy, service: PlacementService, address: str, lead: Lead, stopping: Stopping) -> None:

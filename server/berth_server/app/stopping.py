@@ -6,6 +6,7 @@ import signal
 from typing import Final
 
 SECOND_SIGNAL_EXIT: Final = 130
+"""The exit code that shells report for a process that SIGINT has ended."""
 
 
 class Stopping(asyncio.Event):

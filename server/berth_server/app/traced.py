@@ -28,6 +28,7 @@ class TracedEngine(Engine):
         with self._tracer.span("filter"):
             codes = cycle.filter()
         with self._tracer.span("score"):
-            row = cycle.choose(codes)
-        # `codes` has one number for each candidate's filter result. Count the candidates with each number.
+            row = cycle.choose(codes)  # the index of the best feasible candidate, or -1 if there is none
+        # `codes` has a number for each candidate: 0 if it is feasible, or else the reason why it is not. Count the
+        # candidates with each number.
         return Choice(row, np.bincount(codes, minlength=1).tolist())

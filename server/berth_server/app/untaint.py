@@ -43,12 +43,13 @@ async def _untaint_all(source: Source) -> None:
 
 
 async def _untaint(client: LibraryClient, node: dict[str, Any]) -> bool:
-    """Return False if the Node has changed since it was listed."""
+    """Remove the taint with the key PREEMPTING. Return False if the Node has changed since it was listed."""
     metadata = node["metadata"]
     taints = node.get("spec", {}).get("taints", [])
     others = [taint for taint in taints if taint["key"] != PREEMPTING]
     if others == taints:
         return True
+    # The resourceVersion makes the patch conditional. None removes the field when no taint is left.
     patch = {"metadata": {"resourceVersion": metadata["resourceVersion"]}, "spec": {"taints": others or None}}
     try:
         await CoreV1Api(client).patch_node(metadata["name"], patch, _content_type=MERGE_PATCH)  # type: ignore[call-arg] # not in the stubs

@@ -17,14 +17,15 @@ async def upkeep(
     service: PlacementService, queue: QueueConfig, *, rescues: bool = True, sleep: Sleep = asyncio.sleep
 ) -> None:
     """Run until cancelled. With `rescues`, also requeue Runs whose Runtime Pod was deleted before they started."""
+    # A round runs the cheap checks. The sweeps, which look for pending work that fits, run only in some rounds.
     rounds_per_sweep = round(sweep.PERIOD_SECONDS / gauges.PERIOD_SECONDS)
     round_number = 0
     while True:
         service.run_due_timers()
-        service.recovery.partial_groups.check()
-        service.status.volcano_phases.check()
-        service.preemption.resume()
-        await service.standing.check(queue)
+        service.recovery.partial_groups.check()  # finds gangs that are bound below their minimum
+        service.status.volcano_phases.check()  # admits Volcano's PodGroups, so that operators create their Pods
+        service.preemption.resume()  # a new leader takes over its predecessor's taints and evictions
+        await service.standing.check(queue)  # updates the standing reservations
         gauges.refresh(service)
         if rescues:
             service.recovery.rescuer.check()

@@ -136,30 +136,34 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
 
     Raises StartError if both are off, or if a custom plugin cannot be loaded.
     """
+    # With `required`, a cluster must have kruntimes. Otherwise Runs count as empty until it is installed.
     kinds: list[Kind] = [] if config.run_mode == "off" else [run_kind(required=config.run_mode == "schedule")]
     pods = config.pods
+    # The extender needs the Pods, and so does a profile that serves scheduler names.
     needs_pods = settings.extender_listen is not None or any(profile.scheduler_names for profile in config.profiles)
     default_on_real_cluster = "read" if needs_pods else "off"
     mode = pods.mode or (default_on_real_cluster if settings.cluster == KUBERNETES else "schedule")
     if mode != "off":
         schedulers = frozenset(pods.scheduler_names if mode == "schedule" else ())
+        # Only on a real cluster does the allocation of devices have to be turned on.
         allocates = pods.allocate_devices or settings.cluster != KUBERNETES
+        # For each scheduler name, the parts of its kube-scheduler profile that Berth cannot run.
         unsupported = {name: profile.unsupported for profile in config.profiles for name in profile.scheduler_names}
-        extended = frozenset(pods.extended_schedulers)
+        # `Ownership` selects the Pods that this server schedules.
         ownership = Ownership(
-            schedulers,
-            pods.runtime_pods,
-            extended,
-            allocates,
-            unsupported,
-            config.groups.accept_split,
-            router_of(config),
+            schedulers=schedulers,
+            runtime_pods=pods.runtime_pods,
+            extended=frozenset(pods.extended_schedulers),
+            allocates_devices=allocates,
+            unsupported=unsupported,
+            accepts_split=config.groups.accept_split,
+            router=router_of(config),
         )
         kinds.append(pod_kind(ownership))
     if not kinds:
         raise StartError("kinds.run.mode and kinds.pod.mode are both off: set kinds.pod.mode to read or schedule")
     try:
-        keep_metadata(config, kinds)
+        keep_metadata(config, kinds)  # loads the custom plugins, to learn which labels and annotations they read
     except ProfileError as error:
         raise StartError(str(error)) from None
     return tuple(kinds)
@@ -179,9 +183,11 @@ def preemption_of(settings: Settings, config: Config) -> PreemptionConfig:
 
 def groups_of(settings: Settings, config: Config) -> tuple[Followed, ...]:
     """Return the group resources (PodGroup, CompositePodGroup) that the configuration enables."""
+    # Each setting is an API version, OFF, or unset.
     default = OFF if settings.cluster == KUBERNETES else NEWEST
     pod_group = config.groups.pod_group or default
     composite = config.groups.composite_pod_group or (OFF if pod_group == OFF else default)
+    # `follows` takes "" for a resource that is not to be watched.
     pod_group, composite = ("" if version == OFF else version for version in (pod_group, composite))
     return follows(pod_group=pod_group, composite_pod_group=composite)
 
@@ -282,7 +288,7 @@ def build_parts(
             cluster.lookup,
             cluster.queue_source,
             revision,
-            process_counts=dict if cluster.connection is None else memory_counts,
+            process_counts=dict if cluster.connection is None else memory_counts,  # `dict()` gives no counts
         ),
         metrics,
         registry,
@@ -301,9 +307,9 @@ def _background_tasks(
 ) -> dict[str, Callable[[], Coroutine[Any, Any, None]]]:
     """Return what runs for as long as the server does, by name."""
     tasks: dict[str, Callable[[], Coroutine[Any, Any, None]]] = {
-        "ingest": service.follow,
+        "ingest": service.follow,  # applies the events of the watches
         "time": service.timers.keep,
-        "settler": service.binding.settler.run,
+        "settler": service.binding.settler.run,  # finds out whether binds with an unknown outcome were applied
         "upkeep": lambda: upkeep(service, config.queue, rescues=settings.rescue_scheduled),
         **cluster.background,
     }
@@ -377,13 +383,14 @@ def _kubernetes(
     # The host name is the Pod's name, so operators can find the leader from the Lease.
     election = Election(f"{socket.gethostname()}_{replica.instance}", settings.lease_timing, candidate=not reads_only)
 
-    boot = SinceBoot()
+    boot = SinceBoot()  # the election's clock, which keeps running while the machine is suspended
 
     # The fence: the connection sends a write only if this replica will still lead when the write ends.
     def may_write(extra_seconds: float) -> bool:
         return election.may_write(boot.monotonic(), extra_seconds) if replica.elects else not reads_only
 
-    connection = Connection(source, user_agent(), dict if tracer is None else tracer.headers, may_write=may_write)
+    trace_headers = dict if tracer is None else tracer.headers  # `dict()` gives no headers
+    connection = Connection(source, user_agent(), trace_headers, may_write=may_write)
 
     def renew_lease() -> None:
         assert elector is not None
@@ -393,7 +400,9 @@ def _kubernetes(
     timeout = None
     if replica.elects:
         lease = LeaseClient(connection, lease_namespace(settings, source), settings.lease_name)
-        # Slow writes ask for a longer Lease at once, and get only the time that it already covers.
+        # The Lease must outlast every write. If slow webhooks make writes need a longer timeout, the Lease is renewed
+        # at once with a longer duration. Until that is confirmed, writes get only the time that the Lease already
+        # covers.
         timeout = WriteTimeout(clock.monotonic, election.covered, grown=renew_lease)
         elector = Elector(lease, election, boot, log, wanted_extra=timeout.wanted)
     store = KubernetesStore(connection, scheme, metrics, log, clock, write_timeout=timeout)

@@ -16,6 +16,7 @@ from berth_server.objects.followed import Api
 from berth_server.objects.frozen import Frozen
 
 _SECONDS: Final = 5.0
+"""The timeout for reading a Lease."""
 _PAGE: Final = 500
 
 
@@ -95,6 +96,7 @@ class Checkup:
 
     async def count(self, api: Api) -> int:
         """Return how many objects a resource has in all namespaces, without reading them."""
+        # A page of one object says how many more there are.
         page = await self._get(api.path(), limit="1")
         return len(page.get("items") or ()) + int(page.get("metadata", {}).get("remainingItemCount", 0))
 

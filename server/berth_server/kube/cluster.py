@@ -58,9 +58,10 @@ _LACKS_RIGHT: Final = 'is forbidden: User "'
 """The words in a 403 from authorization. A 403 from admission, such as from a webhook, has other words."""
 _PROTOBUF: Final = "application/vnd.kubernetes.protobuf"
 _MAGIC: Final = b"k8s\0"
-"""Precedes the protobuf envelope, whose field 2 is the object."""
-_UID = (2, 1, 5)
-_VERSION = (2, 1, 6)
+"""Precedes the protobuf envelope, whose field number _OBJECT is the object."""
+_OBJECT: Final = 2
+_UID = (_OBJECT, 1, 5)
+_VERSION = (_OBJECT, 1, 6)
 """The protobuf field numbers that lead from the envelope to `metadata.uid` and `metadata.resourceVersion`."""
 
 
@@ -184,8 +185,8 @@ class KubernetesStore(Store):
                 except RefusedError as error:
                     if error.code != _INVALID or not isinstance(write, ExactPatch):
                         raise
-                    # A merge patch re-encodes immutable raw JSON, so the API server has refused it. An update in
-                    # protobuf keeps the bytes.
+                    # An ExactPatch is for an object with raw JSON in an immutable field. A merge patch re-encodes that
+                    # JSON, which the API server has refused as a change. An update in protobuf keeps the bytes.
                     answer = await self._write("PUT", ref, write.subresource, await self._edited(write), _PROTOBUF)
             case CreateObject():
                 answer = await self._write("POST", replace(ref, name=""), "", write.manifest(api), JSON_TYPE)
@@ -202,7 +203,8 @@ class KubernetesStore(Store):
         answer = await self._connection.request("GET", path, accept=_PROTOBUF)
         if answer.code != _OK:
             raise read_failure(answer.code, answer.body, answer.retry_after)
-        message = wire.replaced(answer.body.removeprefix(_MAGIC), (2, *write.path), write.values)
+        # `wire.replaced` sets the protobuf field at a path of field numbers, and leaves all other bytes as they are.
+        message = wire.replaced(answer.body.removeprefix(_MAGIC), (_OBJECT, *write.path), write.values)
         message = wire.replaced(message, _UID, [write.uid.encode()])
         return _MAGIC + wire.replaced(message, _VERSION, [str(write.version).encode()])
 
@@ -221,14 +223,16 @@ class KubernetesStore(Store):
             answer = await self._connection.request(
                 method,
                 f"{path}?timeout={timeout}s&fieldManager=berth{'&dryRun=All' if dry_run else ''}",
+                # `unfolded` restores the values that were wrapped on reading because msgspec cannot decode them.
                 body=body if isinstance(body, bytes) else unfolded(msgspec.json.encode(body)),
                 content_type=content_type,
                 seconds=timeout + CLIENT_MARGIN_SECONDS,
+                # The Lease must also cover the time beyond the usual timeout.
                 extra_seconds=timeout - SHORT_SECONDS,
             )
         except UnavailableError as error:
-            # At its timeout, the API server may close the connection instead of answering. The client's own timeout
-            # proves nothing, because this process may have been paused.
+            # At its timeout, the API server may close the connection instead of answering, so later writes may need
+            # more time. If the client's own timeout has passed, that proves nothing: this process may have been paused.
             took = self._monotonic() - began
             if took < timeout + CLIENT_MARGIN_SECONDS:
                 self._write_timeout.answered(timeout, took, failed=True)
@@ -248,7 +252,7 @@ class KubernetesStore(Store):
             # The 5xx may come from a proxy, while the API server still works on the write.
             failure.timeout = timeout
             if gets_more_time:
-                # A status tells the caller that more time would not have helped, which is not known yet.
+                # A `status` would tell the caller that more time cannot help. But a retry will get a longer timeout.
                 failure.status = ""
         raise failure
 

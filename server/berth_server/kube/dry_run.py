@@ -71,6 +71,7 @@ class DryRunClient:
 
     async def create(self, path: str, manifest: JSON) -> Response:
         """Try to create the object."""
+        # A create goes to the collection, so cut the object's name off the path.
         return await self._send("POST", path.rpartition("/")[0], manifest, JSON_TYPE)
 
     async def apply(self, path: str, manifest: JSON, *, force: bool) -> Response:
@@ -84,7 +85,7 @@ class DryRunClient:
         """
         schemas = (await self._description(f"/openapi/v3{_root(new)}")).get("components", {}).get("schemas", {})
         answer = await self._send("PATCH", path, StrategicPatcher(schemas).patch(old, new, live), STRATEGIC_PATCH)
-        if answer.code == HTTPStatus.UNSUPPORTED_MEDIA_TYPE:  # a custom resource
+        if answer.code == HTTPStatus.UNSUPPORTED_MEDIA_TYPE:  # a custom resource takes no strategic merge patch
             return await self._send("PATCH", path, merge_patch(old, new), MERGE_PATCH)
         return answer
 
@@ -94,6 +95,7 @@ class DryRunClient:
         return self._descriptions[path]
 
     async def _send(self, method: str, path: str, body: JSON, content_type: str, **params: str) -> Response:
+        # A dry run stores nothing, so it skips the check for leadership (the fence).
         params |= {"dryRun": "All", "fieldManager": self._manager}
         return await self._connection.request(
             method, path, params=params, body=msgspec.json.encode(body), content_type=content_type, fenced=False
@@ -103,6 +105,7 @@ class DryRunClient:
 def warnings_of(answer: Response) -> list[str]:
     """Return the texts of the Warning headers, each of which has a code, an agent and a quoted text."""
     quoted = [text for header in answer.warnings for text in re.findall(r'\d{3} \S+ "((?:[^"\\]|\\.)*)"', header)]
+    # Undo the backslash escapes of the quoted text.
     return [re.sub(r"\\(.)", r"\1", text) for text in quoted]
 
 

@@ -22,7 +22,8 @@ _IN_FLIGHT: Final = 8
 class ClusterLookup(Lookup):
     """Sends one GET for each call, and reads only the first page of a list.
 
-    The caller limits the time. A short timeout of the request would make the connection restart its watches.
+    The caller limits the time. The requests have no short timeout of their own, because the connection takes a request
+    that times out as a sign of a dead peer, and restarts its silent watches.
     """
 
     def __init__(self, connection: Connection) -> None:
@@ -32,15 +33,17 @@ class ClusterLookup(Lookup):
     @override
     async def serves(self, api: Api) -> bool:
         if not api.group:
-            return True
+            return True  # every cluster serves the core API
         async with self._slots:
             return await serves(self._connection, api)
 
     @override
     async def find(self, api: Api, namespace: str, selectors: Mapping[str, str]) -> Found:
         if not _NAMESPACE.fullmatch(namespace):
-            return Found(())  # the namespace may be a caller's text, which must not choose the URL path
+            # No such namespace can exist. The text may come from a caller, and must not become part of the URL's path.
+            return Found(())
         params = {"limit": str(_PAGE), **selectors}
         async with self._slots:
             page = page_of(await self._connection.request("GET", api.path(namespace), params=params))
+        # A continue token means that there are further pages.
         return Found(page.items or (), is_complete=not page.metadata.continue_)

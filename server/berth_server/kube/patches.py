@@ -16,6 +16,7 @@ class NullEntryError(Exception):
 
 def merge_patch(old: JSON, new: JSON) -> JSON:
     """Return the JSON merge patch that turns `old` into `new`. Custom resources accept no strategic merge patch."""
+    # Start with a null for each field that is gone.
     patch: JSON = dict.fromkeys(old.keys() - new.keys())
     for key, value in new.items():
         before = old.get(key)
@@ -33,6 +34,7 @@ class StrategicPatcher:
 
     def patch(self, old: JSON, new: JSON, live: JSON) -> JSON:
         """Return the strategic merge patch of an object. Raises NullEntryError."""
+        # The names of schemas end in the kind, such as io.k8s.api.apps.v1.Deployment.
         root = next((name for name in self._schemas if name.endswith(f".{new['kind']}")), "")
         patch: JSON = self._of_value(old, new, live, {"$ref": root})
         return patch
@@ -46,6 +48,7 @@ class StrategicPatcher:
         for name, value in new.items():
             schema = self._properties(field).get(name, {})
             merge_key = schema.get("x-kubernetes-patch-merge-key")
+            # A list is merged entry by entry only if the live object has entries, and each new entry has the key.
             if (
                 merge_key
                 and live.get(name)
@@ -70,7 +73,8 @@ class StrategicPatcher:
         names = [entry[key] for entry in new]
         patches = []
         for entry in new:
-            # Two entries may share a key, as port 53 does for TCP and UDP. A patch would merge them into one.
+            # Two entries may share a key, as port 53 does for TCP and UDP. A patch would merge them into one,
+            # so such an entry is left out unless it has changed.
             if names.count(entry[key]) == 1 or entry not in old:
                 old_entry = _entry_with(old, key, entry[key])
                 live_entry = _entry_with(live, key, entry[key])
@@ -79,6 +83,7 @@ class StrategicPatcher:
 
     def _properties(self, field: JSON) -> JSON:
         """Return the schemas of the fields of an object, or of a list's entries, by name. Empty if they are unknown."""
+        # The schema refers to its type as `$ref`, or as `allOf: [{$ref}]`. For a list, that is below `items`.
         element = field.get("items", field)
         reference = element.get("allOf", [element])[0].get("$ref", "")
         properties: JSON = self._schemas.get(reference.rpartition("/")[2], {}).get("properties", {})

@@ -34,6 +34,7 @@ REPEAT_SECONDS: Final = 60.0
 SERIES_SECONDS: Final = 360.0
 """An occurrence after a pause longer than this starts a new Event. The API server deletes Events after an hour."""
 PER_SECOND: Final = 200.0
+"""The most Events that are sent in a second."""
 MAX_QUEUED: Final = 12_000
 """The size of each queue. It holds a burst of 10,000 items, and the Events of their groups."""
 MAX_SERIES: Final = MAX_QUEUED
@@ -53,6 +54,7 @@ _POLL_SECONDS: Final = 0.05
 _NOTE_BYTES: Final = 1024
 _TIMEOUT_SECONDS: Final = 5.0
 _NAME_CHARACTERS: Final = 220
+"""How much of the object's name goes into an Event's name. With the random suffix, that stays below 253 characters."""
 
 
 class _Queue(IntEnum):
@@ -139,6 +141,7 @@ class EventRecorder(Recorder):
         event = _Event(regarding, reason, note, related, decision_id, self._now(), now)
         if _REASONS[reason].type == "Warning":
             event = self._join_series(event)
+        # A series that the API server already has is updated at most once in REPEAT_SECONDS.
         is_due = not event.is_created or now - event.queued_at >= REPEAT_SECONDS
         if is_due and not event.is_pending:
             event.queued_at = now
@@ -150,12 +153,14 @@ class EventRecorder(Recorder):
             while True:
                 await self._has_queued.wait()
                 # Several Events in one turn of the loop take less CPU than a turn for each.
-                batch = list(islice(iter(self._take_next, None), min(_BATCH, _MAX_IN_FLIGHT - len(self._sending))))
+                free_slots = _MAX_IN_FLIGHT - len(self._sending)
+                sendable = iter(self._take_next, None)  # ends when `_take_next` returns None
+                batch = list(islice(sendable, min(_BATCH, free_slots)))
                 for event in batch:
                     self._sending.start(self._deliver(event), "send an Event")
                 if not any(self._queues.values()):
                     self._has_queued.clear()
-                # Polling keeps notifications out of the bind path.
+                # Keep to the rate. If all Events must wait, poll, so that a bind never has to wake this task.
                 await asyncio.sleep(len(batch) / PER_SECOND if batch else _POLL_SECONDS)
         finally:
             self._sending.cancel()
@@ -178,6 +183,7 @@ class EventRecorder(Recorder):
             earlier.last_seen = now
             event = earlier
         self._series[key] = event
+        # Drop the stalest series while there are too many, or while it has ended.
         while len(self._series) > MAX_SERIES or now - next(iter(self._series.values())).last_seen > SERIES_SECONDS:
             self._series.popitem(last=False)
         return event
@@ -197,6 +203,7 @@ class EventRecorder(Recorder):
         for queue, events in self._queues.items():
             if not events or events[0].retry_at > now:
                 continue
+            # While binds are busy, only disruptions and Events that have waited for YIELD_SECONDS may go.
             if not is_busy or queue is _Queue.DISRUPTIONS or now >= events[0].queued_at + YIELD_SECONDS:
                 return events.popleft()
         return None
@@ -269,5 +276,5 @@ def _is_transient(failure: KubeError) -> bool:
 
 
 def _micro_time(now: datetime) -> str:
-    """Format a MicroTime. The API server requires six decimals, even on a whole second."""
+    """Format a MicroTime, which needs six decimals. `format_time` omits them on a whole second, so add 1 µs there."""
     return format_time(now.replace(microsecond=now.microsecond or 1))

@@ -72,7 +72,8 @@ class Reviews:
         # A grant is a User or True. A denial is None or False.
         if granted := await review():
             return granted
-        # Berth was allowed to send the review, so Start.FORBIDDEN cannot mean that the roles are still unread.
+        # Start.RUNNING means that the start is still in progress. A forbidden /readyz is no sign of that here: the API
+        # server has allowed Berth's review, so it has read its roles.
         if await start_of(self._connection) is Start.RUNNING:
             raise UnavailableError("the API server is still starting")
         return await review()  # the API server may have finished starting only after the denial
@@ -100,6 +101,7 @@ class Reviews:
         return (await self._ask(ACCESS_REVIEWS, spec, _AccessReview)).status.allowed
 
     async def _ask(self, api: Api, spec: dict[str, Any], review: type[Review]) -> Review:
+        # `fenced=False` skips the check for leadership.
         body = {"apiVersion": f"{api.group}/{api.version}", "kind": api.name, "spec": spec}
         answer = await self._connection.request(
             "POST", api.path(), body=msgspec.json.encode(body), seconds=REVIEW_SECONDS, fenced=False

@@ -43,6 +43,7 @@ class Scheme:
 
     def is_needed(self, name: str) -> bool:
         """Whether objects with this store name can affect a placement, so that a file's loader must not skip them."""
+        # PriorityClasses give the Pods in a file their priority.
         return name in self.followed or name == "PriorityClass"
 
     def store_name(self, raw: dict[str, Any]) -> str:
@@ -52,6 +53,7 @@ class Scheme:
         """
         kind = str(raw["kind"])
         group, slash, _ = str(raw.get("apiVersion") or "").partition("/")
+        # An apiVersion without a slash, such as `v1`, is that of the core group.
         if not slash or self.api(kind).group == group:
             return kind
         return f"{kind}.{group}"

@@ -64,6 +64,7 @@ class RetryingConnection(Connection):
             if (seconds := _retry_after(response)) is None:
                 return response
             await asyncio.sleep(seconds)
+        # The last try, or the only one of a real write.
         return await super().request(method, path, **options)
 
 
@@ -72,6 +73,7 @@ def _retry_after(response: Response) -> float | None:
     if response.code < _TOO_MANY_REQUESTS:
         return None
     failure = read_failure(response.code, response.body, response.retry_after)
+    # `failure.retry_after` is 0 both without the header and for `Retry-After: 0`, which does ask for a retry.
     if isinstance(failure, UnavailableError) and (failure.retry_after or response.retry_after == "0"):
         return failure.retry_after
     return None
@@ -134,13 +136,15 @@ class SnapshotStore(Store):
     async def list(self, kind: str) -> AsyncIterator[Listing]:
         """Yields each page as soon as it has arrived. Raises a KubeError."""
         if kind not in self._requested:
-            yield Listing(kind, 0, ())
+            yield Listing(kind, version=0, resources=())
             return
-        (task, pages) = self._requested[kind]
+        task, pages = self._requested[kind]
         undecodable = 0
         while (page := await pages.get()) is not None:
             for part in page:
-                undecodable = len(part.undecodable) + (0 if part.first else undecodable)
+                if part.first:  # the list starts, or starts again
+                    undecodable = 0
+                undecodable += len(part.undecodable)
                 yield part
         self.listed[kind] = replace(await task, undecodable=undecodable)
         del self._requested[kind]
@@ -205,6 +209,7 @@ class Lister(Frozen):
         """Pass each page of a resource to `put`. An absent resource has one empty page. Raises a KubeError."""
         followed = self.scheme.followed[kind]
         try:
+            # `older` is set if the cluster is too old to serve the resource as Berth declares it.
             older = await older_api(self.connection, followed)
             if older is not None and not followed.reads(older.version):
                 listed = Listed(Absence.OTHER_VERSION)
@@ -218,7 +223,7 @@ class Lister(Frozen):
             older = None
             listed = Listed(Absence.UNAVAILABLE, failure=failure)
         if listed.absent:
-            put([Listing(kind, 0, (), absent=listed.absent, older=older)])
+            put([Listing(kind, version=0, resources=(), absent=listed.absent, older=older)])
         return listed
 
     async def _listed_as(self, followed: Followed, older: OlderApi | None, put: Callable[[_Parts], None]) -> Listed:
@@ -245,6 +250,7 @@ class Lister(Frozen):
             # The API server authorizes before it routes, so most users get 403 even if the resource does not exist.
             if api.group and not await serves(self.connection, api):
                 return Listed(Absence.NOT_SERVED)
+            # Fall back to the user's own namespace, unless that is what was just tried.
             if api.namespaced and self.namespace != self.scope.namespace and await list_in(self.namespace):
                 return Listed(namespace=self.namespace)
         except NotFoundError:

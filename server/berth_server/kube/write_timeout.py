@@ -58,9 +58,10 @@ class WriteTimeout:
         longer timeout.
         """
         if failed and took >= timeout - _NEARLY:
-            self._want(LONGEST_WRITE_SECONDS)
+            self._want(LONGEST_WRITE_SECONDS)  # 34 s, the most that the API server allows a write
             return timeout < LONGEST_WRITE_SECONDS
-        # A slow response within the short timeout does not count: this process may just have been paused.
+        # A write that has needed its extra time keeps the timeout raised, to its duration plus a margin. A write that
+        # had only the short timeout does not count, however slow it seemed: this process may just have been paused.
         if timeout > SHORT_SECONDS and took >= SHORT_SECONDS - _NEARLY:
             self._want(min(ceil(took) + SHORT_SECONDS, LONGEST_WRITE_SECONDS))
         return False

@@ -54,6 +54,7 @@ class StatusWriter(Writer):
 
     @override
     async def write(self, item: Outgoing, what: Write) -> int:
+        """Bind, delete or patch the item after its earlier writes, and return its new version."""
         slot = self._supersede(item)
         async with self._turn(item, slot):
             match what:
@@ -67,9 +68,9 @@ class StatusWriter(Writer):
 
     @override
     async def invalidate(self, item: Outgoing, sent: int, what: StatusPatch) -> int:
-        """Raises OutcomeUnknownError if the patch changes nothing.
+        """Patch the item, so that an earlier write of unknown outcome, which carried the version `sent`, cannot land.
 
-        Such a patch leaves the version at `sent`, so the earlier write with that version could still be applied.
+        Raises OutcomeUnknownError if the patch changes nothing, because the version then stays at `sent`.
         """
         slot = self._supersede(item)
         async with self._turn(item, slot):
@@ -81,6 +82,7 @@ class StatusWriter(Writer):
 
     @override
     async def note(self, item: Outgoing, what: StatusPatch) -> int | None:
+        """Send a status message, and return the item's new version. Return None if another write has outdated it."""
         slot = self._slot(item)
         before = slot.superseded
         async with self._turn(item, slot):
@@ -90,6 +92,7 @@ class StatusWriter(Writer):
 
     @override
     def seen(self, uid: str, version: int) -> None:
+        """Record that the watch has shown this version of the item."""
         slot = self._slots.get(uid)
         if slot is not None:
             slot.seen = max(slot.seen, version)
@@ -97,7 +100,10 @@ class StatusWriter(Writer):
 
     @override
     def rewound(self) -> None:
-        """Keeps only the slots in use. A write in flight records its version when its response arrives."""
+        """Forget all versions, because the cluster's versions have gone back, as after a restore of etcd.
+
+        Only the slots in use stay. A write in flight records its version when its response arrives.
+        """
         self._slots = {uid: slot for uid, slot in self._slots.items() if slot.users}
         for slot in self._slots.values():
             slot.version = slot.seen = slot.decided = 0
@@ -139,7 +145,7 @@ class StatusWriter(Writer):
         version = max(slot.version, item.version)
         with _attaching_version(version):
             await self._store.bind(item.ref, what.candidate.name, version=version)
-        # A binding returns no version. No other write of the item can have produced this one.
+        # A binding returns no version, so return the lowest that it can have got.
         return version + 1
 
     async def _delete(self, item: Outgoing, slot: _Slot) -> int:
@@ -157,6 +163,7 @@ class StatusWriter(Writer):
         if what.conditions:
             # If the watch has not shown the last write yet, the response to that write has the newer conditions.
             newest = slot.conditions if slot.version > item.version else item.conditions
+            # `with_own` sets Berth's conditions, and keeps those of other components.
             changed["conditions"] = with_own(newest, what.conditions, now, item.generation)
         return changed
 

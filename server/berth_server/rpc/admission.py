@@ -25,7 +25,7 @@ class CallLimiter:
         self._what = what
         self._limit = limit
         self._in_progress = 0
-        self._share = limit - limit // 4
+        self._share = limit - limit // 4  # three quarters
         """The limit for one authenticated caller."""
         self._by_caller: dict[str, int] = {}
         self._closed = False
@@ -55,6 +55,7 @@ class CallLimiter:
                 f"The server has {self._limit} {self._what} in progress, which is its limit: try again in a second.",
                 metadata={"limit": str(self._limit), "subject": f"concurrent {self._what}"},
             )
+        # The name is empty if the caller is trusted or authentication is off. Such callers have no share of their own.
         if caller := known_caller():
             count = self._by_caller.get(caller, 0)
             if count >= self._share:
@@ -71,8 +72,10 @@ class CallLimiter:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._in_progress -= 1
-        if (caller := known_caller()) and (count := self._by_caller.pop(caller)) > 1:
-            self._by_caller[caller] = count - 1
+        if caller := known_caller():
+            count = self._by_caller.pop(caller)
+            if count > 1:  # a caller without calls keeps no entry
+                self._by_caller[caller] = count - 1
 
 
 def shutting_down() -> PlacementError:

@@ -12,7 +12,7 @@ _SCHEME: Final = "bearer "
 
 def caller_of(context: Context) -> str:
     """Return the identity of the authenticated caller, or that of the connection if authentication is off."""
-    caller = calling.get()
+    caller = calling.get()  # a context variable, which authentication sets for the current call
     return identity_of(context) if caller is None else caller.identity
 
 
@@ -25,6 +25,7 @@ def identity_of(context: Context) -> str:
     if context.peer().startswith("unix:"):
         return UNIX_IDENTITY
     peer_properties = context.auth_context()
+    # Take the certificate's first name, and prefer its common name.
     for key in ("x509_common_name", "x509_subject_alternative_name"):
         for name in peer_properties.get(key) or ():
             return CERTIFICATE + name.decode(errors="replace")

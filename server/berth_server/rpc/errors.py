@@ -86,7 +86,9 @@ TABLE: Final[Mapping[Reason, _Rule]] = MappingProxyType(
         Reason.INVALID_FIELD: _INVALID,
         Reason.INLINE_NOT_ALLOWED: _INVALID,
         Reason.UID_REQUIRED: _INVALID,
+        # A missing item is reported as a Run, unless the error's metadata has one of the kinds in _ITEM_TYPES.
         Reason.UNKNOWN_ITEM: _Rule(StatusCode.NOT_FOUND, _resource_info("kruntimes.io/Run", "name", **_ITEM_TYPES)),
+        # The candidate of a Run is a Pod, and that of a Pod is a Node.
         Reason.UNKNOWN_CANDIDATE: _Rule(StatusCode.NOT_FOUND, _resource_info("Pod", "candidate", Pod="Node")),
         Reason.UNKNOWN_RESERVATION: _Rule(
             StatusCode.NOT_FOUND, _resource_info("berth.dev/Reservation", "reservation_id")
@@ -134,7 +136,9 @@ def message_of(error: PlacementError) -> Detail:
     retry_after = rule.retry_after if error.retry_after is None else error.retry_after
     if retry_after is not None:
         details.append(_retry_info(retry_after))
-    return status_pb2.Status(code=rule.code.value[0], message=message, details=[_packed(detail) for detail in details])
+    return status_pb2.Status(
+        code=number_of(rule.code), message=message, details=[_packed(detail) for detail in details]
+    )
 
 
 def sent_metadata(reason: Reason, metadata: Mapping[str, str]) -> Mapping[str, str]:
@@ -164,8 +168,14 @@ def of_bug(error: Exception, **context: Any) -> PlacementError:
 
 def plain_status(code: StatusCode, sentence: str) -> grpc.Status:
     """Return a status without details, for a failure that gRPC itself could report, such as a deadline."""
-    status: grpc.Status = rpc_status.to_status(status_pb2.Status(code=code.value[0], message=sentence))
+    status: grpc.Status = rpc_status.to_status(status_pb2.Status(code=number_of(code), message=sentence))
     return status
+
+
+def number_of(code: StatusCode) -> int:
+    """Return the number that stands for a status code in a message."""
+    number, _name = code.value
+    return number
 
 
 def _retry_info(seconds: float) -> Detail:
@@ -202,4 +212,4 @@ def _cut(text: str, most: int) -> str:
     raw = text.encode()
     if len(raw) <= most:
         return text
-    return raw[: most - 3].decode(errors="ignore") + "..."
+    return raw[: most - len("...")].decode(errors="ignore") + "..."

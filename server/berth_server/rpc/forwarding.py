@@ -53,7 +53,9 @@ class LeaderStatusError(Exception):
         super().__init__(error.details())
         self.code = error.code()
         self.details = error.details() or ""
-        self.trailing_metadata = tuple(pair for pair in error.trailing_metadata() or () if pair[0] == DETAILS_KEY)
+        self.trailing_metadata = tuple(
+            (key, value) for key, value in error.trailing_metadata() or () if key == DETAILS_KEY
+        )
 
 
 class _LeaderChannel(Mutable, eq=False):
@@ -121,6 +123,7 @@ class Forwarder:
             return False  # there is no address, or it is a unix socket, where every caller is trusted
         if any(key == FORWARDED_KEY for key, _ in context.invocation_metadata() or ()):
             return False
+        # LOCAL_IDENTITY is that of a TCP connection without a client certificate.
         if identity_of(context) != LOCAL_IDENTITY:
             return False  # neither a client certificate nor the access to a socket can be passed on
         if token_of(context):
@@ -135,16 +138,19 @@ class Forwarder:
             return
         address = self._leader()
         trust = None if self._certificates is None else self._certificates.peer_trust()
-        before = used = self._current
+        before = self._current
+        used = before
         if used is None or (used.address, used.trust) != (address, trust):
-            used = self._current = _LeaderChannel(address, trust, _open(address, trust))
+            used = _LeaderChannel(address, trust, _open(address, trust))
+            self._current = used
         used.calls += 1
         try:
             await self._close_if_unused(before)
             yield used.channel if await self._connects(used, context) else None
         except grpc.aio.AioRpcError as error:
             status = LeaderStatusError(error)
-            # Berth's own errors have details. gRPC reports INTERNAL if the connection breaks during a write.
+            # With one of these codes, the leader was lost, unless the error has details: then the leader has sent it.
+            # gRPC reports INTERNAL if the connection breaks during a write.
             is_lost = status.code in {StatusCode.UNAVAILABLE, StatusCode.CANCELLED, StatusCode.INTERNAL}
             raise (_no_answer(address) if is_lost and not status.trailing_metadata else status) from None
         finally:
@@ -153,7 +159,7 @@ class Forwarder:
 
     async def _connects(self, used: _LeaderChannel, context: Context) -> bool:
         """Wait briefly for the channel to connect, and return whether it is ready. Log if it is not."""
-        # Leave the caller the time to follow a redirect.
+        # Wait for at most half of the call's time, so that the caller can still follow a redirect.
         left = time_remaining(context)
         state = used.channel.get_state(try_to_connect=True)
         with suppress(TimeoutError):
@@ -192,7 +198,7 @@ class Forwarder:
 
 
 def _open(address: str, trust: PeerTrust | None) -> grpc.aio.Channel:
-    target = f"dns:///{address}"  # without a scheme, gRPC would take a host named `unix` for one
+    target = f"dns:///{address}"  # otherwise gRPC would read the host in `unix:50051` as a scheme
     if trust is None:
         return grpc.aio.insecure_channel(target, _OPTIONS)
     credentials = grpc.ssl_channel_credentials(trust.certificates)

@@ -21,6 +21,7 @@ class GroupServicer(GroupServiceServicer):
 
     @override
     async def PlanGroup(self, request: pb.PlanGroupRequest, context: Context) -> pb.PlanGroupResponse:
+        # A group can be large, so decoding and encoding call `pause` to let other tasks run.
         pause = ShortSteps(self._deadlines.clock)
         decoded = await decode_groups.plan_group_question(request, pause, deadline=self._deadlines.until(context))
         return await encoded.in_steps(pb.PlanGroupResponse, await self._service.plan_group(decoded), pause)

@@ -2,7 +2,7 @@
 
 A unary call passes these steps, from the outside in:
 
-1. `_observed` records the call's metrics, and turns an exception into a gRPC status.
+1. `_observed` records the call's metrics, and read_throttle an exception into a gRPC status.
 2. `_in_time` applies the default deadline.
 3. `_admit` authenticates the caller, and applies the caller's rate limit.
 4. The call takes a slot of its concurrency limit (`_gate`), and a read waits for the `ReadThrottle`.
@@ -95,9 +95,9 @@ class CallGuard:
         self._authenticator = authenticator
         self._open_to_all = open_to_all
         self._forwarder = forwarder
-        self.pace = RateLimiter(deadlines.clock)
+        self.rate_limiter = RateLimiter(deadlines.clock)
         """The rate limiter for calls, shared with the calls inside streams."""
-        self.turns = ReadThrottle(deadlines.clock)
+        self.read_throttle = ReadThrottle(deadlines.clock)
         """The throttle for reads, shared with the reads inside streams."""
         self._now = deadlines.clock.monotonic
         self._streams: set[asyncio.Timeout] = set()
@@ -136,7 +136,8 @@ class CallGuard:
         assert not method.startswith(_BERTH_PREFIX) or method in RIGHTS, f"rpc.method_rights does not list {method}"
         authenticator = None if service in self._open_to_all else self._authenticator
         observe = self._metrics.call_observer(service, name)
-        work = (self._streaming if handler.response_streaming else self._unary)(method, handler, authenticator)
+        with_middleware = self._streaming if handler.response_streaming else self._unary
+        work = with_middleware(method, handler, authenticator)
 
         # grpc.aio requires a coroutine function here, so this cannot be a partial or a callable object.
         async def answer(request: Any, context: Context) -> Any:
@@ -145,6 +146,7 @@ class CallGuard:
         behaviour: Behaviour = answer
         if self._tracer is not None and method.startswith(_BERTH_PREFIX):
             behaviour = _joining(self._tracer, answer)
+        # The key says whether the request and the response are streams.
         make = {
             (False, False): grpc.unary_unary_rpc_method_handler,
             (False, True): grpc.unary_stream_rpc_method_handler,
@@ -154,7 +156,8 @@ class CallGuard:
         serialize = handler.response_serializer
         if serialize is not None and self._forwarder is not None:
             serialize = partial(_encoded, serialize)
-        wrapped: Handler = make(behaviour, None, serialize)  # see _decoded
+        # gRPC gets no deserializer, so the request stays bytes until `_decoded`, and can be forwarded as it is.
+        wrapped: Handler = make(behaviour, None, serialize)
         return wrapped
 
     def _gate(self, method: str) -> AbstractContextManager[Any]:
@@ -197,9 +200,9 @@ class CallGuard:
     async def _wait_for_turn(self, method: str) -> None:
         """Throttle a read. GetServerInfo may have to wait, but is never rejected. Other calls pass at once."""
         if method in READS:
-            await self.turns.take()
+            await self.read_throttle.take()
         elif method == SERVER_INFO:
-            await self.turns.wait()
+            await self.read_throttle.wait()
 
     def _streaming(self, method: str, handler: Handler, authenticator: Authenticator | None) -> Behaviour:
         gate = self._open_streams if method.startswith(_BERTH_PREFIX) else _NO_LIMIT
@@ -211,6 +214,7 @@ class CallGuard:
             if forwarder is not None and await forwarder.stream(method, request, context):
                 return
             answer: Any = behaviour(_decoded(handler, request), context)
+            # A handler either yields its responses, or writes them to the context itself.
             await (_write_all(answer, context) if isasyncgen(answer) else answer)
 
         async def work(request: Any, context: Context) -> None:
@@ -228,9 +232,9 @@ class CallGuard:
         caller = await authenticator.authenticate(identity_of(context), token_of(context), is_renewal=is_renewal)
         # A trusted caller has no user, and no rate limit.
         if caller.user is not None:
-            self.pace.take(caller.identity)
+            self.rate_limiter.take(caller.identity)
             if isinstance(request, bytes):
-                self.pace.charge(caller.identity, len(request))
+                self.rate_limiter.charge(caller.identity, len(request))
 
     async def _in_time(self, behaviour: Behaviour, request: Any, context: Context) -> Any:
         """Apply the server's default deadline if the client set none. gRPC enforces a client's deadline itself."""
@@ -374,7 +378,7 @@ def one_at_a_time(behaviour: Callable[[Any, Any], Awaitable[Any]]) -> Callable[[
     locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def in_order(request: Any, context: Any) -> Any:
-        if not (caller := known_caller()):
+        if not (caller := known_caller()):  # empty for a trusted caller
             return await behaviour(request, context)
         async with locks.setdefault(caller, asyncio.Lock()):
             return await behaviour(request, context)

@@ -41,6 +41,7 @@ class InspectionServicer(InspectionServiceServicer):
 
     @override
     async def Explain(self, request: pb.ExplainRequest, context: Context) -> pb.ExplainResponse:
+        # `encoded` copies a result into a message. For a large result, `pause` lets other tasks run in between.
         pause = ShortSteps(self._deadlines.clock)
         decoded = decode_inspection.explain_question(request, deadline=self._deadlines.until(context))
         return await encoded.in_steps(pb.ExplainResponse, await self._inspection.explain(decoded), pause)
@@ -70,6 +71,7 @@ class InspectionServicer(InspectionServiceServicer):
 
     @override
     async def ListPods(self, request: pb.ListPodsRequest, context: Context) -> pb.ListPodsResponse:
+        # The second argument is the kind of item to list.
         query = decode_inspection.list_query(request, POD)
         return encoded(pb.ListPodsResponse, await self._inspection.list_items(query))
 
@@ -115,6 +117,7 @@ class InspectionServicer(InspectionServiceServicer):
     @override
     async def Dump(self, request: history_pb.DumpRequest, context: Context) -> AsyncIterator[history_pb.DumpResponse]:
         # This is the only read that is audited.
+        # `line` has the fields of the audit log's line.
         line = {"verb": "dump", "caller": audited_caller(), "redacted": not request.unredacted}
         try:
             with self._dumps:

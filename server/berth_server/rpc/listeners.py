@@ -70,16 +70,19 @@ def _check_tcp(address: TcpAddress) -> None:
         addresses = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except OSError as error:
         raise ListenError(f"cannot listen on {address}: the host is unknown") from error
-    absent = 0
+    missing_here = 0
     for family, kind, protocol, _, where in addresses:
         try:
             with socket.socket(family, kind, protocol) as probe:
                 probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 probe.bind(where)
         except OSError as error:
-            # A name such as localhost may also resolve to an address family that this machine lacks.
-            absent += error.errno in _NOT_HERE
-            if error.errno not in _NOT_HERE or absent == len(addresses):
+            if error.errno not in _NOT_HERE:
+                raise _refusal(address, error) from error
+            # A name such as localhost may also resolve to an address family that this machine lacks. That is an error
+            # only if no address is left.
+            missing_here += 1
+            if missing_here == len(addresses):
                 raise _refusal(address, error) from error
 
 
@@ -92,7 +95,7 @@ def _check_unix(address: UnixAddress) -> None:
             probe.bind(os.fspath(address.path))
         except OSError as error:
             raise _refusal(address, error) from error
-    address.path.unlink()
+    address.path.unlink()  # the probe's bind has created the file
 
 
 def _remove_dead_socket(address: UnixAddress) -> None:

@@ -50,4 +50,4 @@ _READING: Final = frozenset({rights.READ, rights.ITEMS, rights.CANDIDATES, right
 SERVER_INFO: Final = "/berth.v1.InspectionService/GetServerInfo"
 """A busy server delays this read but does not reject it, because it is used to diagnose the server."""
 READS: Final = frozenset(method for method, needed in RIGHTS.items() if _READING.issuperset(needed)) - {SERVER_INFO}
-"""The other read-only RPCs, which are throttled."""
+"""The RPCs that are throttled as reads: all that need only rights in _READING, except SERVER_INFO."""

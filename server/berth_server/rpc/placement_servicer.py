@@ -16,11 +16,11 @@ from berth_server.rpc.read_throttle import ReadThrottle
 class PlacementServicer(PlacementServiceServicer):
     """Serves placement RPCs from a `Service`. `CallGuard` converts the service's exceptions to statuses."""
 
-    def __init__(self, service: Service, deadlines: CallDeadlines, turns: ReadThrottle) -> None:
-        """`turns` throttles the dry runs among the Plans, which the guard cannot tell from Plans that reserve."""
+    def __init__(self, service: Service, deadlines: CallDeadlines, read_throttle: ReadThrottle) -> None:
+        """`read_throttle` is for the Plans that are dry runs. `CallGuard` cannot tell them from Plans that reserve."""
         self._service = service
         self._deadlines = deadlines
-        self._turns = turns
+        self._read_throttle = read_throttle
 
     @override
     async def Filter(self, request: pb.FilterRequest, context: Context) -> pb.FilterResponse:
@@ -35,15 +35,16 @@ class PlacementServicer(PlacementServiceServicer):
     @override
     async def Plan(self, request: pb.PlanRequest, context: Context) -> pb.PlanResponse:
         if _is_read(request):
-            await self._turns.wait()
+            await self._read_throttle.wait()
         decoded = decode.plan_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
         return encode.plan_response(await self._service.plan(decoded))
 
     @override
     async def PlanBatch(self, request: pb.PlanBatchRequest, context: Context) -> pb.PlanBatchResponse:
+        # Look no further than the limit of a batch: the decoder refuses a longer one.
         if any(map(_is_read, request.plans[: decode.MAX_BATCH])):
-            await self._turns.wait()
-        pause = ShortSteps(self._deadlines.clock)
+            await self._read_throttle.wait()
+        pause = ShortSteps(self._deadlines.clock)  # lets other tasks run while a large batch is decoded and encoded
         batch = await decode.plan_batch(
             request, pause, identity=caller_of(context), deadline=self._deadlines.until(context)
         )
@@ -66,6 +67,7 @@ class PlacementServicer(PlacementServiceServicer):
 
     @override
     async def GetReservation(self, request: pb.GetReservationRequest, context: Context) -> pb.GetReservationResponse:
+        # This is decoded as a renewal for 0 seconds, which only reads the reservation.
         decoded = decode.renew_question(request, identity=caller_of(context))
         response = pb.GetReservationResponse()
         encode.put_reservation(response.reservation, await self._service.renew(decoded))

@@ -58,5 +58,6 @@ class QueueServicer(QueueServiceServicer):
     def Drive(
         self, request_iterator: AsyncIterator[pb.DriveRequest], context: Context
     ) -> AsyncGenerator[pb.DriveResponse, None]:
+        # `known_caller` is empty for a trusted caller, which has no rate limit.
         session = StreamSession(self._service, self._rules, caller_of(context), has_quota=bool(known_caller()))
-        return session.hold(request_iterator)
+        return session.serve(request_iterator)

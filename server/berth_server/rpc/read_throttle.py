@@ -48,7 +48,7 @@ class ReadThrottle:
 
         Raises PlacementError OVER_LIMIT instead of waiting if iterations are slow or too many reads are waiting.
         """
-        NEXT_STEP.set(self._next_step)
+        NEXT_STEP.set(self._next_step)  # a context variable: what this task awaits between two of its steps
         if self._has_started_a_read:
             if self._last_iteration_seconds > self._late or len(self._waiting) >= self._most:
                 raise self._refusal()
@@ -79,7 +79,7 @@ class ReadThrottle:
         self._last_iteration_seconds = self._now() - began
         while self._waiting:
             turn = self._waiting.popleft()
-            if not turn.done():
+            if not turn.done():  # a cancelled read is done
                 turn.set_result(None)
                 self._begin()
                 return

@@ -43,7 +43,7 @@ _PERMANENT: Final = {Reason.UNAUTHENTICATED, Reason.PERMISSION_DENIED, Reason.IN
 
 
 class _Decided(Frozen):
-    """Implements `ports.Decided`."""
+    """The part of a Plan's result that the driver reads. Implements `ports.Decided`."""
 
     reservation_id: str
 
@@ -83,10 +83,14 @@ class RemotePlacing(Placing):
     async def plan(self, request: PlanRequest) -> _Decided:
         try:
             answer = await self._client.plan(
-                _item(existing(request.item)), attempt_id=request.attempt_id, owner_token=request.owner
+                # A driver plans only items of the cluster, never manifests.
+                _item(existing(request.item)),
+                attempt_id=request.attempt_id,
+                owner_token=request.owner,
             )
         except berth.BerthError as error:
             raise _failure(error) from None
+        # At most one of the two is set. The ID is empty if the item does not fit.
         return _Decided(answer.reserved.id or answer.already_reserved.id)
 
     @override
@@ -100,6 +104,7 @@ class RemotePlacing(Placing):
     @override
     async def reserve_group(self, request: ReserveGroupRequest) -> GroupDecided:
         try:
+            # `brief` leaves out the explanation, which the driver does not read.
             return await self._client.reserve_group(
                 _group(request.what), attempt_id=request.attempt_id, owner_token=request.owner, brief=True
             )
@@ -141,6 +146,7 @@ async def _bind_until_answered(bind: Callable[[], Awaitable[object]]) -> object:
 def _popped(item: queue_pb.PoppedItem, until: float) -> PoppedItem:
     """Convert a popped item or root group from protobuf. `until` is the end of its lease, in monotonic seconds."""
     for kind, root in ((POD_GROUP, item.pod_group), (COMPOSITE_POD_GROUP, item.composite_pod_group)):
+        # Protobuf returns an empty message for a field that is not set.
         if root.uid:
             named = ExistingItem(kind, root.namespace, root.name, root.uid)
             return PoppedItem(item.attempt_id, named, item.attempt, until, is_group=True)

@@ -46,8 +46,8 @@ WRITER: Final = "berth.v1.Writer"  # only a health check name, SERVING on the le
 DRAIN_QUIET: Final = 0.1
 """`drain` ends when no call has arrived for this many seconds."""
 DRAIN_LIMIT: Final = 2.0
-_MINUTE: Final = 60_000
-_PING_TIMEOUT: Final = 20_000
+_MINUTE_MS: Final = 60_000
+_PING_TIMEOUT_MS: Final = 20_000
 
 OPTIONS: Final = (
     ("grpc.so_reuseport", 0),  # else a second server shares the port without an error
@@ -60,12 +60,12 @@ OPTIONS: Final = (
     ("grpc.keepalive_permit_without_calls", 1),
     # Notice a silent caller within 80 s, so that nothing more is evicted for its wait. gRPC waits for the answer to a
     # keepalive ping as long as for any other, which by default is a minute. So both timeouts must be set.
-    ("grpc.keepalive_time_ms", _MINUTE),
-    ("grpc.keepalive_timeout_ms", _PING_TIMEOUT),
-    ("grpc.http2.ping_timeout_ms", _PING_TIMEOUT),
+    ("grpc.keepalive_time_ms", _MINUTE_MS),
+    ("grpc.keepalive_timeout_ms", _PING_TIMEOUT_MS),
+    ("grpc.http2.ping_timeout_ms", _PING_TIMEOUT_MS),
     # Close connections periodically, so that clients find new replicas.
-    ("grpc.max_connection_age_ms", 30 * _MINUTE),
-    ("grpc.max_connection_age_grace_ms", _MINUTE),
+    ("grpc.max_connection_age_ms", 30 * _MINUTE_MS),
+    ("grpc.max_connection_age_grace_ms", _MINUTE_MS),
 )
 
 
@@ -126,6 +126,7 @@ class RpcServer:
         self.guard.drain()
         with suppress(TimeoutError):
             async with asyncio.timeout(DRAIN_LIMIT):
+                # Wait until the count of rejected calls stops growing. -1 is no count, so there is at least one wait.
                 seen = -1
                 while seen != self.guard.turned_away:
                     seen = self.guard.turned_away
@@ -171,12 +172,13 @@ def build_server(
 
     Raises ListenError. All addresses are probed first, so the error usually comes before any port is opened.
     """
-    check_addresses(
-        addresses, authenticated=certificates is not None and (certificates.authenticates or access is not None)
-    )
+    # Callers are authenticated only over TLS: by a client certificate, or by a token that `access` checks.
+    authenticated = certificates is not None and (certificates.authenticates or access is not None)
+    check_addresses(addresses, authenticated=authenticated)
     if health_address is not None:
         check_addresses([health_address], authenticated=True)  # this port exposes no cluster data
     server = grpc.aio.server(options=OPTIONS)
+    # Without a port of their own, probes must reach the health service here, and they have no credentials.
     open_to_all = () if health_address is not None else (health.SERVICE_NAME,)
     admission = CallLimiter(call_limit)
     guard = CallGuard(
@@ -193,10 +195,10 @@ def build_server(
 
         audit = audit_log()
     service = AuditedService(service, audit)
-    rules = StreamRules(admission, guard.pace, guard.turns, metrics, deadlines)
+    rules = StreamRules(admission, guard.rate_limiter, guard.read_throttle, metrics, deadlines)
     # The guard can replace the server here, because generated code only calls its methods that add handlers.
     registrar = cast("grpc.aio.Server", guard)
-    add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines, guard.turns), registrar)
+    add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines, guard.read_throttle), registrar)
     add_GroupServiceServicer_to_server(GroupServicer(service, deadlines), registrar)
     add_InspectionServiceServicer_to_server(InspectionServicer(inspection, deadlines, audit), registrar)
     add_QueueServiceServicer_to_server(QueueServicer(service, inspection, deadlines, rules), registrar)

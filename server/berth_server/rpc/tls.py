@@ -47,7 +47,9 @@ class Certificates:
         self._lock = threading.Lock()
         self._stamp = self._stamps()
         self._logged_error = ""
-        self._content = self._previous = self._read()
+        self._content = self._read()
+        self._previous = self._content
+        """The content before the last change, which other replicas may still serve."""
 
     @property
     def authenticates(self) -> bool:
@@ -55,7 +57,7 @@ class Certificates:
         return self._files.client_ca is not None
 
     def credentials(self) -> grpc.ServerCredentials:
-        """Return the credentials for one TLS port. Ports cannot share them, because each change is reported once."""
+        """Return the credentials for one TLS port. Each port needs its own: `fetch` reports a change only once."""
         served = self._content
 
         def fetch() -> grpc.ServerCertificateConfiguration | None:
@@ -138,7 +140,7 @@ def _name_in(chain: bytes) -> str:
         certificate = x509.load_pem_x509_certificate(chain)
         all_extensions = [extension.value for extension in certificate.extensions]
     except ValueError:
-        return ""  # OpenSSL accepts more than this parser does. Calls are then redirected.
+        return ""  # OpenSSL accepts more than this parser. Without a name, a standby redirects and cannot forward.
     names: list[str] = []
     for extension in all_extensions:
         if isinstance(extension, x509.SubjectAlternativeName):

@@ -340,7 +340,7 @@ async def test_without_tracing_nobody_looks_at_the_metadata(tracer: OtelTracer, 
     registry, call, deadlines = _Registry(), _Call(), CallDeadlines()
     server: Any = registry
     guard: Any = CallGuard(server, CallLimiter(), new_metrics(), deadlines, tracer if traced else None)
-    add_PlacementServiceServicer_to_server(PlacementServicer(FakeService(), deadlines, guard.turns), guard)
+    add_PlacementServiceServicer_to_server(PlacementServicer(FakeService(), deadlines, guard.read_throttle), guard)
     details: Any = SimpleNamespace(method="/berth.v1.PlacementService/Release")
     handler: Any = registry.handlers.service(details)
     response = await handler.unary_unary(pb.ReleaseRequest(reservation_id="r").SerializeToString(), call)

@@ -19,7 +19,7 @@ from berth_server.api.results import PoppedItem
 from berth_server.auth.rate_limiter import BURST, CALLS_PER_SECOND
 from berth_server.objects.access import Right, User
 from berth_server.rpc.deadlines import CallDeadlines
-from berth_server.rpc.stream.session import MAX_CALLS, MAX_REFUSED, PACE_SHARE
+from berth_server.rpc.stream.session import MAX_CALLS, MAX_REFUSED, RATE_SHARE
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.fakes.placement_service import make_reservation
@@ -221,7 +221,7 @@ async def test_a_quota_slows_a_stream_down(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr("berth_server.rpc.stream.session.asyncio.sleep", asleep)
     rights = {("me", Right("create", "reservations")), ("me", Right("list", "candidates"))}
     access = access_control(FakeReviewer({"me": User("me")}, rights), clock, NullLog())
-    at_once = int((BURST - 1) / PACE_SHARE) // MAX_CALLS  # the stream itself is a call, too
+    at_once = int((BURST - 1) / RATE_SHARE) // MAX_CALLS  # the stream itself is a call, too
     async with serving(ANY_PORT, access=access, deadlines=CallDeadlines(clock=clock)) as rig:
         stream: Any = rig.queue.Drive(metadata=(("authorization", "Bearer me"),))
         for count in range(1, at_once + 4):
@@ -230,7 +230,7 @@ async def test_a_quota_slows_a_stream_down(monkeypatch: pytest.MonkeyPatch) -> N
             assert all(each.HasField("plan") for each in await read(stream, MAX_CALLS))
             assert bool(slept) is (count > at_once)
         stream.cancel()
-    assert sum(slept) == pytest.approx(3 * MAX_CALLS * PACE_SHARE / CALLS_PER_SECOND, rel=1)
+    assert sum(slept) == pytest.approx(3 * MAX_CALLS * RATE_SHARE / CALLS_PER_SECOND, rel=1)
 
 
 async def test_drain_refuses_new_calls_and_ends_the_stream(rig: Rig, stream: Any) -> None:

@@ -63,6 +63,7 @@ async def until_quiet(service: PlacementService) -> None:
     """Wait until the queue is idle, for at most QUIET_LIMIT seconds."""
 
     def is_busy() -> bool:
+        # A reservation in PRE_BINDING waits for another component to prepare its claims, which may never happen.
         return not service.queueing.work.is_idle() or any(
             held.state is not State.PRE_BINDING for held in service.reservations
         )
@@ -146,6 +147,7 @@ class Console:
         trees = [group for group in groups if group.pending]
         rows = [await waiting_row(self._service, tree) for tree in trees[:ROWS]]
         self._table(("WAITING GROUP", "MEMBERS", _WHERE_OR_WHY), rows, left_out=len(trees) - len(rows))
+        # The suggested call asks about a Run if there is any, and preferably about a pending one.
         runs = [item for item in items if item.kind == RUN] or items
         waiting = [item for item in runs if item.phase == "Pending"]
         if runs:
@@ -172,6 +174,7 @@ class Console:
         names_by_candidate: dict[tuple[str, str], list[str]] = {}
         for item in items:
             if item.assigned is not None:
+                # The pool of Nodes has no namespace, so the Pods on a Node are shown with their own.
                 place = item.pool.namespace, item.assigned.name
                 names_by_candidate.setdefault(place, []).append(item.name if item.pool.namespace else _key(item))
         rows: list[tuple[str, str, list[str]]] = []
@@ -233,12 +236,20 @@ class Console:
         """Print a table within WIDTH. The last column gets the remaining space, and may hold lists of names."""
         if not rows:
             return
+        # `cut` truncates a text, and `abridged_list` lists the names that fit and counts the rest.
         leading_cells = [[cut(str(cell), _CELL_WIDTH) for cell in row[:-1]] for row in rows]
         space = WIDTH - sum(max(map(len, column)) + len(GAP) for column in zip(head[:-1], *leading_cells, strict=True))
-        last_cells = [abridged_list([cell] if isinstance(cell, str) else cell or ["-"], space) for *_, cell in rows]
+        last_cells = [abridged_list(_names_in(cell), space) for *_, cell in rows]
         for line in Table(head, [[*cells, end] for cells, end in zip(leading_cells, last_cells, strict=True)]).lines():
             self._out(cut(line, WIDTH))
         self._out(f"and {left_out} more\n" if left_out > 0 else "")
+
+
+def _names_in(cell: str | list[str]) -> list[str]:
+    """Return a cell as a list that is not empty."""
+    if isinstance(cell, str):
+        return [cell]
+    return cell or ["-"]
 
 
 def grpcurl_call(item: results.ItemSummary | ExistingItem, target: str, method: str) -> str:
@@ -274,7 +285,7 @@ def news(before: Items, after: Items, clock: str) -> Iterator[str]:
     over = [_key(item) for item in changed if item.phase in _FINISHED_PHASES]
     for what, names in (("placed", placed), ("finished", over)):
         if names:
-            head = f"{'':{len(clock)}}  {what}: "
+            head = f"{' ' * len(clock)}  {what}: "
             yield head + abridged_list(names, WIDTH - len(head))
 
 
@@ -282,7 +293,7 @@ def preemptions(decisions: Sequence[Decision]) -> Iterator[str]:
     """Yield a line for each decision to evict."""
     for decision in decisions:
         if decision.result.preemption is not None and (victims := decision.result.preemption.victims):
-            clock = time.strftime("%H:%M:%S", time.localtime(decision.wall / 1_000_000))
+            clock = time.strftime("%H:%M:%S", time.localtime(decision.wall / 1_000_000))  # `wall` is in microseconds
             head = f"{clock}  {decision.kind} {decision.namespace}/{decision.name} preempts: "
             yield head + abridged_list([f"{victim.namespace}/{victim.name}" for victim in victims], WIDTH - len(head))
 
@@ -316,6 +327,7 @@ def pasteable(program: str) -> str:
     """
     in_venv = Path(sys.executable).parent / program
     on_path = shutil.which(program)
+    # The bare name would not run the virtual environment's copy, so give its path.
     if os.access(in_venv, os.X_OK) and on_path != str(in_venv):
         return shlex.quote(os.path.relpath(in_venv) if in_venv.is_relative_to(Path.cwd()) else str(in_venv))
     return program if on_path else ""

@@ -23,7 +23,7 @@ async def roots(kinds: Kinds, inspector: Inspection) -> list[GroupSummary]:
     """List the root group of every tree. The list is empty if groups are off."""
     groups: list[GroupSummary] = []
     token = ""
-    more = POD_GROUP in kinds.followed
+    more = POD_GROUP in kinds.followed  # whether the server watches PodGroups
     while more:
         page = await inspector.list_groups(ListQuery(page_size=_PAGE, page_token=token))
         groups += [row for row in page.rows if not row.group.parent]
@@ -40,6 +40,7 @@ async def waiting_row(service: PlacementService, row: GroupSummary) -> tuple[str
         plan = await service.plan_group(PlanGroupRequest(GroupRef(group.kind, group.namespace, group.name)))
         root = plan.root
         verdict = plan.message
+        # `root` is the result for the root group. Its nearest miss says what the best rejected domain lacks.
         if root is not None and root.nearest_miss is not None:
             verdict = root.nearest_miss.message
         elif root is not None and plan.outcome is GroupOutcome.FITS:

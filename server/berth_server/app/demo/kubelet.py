@@ -63,11 +63,14 @@ class Kubelet:
         phase = (pod.status.phase if pod.status is not None else None) or "Pending"
         if phase == "Pending" and uid not in self._pod_tasks and (pod.spec.node_name or self._has_gate(pod)):
             ref = ObjectRef(BasePod.kind, pod.metadata.namespace, pod.metadata.name, uid)
-            self._pod_tasks[uid] = task = tasks.create_task(
-                self._run_pod(ref) if pod.spec.node_name else self._ungate(ref)
-            )
-            # Forget the task when it ends, unless a newer task of the same Pod has replaced it.
-            task.add_done_callback(lambda done: self._pod_tasks.get(uid) is done and self._pod_tasks.pop(uid))
+            task = tasks.create_task(self._run_pod(ref) if pod.spec.node_name else self._ungate(ref))
+            self._pod_tasks[uid] = task
+            task.add_done_callback(lambda done: self._forget(uid, done))
+
+    def _forget(self, uid: str, task: asyncio.Task[None]) -> None:
+        """Forget a task that has ended, unless a newer task of the same Pod has replaced it."""
+        if self._pod_tasks.get(uid) is task:
+            del self._pod_tasks[uid]
 
     def _has_gate(self, pod: BasePod) -> bool:
         with suppress(NotFoundError):
@@ -80,7 +83,8 @@ class Kubelet:
             await self._sleep(GATE_DELAY)
             raw = self._store.get(ref)
             raw["spec"]["schedulingGates"] = [gate for gate in raw["spec"].get("schedulingGates") or () if gate != GATE]
-            del self._pod_tasks[ref.uid]  # the Pod may be bound before this task has ended
+            # The Pod may be bound before this task has ended, and `_observe` must then start a task to run it.
+            del self._pod_tasks[ref.uid]
             await self._store.update(raw)
 
     async def _run_pod(self, ref: ObjectRef) -> None:

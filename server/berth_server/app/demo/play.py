@@ -62,7 +62,7 @@ class Play:
         self._clock = clock
         self._duration = duration
         self._sleep = sleep
-        self._lives: dict[str, _Execution] = {}
+        self._executions: dict[str, _Execution] = {}
         """The execution in progress for each Run, by the Run's UID."""
 
     async def run(self) -> None:
@@ -103,6 +103,7 @@ class Play:
                 version = page.version
                 for run in page.resources:
                     self._observe(run, tasks)
+            # If the watch has fallen too far behind, list again.
             with suppress(GoneError):
                 async for event in self._store.watch(Run.kind, version):
                     self._observe(event.resource, tasks)
@@ -113,17 +114,19 @@ class Play:
             return
         uid = run.metadata.uid
         assignment = _assignment_of(run)
-        execution = self._lives.get(uid)
+        execution = self._executions.get(uid)
         if execution is not None and execution.assignment != assignment:
-            self._lives.pop(uid).task.cancel()
+            self._executions.pop(uid).task.cancel()
             execution = None
         if assignment is not None and execution is None:
-            execution = self._lives[uid] = _Execution(assignment, tasks.create_task(self._execute(run, assignment)))
+            execution = _Execution(assignment, tasks.create_task(self._execute(run, assignment)))
+            self._executions[uid] = execution
             execution.task.add_done_callback(lambda task: self._forget(uid, task))
 
     def _forget(self, uid: str, task: asyncio.Task[None]) -> None:
-        if uid in self._lives and self._lives[uid].task is task:
-            del self._lives[uid]
+        """Forget a task that has ended, unless the task of a newer assignment has replaced it."""
+        if uid in self._executions and self._executions[uid].task is task:
+            del self._executions[uid]
 
     async def _execute(self, run: Run, assignment: _Assignment) -> None:
         ref = _ref(run)
@@ -161,6 +164,7 @@ class Play:
 
 
 def _running(status: JSON, now: datetime) -> JSON:
+    # The arguments are the condition's type, status and reason.
     own = OwnCondition("Running", "True", "Started")
     return {"phase": _RUNNING, "startTime": format_time(now), "conditions": _with_own(status, now, own)}
 

@@ -14,6 +14,7 @@ from berth_server.placement.service import PlacementService
 
 WIDTH: Final = 100
 _CAUSES: Final = 6
+"""The most causes of waiting that the screen lists."""
 
 
 async def welcome(
@@ -27,9 +28,11 @@ async def welcome(
     info = await inspector.server_info()
     waiting = await inspector.explain_pending(ExplainPendingRequest())
     target = target_of(addresses)
-    # Most readers come with a Pod, and a Pod that does not fit has the most to explain.
+    # Show first what does not fit, which has the most to explain. Within that, show Pods before Runs: most users know
+    # Pods.
     causes = sorted(waiting.causes, key=lambda cause: (not cause.unschedulable, cause.kind != "Pod"))
-    out(f"Berth serves {info.cluster and info.cluster.name} on {target}. Ctrl-C stops it.\n")
+    cluster_name = info.cluster.name if info.cluster else None
+    out(f"Berth serves {cluster_name} on {target}. Ctrl-C stops it.\n")
     runs = (item for item in service.state.items.values() if item.kind == RUN and item.holds_capacity)
     if placed := [f"{run.namespace}/{run.name} on {run.assigned_name}" for run in runs]:
         head = f"Runs placed ({len(placed)}): "
@@ -45,6 +48,7 @@ async def welcome(
 
 
 def _name(cause: PendingCause) -> str:
+    """Return the first item with this cause, as the arguments of `berth why`."""
     item = cause.items[0]
     return f"{item.kind.lower()}/{item.name} -n {item.namespace}"
 
@@ -52,6 +56,7 @@ def _name(cause: PendingCause) -> str:
 def _suggestions(target: str, example: PendingCause | None) -> Iterator[str]:
     server = "" if target == DEFAULT_TARGET else f" -s {target}"
     yield "Try these in another terminal, in this folder:\n"
+    # `pasteable` gives the command by which a shell finds the program, or "" if it is not installed.
     if berth := pasteable("berth"):
         about_example = [f"why {_name(example)}"] if example else []
         for words in ("why -A", *about_example, "top -A", "ui"):

@@ -59,7 +59,7 @@ class EmbeddedCluster:
     async def delete(self, manifest: Manifest) -> None:
         """Remove an object."""
         ref = self._ref(manifest)
-        version = self._store.version + 1
+        version = self._store.version + 1  # the version that the deletion will get
         with _as_value_errors():
             await self._store.delete(ref)
         await self._wait_for_reaction(ref.kind, version)
@@ -68,11 +68,13 @@ class EmbeddedCluster:
         """Wait until no entry of the scheduling queue is active or in flight, except those that wait for claims."""
         while True:
             await asyncio.sleep(_POLL_SECONDS)
+            # A key that waits for a warm-up is set aside only while caches are filled, so it still counts as work.
             if self._service.queueing.work.is_idle() and not self._service.cycle.warm_ups.is_busy:
                 return
 
     async def _wait_for_reaction(self, kind: str, version: int) -> None:
         """Wait until the server has seen `version` of a kind and, with a driver, has placed what now fits."""
+        # After `patience` seconds without that version, the kind is listed again.
         await self._service.ingest.catch_up(kind, version, patience=1.0)
         if self._driver:
             await self._settle()
@@ -80,13 +82,13 @@ class EmbeddedCluster:
     async def _settle(self) -> None:
         """Retry the entries that are in backoff without waiting, until a round of retries changes nothing."""
         service = self._service
-        generation = -1
+        generation = -1  # no state has this generation, so there is at least one round
         while generation != service.state.generation:
             generation = service.state.generation
             service.run_due_timers()
             for row in [row for row in service.queue.rows() if row.state is KeyState.BACKOFF]:
                 service.queue.activate(row.key.uid, service.clock.monotonic(), reset=True)
-            await service.drain()
+            await service.drain()  # waits for the writes in flight
             await self.until_idle()
 
     def _ref(self, manifest: Manifest) -> ObjectRef:

@@ -63,8 +63,10 @@ def restored_parts(
             # default.
             given = replace(given, profiles=_overlaid(header.config.profiles, given.profiles[1:]))
         parts = _parts(header, given, StoppedClock(header.wall, header.monotonic), log)
+        # Creating a `Restored` loads the dump's state into the service.
         Restored(parts.service, _marked(dump, parts.service.kinds) if given else dump)
     if header.redacted:
+        # Every answer about a manifest gets this caveat.
         parts.service.reader.manifest_caveats = (_REDACTED,)
         note("this dump is redacted; for -l and for manifests, take one with `berth dump --no-redact`")
     for line in _plugin_notes(dump, parts.service):
@@ -99,14 +101,14 @@ def _marked(dump: Dump, kinds: Kinds) -> Dump:
     def marked(value: Any) -> Any:
         return kinds.of(value).decoding.kept.marked(value) if isinstance(value, Item) else value
 
-    journal = [(*entry[:3], marked(entry[3])) for entry in dump.journal]
+    journal = [(generation, table, key, marked(replaced)) for generation, table, key, replaced in dump.journal]
     return replace(dump, items=[marked(item) for item in dump.items], journal=journal)
 
 
 def _plugin_notes(dump: Dump, service: PlacementService) -> Iterator[str]:
     """Yield a warning for each custom plugin that reads something that the dump does not have."""
     header = dump.header
-    # Redaction keeps the labels of Nodes, and drops those of Runtime Pods.
+    # Redaction keeps the labels of Nodes, and drops those of Runtime Pods: the candidates that have a namespace.
     unlabelled_kinds = {candidate.pool.kind for candidate, _ in dump.candidates if candidate.namespace}
     plugins_without_labels = {
         name
@@ -117,9 +119,8 @@ def _plugin_notes(dump: Dump, service: PlacementService) -> Iterator[str]:
     dumped = [plugin for profile in header.config.profiles for plugin in profile.plugins]
     for name, reads in reads_in(service.reader.engines):
         annotations = reads.item_annotations or reads.candidate_annotations
-        if header.redacted and (
-            annotations or reads.item_labels or (reads.candidate_labels and name in plugins_without_labels)
-        ):
+        reads_hidden_labels = reads.item_labels or (reads.candidate_labels and name in plugins_without_labels)
+        if header.redacted and (annotations or reads_hidden_labels):
             yield f"plugin {name} reads labels or annotations that this dump hides; use `berth dump --no-redact`"
         elif annotations and all(plugin.name != name for plugin in dumped):
             yield f"plugin {name} reads annotations, and this dump has only those that its server's plugins read"
@@ -154,7 +155,7 @@ def _load(source: str) -> Dump:
     file = next(files(source, getattr(sys.stdin, "buffer", None)))
     if isinstance(file, Fault):
         raise StartError(str(file))
-    if file.is_member:
+    if file.is_member:  # the file was found inside `source`
         raise DumpError("is a folder or an archive; give the file that `berth dump` wrote")
     return read(file.data, RECORDS)
 
@@ -178,9 +179,10 @@ def _reading(source: str) -> Iterator[None]:
 
 def _parts(header: Header, given: Config | None, clock: StoppedClock, log: Log) -> Parts:
     """Build an empty service with the dump's configuration, and the profiles and preemption of `given`."""
-    settings = Settings(cluster="-")
+    settings = Settings(cluster="-")  # the defaults for a cluster from files; standard input is not read
     config = header.config
     if given is not None:
+        # If the user's file leaves preemption at its defaults, the dump's settings stay.
         preemption = config.preemption if given.preemption == PreemptionConfig() else given.preemption
         config = replace(config, profiles=given.profiles, preemption=preemption)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
@@ -198,6 +200,7 @@ def _parts(header: Header, given: Config | None, clock: StoppedClock, log: Log) 
         log=log,
         jitter=lambda: 0.0,
         replica=Replica(header.instance),
+        # `as_of` is set if the dumped server's own clock was stopped.
         frozen_at=header.as_of or header.wall,
         preemption=replace(config.preemption, enabled=False),
     )

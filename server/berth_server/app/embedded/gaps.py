@@ -60,11 +60,12 @@ _EFFECTS: Final = {
     "CompositePodGroup": "members of groups appear to wait for their group",
 }
 """By kind, the end of a warning: how the answer suffers without that resource."""
-_BLIND: Final = (
+_BLIND_WARNING: Final = (
     "you may not list {missing}, so this shows only gates, claims, quotas and what the scheduler reports."
     " With those rights, Berth would name the Node, taint or resource at fault, and what would help"
 )
 _FIX: Final = "ask for the right to list them, or call a Berth server with --server"
+"""The end of an error about a missing right."""
 
 
 class GapError(Exception):
@@ -99,6 +100,7 @@ class Gaps:
         return self._warnings_of_placement()
 
     def _warnings_of_lists(self) -> list[str]:
+        """Return the warnings for a command that only lists objects. A list of groups also counts their members."""
         followed = [self._kinds.followed[_LISTS[subject]] for subject in self._subjects]
         if "groups" in self._subjects:
             followed += [*self._group_resources(), *(self._kinds.followed[kind.name] for kind in self._kinds)]
@@ -109,15 +111,18 @@ class Gaps:
         subjects = self._subjects
         served = [kind.name for kind in self._kinds if self._listed[kind.name].absent is not Absence.NOT_SERVED]
         asked = served if not subjects or _MEMBERS in subjects else [name for name in served if name in subjects]
+        # For each kind of item, why it cannot be placed, or "" if it can.
         problems = {name: self._problem(name) for name in asked if name in self._affecting}
         if all(problems.values()):
             raise GapError(self._problem(_POD))
         readable = [name for name, problem in problems.items() if not problem]
+        # `decoding.follows` has all resources that the placement of a kind reads.
         usable = [followed for name in readable for followed in self._kinds[name].decoding.follows]
         wrong = [f"what is shown of {name}s may be wrong: {problem}" for name, problem in problems.items() if problem]
+        # `is_blind`: the user may list Pods, but cannot see what is free on the Nodes.
         if self.is_blind and _POD in asked:
             # Such a user lacks nearly every right outside the namespace, and one line says what that means.
-            return [_BLIND.format(missing=" or ".join(self._missing(_POD))), *wrong]
+            return [_BLIND_WARNING.format(missing=" or ".join(self._missing(_POD))), *wrong]
         usable += self._group_resources()
         return [*wrong, *self._incomplete(usable), *self._confined(usable)]
 
@@ -138,6 +143,7 @@ class Gaps:
             return failure
         if subject in _LISTS:
             return f"you may not list {resource}: {_FIX}" if self._listed[kind].absent else ""
+        # A user who cannot see what is free on the Nodes gets a warning instead of this error.
         missing = () if kind == _POD and self.is_blind else self._missing(kind)
         return f"you may not list {' or '.join(missing)}: {_PURPOSES[kind]}; {_FIX}" if missing else ""
 
@@ -148,6 +154,7 @@ class Gaps:
             listed = self._listed[followed.kind]
             if followed.role in (Role.ITEM, Role.CANDIDATE) and listed.absent:
                 missing.append(followed.api.resource)
+            # The Pods of one namespace do not show how full a Node is.
             elif kind == followed.kind == _POD and listed.namespace:
                 missing.append(f"{followed.api.resource} outside namespace {listed.namespace}")
         return missing
@@ -184,6 +191,7 @@ class Gaps:
             yield f"you may list {', '.join(confined)} only in namespace {namespace}, so other namespaces appear empty"
 
     def _group_resources(self) -> list[Followed]:
+        """Return the resources of groups: those of Kubernetes, and the PodGroups of other projects, such as Volcano."""
         return [
             followed
             for followed in self._kinds.followed.values()

@@ -149,6 +149,7 @@ class _HelmUpgrade:
             if has_new_schema or self._release.version == 1:  # an install creates the chart's crds/ first
                 return TriedObject(manifest, note="the CRD is not installed yet")
             return TriedObject(manifest, refusal=f"the cluster has no such kind in {manifest['apiVersion']}")
+        # A path that ends in a slash has no name. The annotation HOOK makes an object a hook.
         if path.endswith("/") and _annotation(manifest, HOOK) and _deletes_namesake(manifest):
             problem = "Helm first deletes a hook by its name, and this one has only a generateName"
             return TriedObject(manifest, refusal=f"{problem}; give it metadata.name")
@@ -159,6 +160,7 @@ class _HelmUpgrade:
             tried = await self._replace_hook(path, manifest, live)
         else:
             tried = await self._update(path, manifest, live)
+        # The dry run used the present CRD, but Helm will have replaced that CRD by then.
         if tried.refusal and has_new_schema:
             return TriedObject(manifest, doubt=f"with its present CRD, {tried.refusal}")
         if has_new_schema and tried.doubt:  # the new CRD may know the fields that the present one drops
@@ -184,6 +186,7 @@ class _HelmUpgrade:
                 # A policy or a missing right lasts. A quota may allow it once the old hook is gone.
                 return TriedObject(manifest, doubt=f"while the old hook exists, {_refusal(answer, manifest)}")
             return _if_valid(answer, manifest, _excuse(answer, manifest))
+        # Helm does not delete the namesake first. An apply may succeed all the same, but a failed Job stays failed.
         has_failed = any(text(condition, "type") == "Failed" for condition in sequence(live, "status", "conditions"))
         tried = _outcome(await self._send_new(path, manifest), manifest, live)
         if tried.refusal or has_failed:
@@ -194,18 +197,21 @@ class _HelmUpgrade:
     async def _validate(self, path: str, stand_in: JSON) -> Response:
         """Check a new object whose name may be taken. The API server validates it before it looks at the name."""
         answer = await self._send_new(path, stand_in)
+        # A server-side apply merges the object with its namesake, so it may be the merged object that was accepted, or
+        # refused with 422. A create checks the new object alone.
         if answer.code == HTTPStatus.UNPROCESSABLE_ENTITY or answer.code not in _INVALID:
-            answer = await self._client.create(path, stand_in)  # an apply has merged it with its namesake
+            answer = await self._client.create(path, stand_in)
         return answer
 
     async def _send_new(self, path: str, manifest: JSON) -> Response:
-        if self._release.is_server_side and not path.endswith("/"):
+        if self._release.is_server_side and not path.endswith("/"):  # an apply needs a name
             return await self._client.apply(path, manifest, force=self._force)
         return await self._client.create(path, manifest)
 
     async def _update(self, path: str, manifest: JSON, live: JSON) -> TriedObject:
         if self._release.is_server_side:
             return _outcome(await self._client.apply(path, manifest, force=self._force), manifest, live)
+        # An object that the last revision lacks is compared with itself, so the patch deletes no field.
         previous = self._previous.get(self._key(manifest), manifest)
         try:
             answer = await self._client.patch(path, previous, manifest, live)
@@ -221,7 +227,7 @@ class _HelmUpgrade:
         return not self._changed.keys().isdisjoint(_ADMITTED_BY.get(manifest["kind"], ()))
 
     def _creates_namespace(self, name: str) -> bool:
-        if self._release.version == 1 and name == self._release.namespace:  # with --create-namespace
+        if self._release.version == 1 and name == self._release.namespace:  # an install, with --create-namespace
             return True
         return any(text(namespace, "metadata", "name") == name for namespace in self._changed.get("Namespace", ()))
 
@@ -242,7 +248,7 @@ def _with_warnings(tried: TriedObject, answer: Response) -> TriedObject:
     for warning in warnings_of(answer):
         if warning.startswith("unknown field"):
             tried = tried.doubting(f"the API server drops the {warning}")
-        elif tried.body["kind"] != "Secret":  # a policy's warning may quote it
+        elif tried.body["kind"] != "Secret":  # a policy's warning may quote the Secret's data
             tried = replace(tried, remarks=(*tried.remarks, warning))
     return tried
 
@@ -306,7 +312,8 @@ def _outcome(answer: Response, manifest: JSON, live: JSON) -> TriedObject:
     is_unchanged = all(stored.get(key) == live.get(key) for key in {*stored, *live} - {"metadata", "status"})
     stored.pop("status", None)
     stored["metadata"].pop("managedFields", None)
-    # In a manifest, this annotation asks for a restart. Here it is left from an earlier one.
+    # A simulation takes the annotation of `kubectl rollout restart` as a request to restart. If the live object has the
+    # same value, it is left from an earlier restart, so remove it.
     template_annotations = ("spec", "template", "metadata", "annotations")
     if get(stored, *template_annotations, RESTARTED) == get(live, *template_annotations, RESTARTED):
         mapping(stored, *template_annotations).pop(RESTARTED, None)

@@ -28,6 +28,7 @@ def without_old_defaults(pod: JSON, sent: JSON, returned: JSON, changes: Sequenc
     result = deepcopy(returned)
     if not _restore_classes(result["spec"], pod["spec"], sent["spec"]):
         return None
+    # Each change is an object of the release: `body` is its new version, and `live` the one in the cluster now.
     for change in changes:
         kind = change.body["kind"]
         name = text(change.body, "metadata", "name")
@@ -35,10 +36,12 @@ def without_old_defaults(pod: JSON, sent: JSON, returned: JSON, changes: Sequenc
             if not _remove_old_resources(result, sent, change):
                 return None
         elif kind == "PriorityClass" and not text(pod, "spec", "priorityClassName"):
+            # The Pod has got this class only because it is the cluster's default today.
             if get(change.live, "globalDefault") and text(result, "spec", "priorityClassName") == name:
                 del result["spec"]["priorityClassName"]
         elif kind == "RuntimeClass" and text(result, "spec", "runtimeClassName") == name:
-            # The old class has merged its node selector and its tolerations with those of the webhooks.
+            # The old class's node selector and tolerations are now mixed with what webhooks have added. If the release
+            # changes them, they cannot be taken out again.
             old_rules = mapping(change.live, "scheduling")
             if old_rules not in ({}, mapping(change.body, "scheduling")):
                 return None
@@ -51,6 +54,7 @@ def _restore_classes(result: JSON, wanted: JSON, sent: JSON) -> bool:
         if sent.get(field) == wanted.get(field):
             continue
         is_chosen_by_admission = text(result, field) != text(sent, field)
+        # A stand-in RuntimeClass has left its own settings in the Pod.
         has_other_runtime = field == "runtimeClassName" and text(sent, field)
         if is_chosen_by_admission or has_other_runtime:
             return False
@@ -72,10 +76,11 @@ def _remove_old_resources(result: JSON, sent: JSON, limit_range: TriedObject) ->
             if name in sent_containers:
                 # A request without a value takes that of the limit, before any LimitRange is asked.
                 if any(resource in mapping(sent_containers[name], "resources", stated) for stated in (part, "limits")):
-                    continue
+                    continue  # the value is the Pod's own
                 if values.get(resource) != old:
-                    return False
+                    return False  # the value is neither the Pod's nor the old default
                 values.pop(resource, None)
+            # A webhook has injected this container, so only the annotation tells whether its value is a default.
             elif (name, part, resource) in defaulted and values.get(resource) == old:
                 values.pop(resource, None)
     return True

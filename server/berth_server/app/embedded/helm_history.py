@@ -24,6 +24,7 @@ async def last_revision(client: DryRunClient, release: HelmRelease, cluster: str
     `cluster` names the cluster for messages. Raises StartError if its history is not the one that Helm saw, as when
     only Helm was given `--kube-context`.
     """
+    # `release` is from Helm's dry run, so its version is the revision that Helm would create.
     is_install = release.version == 1
     if os.environ.get("HELM_DRIVER", "") not in ("", "secret", "secrets"):
         if is_install:

@@ -69,6 +69,7 @@ class PodChecks:
     async def _check(self, tried: TriedObject, changes: list[TriedObject]) -> TriedObject:
         """Check one object of the release and, if the object gets new Pods, one of those Pods."""
         namespace = tried.namespace or self._namespace
+        # Add a doubt if the release relabels the namespace, and so turns on a rule that the dry run did not meet.
         object_only = await self._unchecked.with_new_labels(tried, namespace, None, changes)
         if not tried.creates_pods:
             return object_only
@@ -77,9 +78,11 @@ class PodChecks:
         checked = await self._with_missing_configuration(checked)
         if rule := self._new_rule(namespace, changes):
             checked = checked.doubting(f"a dry run cannot check its Pods against the release's change to {rule}")
-        # A bare Pod has had its dry run. But no Pod came back if that stopped at a new ServiceAccount, which left a
-        # note, or at the name of an earlier hook.
-        if tried.body["kind"] != "Pod" or tried.note or tried.live:
+        # A bare Pod has had its dry run as an object of the release. It needs another if no admitted Pod came back: the
+        # dry run stopped at a new ServiceAccount, which left a note, or at the name of an earlier hook, which is
+        # `live`.
+        is_admitted_already = tried.body["kind"] == "Pod" and not tried.note and not tried.live
+        if not is_admitted_already:
             checked = await self._try_pod(checked, pod, changes)
         has_problem = checked.refusal or checked.doubt != object_only.doubt
         if has_problem and tried.body["kind"] == "DaemonSet" and await self._selects_no_node(pod):
@@ -97,7 +100,7 @@ class PodChecks:
 
         A pre-upgrade hook sees only the hooks before it. Any other controller retries until Helm has applied all.
         """
-        is_pre_upgrade_hook = "pre-upgrade" in self._tried[position].events
+        is_pre_upgrade_hook = "pre-upgrade" in self._tried[position].events  # Helm's hook events
         visible = self._tried[:position] if is_pre_upgrade_hook else self._tried
         return list(filter(_is_change, visible))
 
@@ -190,11 +193,13 @@ class PodChecks:
                 retried = await self._send(_without_resources(pod))
                 if retried.code in _REFUSED and _POD_SECURITY in _message(retried):
                     return await self._with_refusal(workload, pod, retried, changes, is_stand_in=is_stand_in)
+                # The retry got past Pod Security, so that stage is no longer unknown.
                 if retried.code not in _REFUSED or _stage_of(_message(retried), changes) > AdmissionStage.POD_SECURITY:
                     hidden_stages.remove(AdmissionStage.POD_SECURITY)
             lifted = replace(workload, note=f"until the upgrade has changed {lifting_title}, {problem}")
             gap = "a refusal that the upgrade lifts hides what other webhooks and policies do with its Pods"
             return await self._unchecked.report(lifted, pod, changes, gap, hidden_stages)
+        # A policy may have refused only the stand-in. Pod Security would refuse the real Pod too.
         if is_stand_in and _POD_SECURITY not in message:
             return workload.doubting(f"without the release's new ServiceAccount or class, {problem}")
         # Only a doubt: the webhook may just be unreachable for now, or the upgrade succeeds without these Pods.
@@ -220,6 +225,7 @@ class PodChecks:
         """Return the title of the object whose change may lift a refusal, or "" if the refusal lasts."""
         namespace = pod["metadata"]["namespace"]
         switched = await self._unchecked.switched(pod, changes)
+        # The namespace's new labels may turn on a rule that repairs the Pod, or turn off the rule that refused it.
         may_be_repaired = any(rule.stage is AdmissionStage.MUTATION for rule in switched.on)
         if may_be_repaired or any(rule.mention in message for rule in switched.off):
             return f"Namespace {namespace}"
@@ -228,6 +234,8 @@ class PodChecks:
     def _fix(self, workload: TriedObject, refusal: str, namespace: str) -> str:
         """Return what helps against a lasting refusal. For a pre-upgrade hook, the help may just come too late."""
         for change in filter(_is_change, self._tried):
+            # The Pod was refused either for lack of a new ServiceAccount or class, or by an object that the release
+            # changes.
             is_missing = change.is_new and change.body["kind"] in NAMED_BY and _POD_SECURITY not in refusal
             is_named = text(change.body, "metadata", "name") in refusal and needs(workload.body, change.body, namespace)
             if (is_missing and is_named) or _may_lift(change, refusal, namespace):
@@ -303,7 +311,7 @@ def _is_awaited(workload: TriedObject) -> bool:
 
     It does not if no Pod is replaced, as with the strategy OnDelete or a partition that covers all replicas.
     """
-    if workload.events:
+    if workload.events:  # a hook
         return text(workload.body, "kind") in ("Job", "Pod")  # Helm waits for no other hook
     strategy = mapping(workload.body, "spec", "updateStrategy")
     keeps_all_pods = (get(strategy, "rollingUpdate", "partition") or 0) >= pod_count(workload.body)
@@ -348,6 +356,7 @@ def _matches_pods(body: JSON) -> bool:
     rules = [*sequence(body, "spec", "matchConstraints", "resourceRules")]
     for webhook in sequence(body, "webhooks"):
         rules += sequence(webhook, "rules")
+    # Pods are in the core API group, whose name is "".
     of_core_group = [rule for rule in rules if {"", "*"} & set(sequence(rule, "apiGroups"))]
     return any({"pods", "*", "*/*"} & set(sequence(rule, "resources")) for rule in of_core_group)
 
@@ -368,7 +377,8 @@ def _first_pod(workload: JSON, namespace: str) -> JSON:
     if workload["kind"] == "Pod":
         return workload | {"metadata": _labels_and_annotations(workload) | naming}
     owner = workload | {"metadata": {"name": name, "namespace": namespace}}
-    pod = template.numbered(template.pod_of(owner, "", template.no_complaint), owner, 0)[0]
+    common_part = template.pod_of(owner, field="", complain=template.no_complaint)
+    pod, *_claims = template.numbered(common_part, owner, index=0)
     (controller,) = pod["metadata"]["ownerReferences"]
     reference = {key: controller[key] for key in ("apiVersion", "kind", "name", "controller")}
     reference["uid"] = text(workload, "metadata", "uid") or "00000000-0000-0000-0000-000000000000"
@@ -385,6 +395,7 @@ def _without_new_objects(pod: JSON, workload: TriedObject, created: set[str]) ->
     for kind, field in NAMED_BY.items():
         if f"{kind} {spec.get(field)}" in created:
             spec[field] = get(template_of(workload.live), "spec", field)
+            # The present one does not exist yet either.
             if f"{kind} {spec[field]}" in created:
                 spec[field] = None
             if kind == "ServiceAccount":

@@ -50,6 +50,7 @@ class Rule(Frozen):
     """One webhook, or one policy with one of its bindings."""
 
     title: str
+    """The rule's name for Berth's messages, such as `webhook a.example.com`."""
     mention: str
     """The text by which the API server names the rule in a refusal."""
     stage: AdmissionStage
@@ -79,6 +80,7 @@ class Rule(Frozen):
         if applies_now != self.applies(write, old_labels):
             return True
         changed = [key for key in old_labels | new_labels if old_labels.get(key) != new_labels.get(key)]
+        # The CEL of a policy reads the namespace through the variable `namespaceObject`.
         reads_namespace = applies_now and "namespaceObject" in self.expressions
         return reads_namespace and any(key in self.expressions for key in changed)
 
@@ -92,6 +94,7 @@ class ClusterRules:
     def __init__(self, client: DryRunClient) -> None:
         self._client = client
         self._objects: dict[tuple[str, str], JSON] | None = None
+        """The webhook configurations, policies and bindings by kind and name, or None until they are listed."""
         self._forbidden: list[str] = []
         """The kinds that the account may not list."""
 
@@ -126,7 +129,7 @@ class ClusterRules:
             if listed is None:
                 self._forbidden.append(kind)
                 return []
-            if listed:
+            if listed:  # empty if this version is not served
                 return sequence(listed, "items")
         return []
 
@@ -146,7 +149,7 @@ def _rules_of(objects: dict[tuple[str, str], JSON]) -> Iterator[Rule]:
             if resource_rules := sequence(webhook, "rules"):
                 name = text(webhook, "name")
                 yield Rule(f"webhook {name}", f'"{name}"', stage, [webhook | {"resourceRules": resource_rules}])
-        # A policy has no effect without a binding, and one that only warns or audits refuses nothing.
+        # A policy has no effect without a binding. A validating binding that only warns or audits refuses nothing.
         if kind.endswith("Binding") and (is_mutating or "Deny" in sequence(body, "spec", "validationActions")):
             name = text(body, "spec", "policyName")
             if policy := objects.get((kind.removesuffix("Binding"), name)):

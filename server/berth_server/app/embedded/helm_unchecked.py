@@ -29,7 +29,7 @@ class Unchecked:
     """Adds the gaps to the objects of a release. The methods raise KubeError.
 
     Their parameter `changes` has the objects that Helm will have created, changed or deleted by the time of the
-    request.
+    request. `ClusterRules.after(changes)` gives the rules at that time, so `after(())` gives the rules of today.
     """
 
     def __init__(self, client: DryRunClient) -> None:
@@ -52,6 +52,7 @@ class Unchecked:
             titles.append(f"the Pod Security level {level}")
         if titles:
             return workload.doubting(f"{gap}; that concerns {_listed(titles)}")
+        # No rule is known to apply, but one may be among the resources that the account may not list.
         unlisted = self._rules.unlisted(stages)
         if AdmissionStage.POD_SECURITY in stages and labels is None:
             unlisted.append("namespaces")
@@ -126,8 +127,9 @@ class Unchecked:
         path = await self._client.path_of(tried.body, namespace)
         if tried.body["kind"] == "Namespace" or "/namespaces/" not in path:
             return []
-        resource = path.split("/")[-2]
-        return [Write(tried.body, resource, "UPDATE" if tried.live and not tried.events else "CREATE")]
+        *_, resource, _name = path.split("/")
+        is_hook = bool(tried.events)  # Helm creates a hook anew, even if it exists
+        return [Write(tried.body, resource, "UPDATE" if tried.live and not is_hook else "CREATE")]
 
     async def _labels(self, name: str, changes: Sequence[TriedObject]) -> JSON | None:
         """Return the labels that a namespace will have, or None without the right to know."""
@@ -138,7 +140,9 @@ class Unchecked:
         if listed is None:
             return None
         found = sequence(listed, "items")
-        return _labels_of(found[0]) if found else {_NAME_LABEL: name, "name": name}  # as with --create-namespace
+        if found:
+            return _labels_of(found[0])
+        return {_NAME_LABEL: name, "name": name}  # the labels that Helm's --create-namespace will give it
 
 
 def _relabelled(name: str, changes: Sequence[TriedObject]) -> TriedObject | None:

@@ -98,7 +98,7 @@ async def serving(
         total += objects
         progress(f"listing the cluster: {total:,} objects")
 
-    progress("")  # an exec plugin may prompt on the terminal
+    progress("")  # clears the status line, because an exec plugin may prompt on the terminal
     question = Question.of(subjects, namespace)
     async with AsyncExitStack() as stack:
         try:
@@ -106,12 +106,13 @@ async def serving(
             connection = await stack.enter_async_context(unopened)
             progress(f"connecting to {connection.server}")
             as_of = await _server_time(connection)
+            # `routing_doubt` is a warning if it is unknown whether a policy routes new Pods to Berth.
             config, routing_doubt = await with_routing(given, connection)
             config = replace(config, groups=await _served_groups(connection))
             connection.accepts_gzip = await _is_far(connection)
             kinds = Kinds(kinds_of(_SETTINGS, config), groups_of(_SETTINGS, config))
             lister = Lister(connection, Scheme(kinds.followed, kinds.decoder), namespace, seconds, count)
-            count(0)
+            count(0)  # shows the status line before the first page arrives
             store, parts = await _start(question, lister, config, as_of, stack)
             service = parts.service
             server = await stack.enter_async_context(listening(parts, grace=1.0))
@@ -125,10 +126,12 @@ async def serving(
             raise StartError(f"cannot read the cluster of {source}: {error}; {fix}") from None
         progress(f"evaluating {total:,} objects")
         warnings += filter_warnings(service.reader.engines)
-        # Most users may not list policies. That matters only on a cluster where Berth schedules workloads.
+        # Most users may not list policies. So warn only if the question is not about particular objects, and some
+        # workload's Pod has one of Berth's scheduler names.
         scheduled = (item.scheduler for item in service.state.items.values() if item.owners)
         if routing_doubt and not question.names and not set(config.pods.scheduler_names).isdisjoint(scheduled):
             warnings.append(routing_doubt)
+        # The user cannot see what is free on the Nodes. Record that in the state, so that no answer relies on them.
         if gaps.is_blind:
             mark_absence(service.state, POD, CANDIDATES, Absence.FORBIDDEN)
         await server.set_synced(synced=True)
@@ -151,6 +154,7 @@ async def _start(
         stack.push_async_callback(parts.service.drain)
         return parts
 
+    # A question about particular objects can often be answered from their namespace alone.
     if question.names:
         parts = new_parts()
         if await question.read_namespace(store, parts.service):

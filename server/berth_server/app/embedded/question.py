@@ -71,7 +71,11 @@ class Question(Frozen):
 
     def needs_cluster(self, store: SnapshotStore, state: ClusterState) -> bool:
         """Whether the answer may depend on what is free on the candidates."""
-        if not self.names or store.listed[POD].absent or self._names_group(state):
+        if not self.names:
+            return True  # the question is not about particular objects
+        if store.listed[POD].absent:
+            return True  # without the Pods, nothing shows that they are all bound
+        if self._names_group(state):
             return True
         return any(map(is_waiting, self._asked(state)))
 
@@ -82,6 +86,7 @@ class Question(Frozen):
         kinds = {POD, NODE}
         asked = self._asked(state)
         for kind, name in self.names:
+            # The question is about everything, or about a name that no item has. Any workload or Run may be meant.
             if kind == _ANY and (name == _ANY or not asked):
                 kinds.update(_CONTROLLERS.values(), [RUN])
             elif kind in _CONTROLLERS:
@@ -91,9 +96,9 @@ class Question(Frozen):
         lowest_priority = min((item.priority for item in state.items.values()), default=0)
         for item in filter(is_waiting, asked):
             kinds.update(_claimed(item) if item.kind == POD else _RUNS)
-            if item.group or item.declaration:
+            if item.group or item.declaration:  # the item is in a group, or declares a gang
                 kinds.update(_GROUPS, [JOBS.kind])
-            # Budgets matter only for an item that may preempt.
+            # Budgets matter only for an item that may preempt. A member preempts with its group's priority.
             if item.group or item.priority > lowest_priority:
                 kinds.add("PodDisruptionBudget")
         return kinds
@@ -112,15 +117,18 @@ class Question(Frozen):
             return False
         # List the namespace in question and kube-system, which together show whether the former exists.
         await _relist(store, service, [Namespace.kind], ListScope(names={self.namespace, "kube-system"}))
+        # The Node of a Pod that is not ready may be the cause.
         nodes = {pod.assigned_name for pod in self._asked(state) if has_trouble(pod) and pod.assigned}
         if 0 < len(nodes) <= _MAX_NAMED_NODES:
             await _relist(store, service, [NODE], ListScope(names=nodes))
         # Two cases need all Nodes. If no Node is listed so far, a missing Node would not count as gone. And the answer
         # about a DaemonSet counts the Nodes that the DaemonSet leaves out.
-        daemons = [
+        daemon_keys = [
             (POD, DaemonSet.kind, self.namespace, name) for kind, name in self.names if kind in (_ANY, "daemonset")
         ]
-        if (nodes and not service.ingest.views[NODE].held) or any(key in state.related for key in daemons):
+        lacks_all_nodes = bool(nodes) and not service.ingest.views[NODE].held
+        names_daemon_set = any(key in state.related for key in daemon_keys)
+        if lacks_all_nodes or names_daemon_set:
             await _relist(store, service, [NODE])
         return True
 
@@ -135,6 +143,7 @@ class Question(Frozen):
     def _asked(self, state: ClusterState) -> list[Item]:
         """Return the items in question: those that are named, and those of a named owner."""
         local = (item for item in state.items.values() if item.namespace == self.namespace)
+        # A custom kind is one whose Pods need not name it as their owner.
         if any(kind != _ANY and is_custom(kind) for kind, _ in self.names):
             # The Pods of a RayJob name only its RayCluster, so any Pod with an owner may be meant.
             return [item for item in local if item.owners or self._is_named(f"{item.kind}/{item.name}")]
@@ -169,10 +178,12 @@ class Question(Frozen):
         uids = [state.item_uids.get((POD, self.namespace, name)) for _, name in self.names]
         asked = [state.items[uid] for uid in uids if uid is not None]
         # All deferred kinds are needed, unless every name is that of an unbound Pod outside any group.
-        if not deferred or len(asked) < len(uids) or any(pod.group or pod.declaration or pod.assigned for pod in asked):
+        are_all_pods = len(asked) == len(uids)
+        if not deferred or not are_all_pods or any(pod.group or pod.declaration or pod.assigned for pod in asked):
             return list(deferred)
-        # A group that is evicted as a whole may have Runs as members. Jobs say which Pods a declared gang has.
+        # A name without a kind may also be a Run's, and a group that is evicted as a whole may have Runs as members.
         needed = set(_RUNS if len(state.groups) or any(kind == _ANY for kind, _ in self.names) else ())
+        # Only a declared gang has a `source`. Jobs say which Pods such a gang has.
         if any(group.source for group in state.groups):
             needed.add(JOBS.kind)
         for pod in _evaluated(asked, state):

@@ -22,6 +22,7 @@ from berth_server.objects.template import at
 
 POLICIES: Final = Api("MutatingAdmissionPolicy", "admissionregistration.k8s.io", "v1", "mutatingadmissionpolicies")
 _LABEL: Final = "berth.dev/routing"
+"""The label by which the chart's policy is found."""
 _ANNOTATION: Final = "berth.dev/config"
 _ASSUMED: Final = "so answers assume that no new Pod is routed to Berth; if some are, pass the server's --config"
 
@@ -43,10 +44,12 @@ async def with_routing(given: Config, connection: Connection) -> tuple[Config, s
         return given, ""
     if len(policies) > 1:
         return given, f"several {POLICIES.plural} have the label {_LABEL}, {_ASSUMED}"
-    annotations = at(decode_served(msgspec.json.Decoder(), policies[0]), "metadata", "annotations")
+    policy = decode_served(msgspec.json.Decoder(), policies[0])
+    annotations = at(policy, "metadata", "annotations")  # empty if the policy has none
     try:
         installed = parse_config(annotations[_ANNOTATION])
     except (KeyError, ConfigError):
         return given, f"this version cannot read the annotation {_ANNOTATION} of the routing policy, {_ASSUMED}"
+    # Settings that equal the defaults mean that the user has set none.
     preemption = installed.preemption if given.preemption == PreemptionConfig() else given.preemption
     return replace(given, pods=installed.pods, preemption=preemption), ""

@@ -57,7 +57,7 @@ async def serving(
     )
     parts, lacking = _build((cluster, *more), config, scheduler_config, reporter, driver=driver)
     tasks: list[asyncio.Task[None]] = []
-    placing = Driver(parts.service, StdlibLog()) if driver else None
+    scheduling_loop = Driver(parts.service, StdlibLog()) if driver else None
     driving = None
     try:
         await parts.service.start()
@@ -66,15 +66,15 @@ async def serving(
             _note_unreadable_capacity(parts, reporter)
             tasks += [asyncio.create_task(begin(), name=name) for name, begin in parts.background.items()]
             served = EmbeddedCluster(str(server.addresses[0]), parts.service, lacking, driver=driver)
-            if placing is not None:
-                driving = asyncio.create_task(placing.run(), name="driver")
+            if scheduling_loop is not None:
+                driving = asyncio.create_task(scheduling_loop.run(), name="driver")
                 await served.until_idle()
             await server.set_synced(synced=True)
             yield served
     finally:
-        if placing is not None and driving is not None:
+        if scheduling_loop is not None and driving is not None:
             driving.cancel()
-            await placing.settle()
+            await scheduling_loop.settle()
         await parts.service.drain()
         await parts.service.telemetry.recorder.drain()
         for task in tasks:
@@ -91,6 +91,7 @@ async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcSer
     """
     with TemporaryDirectory(prefix="berth-") as folder:
         server = build_server(
+            # The name is short, because the path of a unix socket is limited to about 100 bytes.
             [UnixAddress(Path(folder) / "s")],
             parts.service,
             parts.inspector,
@@ -107,6 +108,7 @@ async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcSer
 
 def _note_missing_groups(parts: Parts, lacking: frozenset[str], reporter: LoadReporter) -> None:
     """Add a note if a gang may be refused only because the files lack the PodGroups of another project."""
+    # The source of a declared gang is the API group of its PodGroup, such as scheduling.volcano.sh.
     refused = {group.source for group in parts.service.state.groups if group.refusal}
     for source, followed in FOREIGN_GROUPS.items():
         if source in refused and followed.kind in lacking:
@@ -141,6 +143,7 @@ def _build(
     scheme = Scheme(kinds.followed, kinds.decoder)
     try:
         loaded = load_cluster(sources[0], scheme, *sources[1:], reporter=reporter)
+    # The file is no manifest, but the output of `berth dump`.
     except IsDumpError as error:
         if driver:
             raise StartError(f"{sources[0]}: a dump is read-only; serve it without a driver") from None
@@ -152,6 +155,7 @@ def _build(
     reporter.progress(f"evaluating {len(loaded.objects):,} objects")
     store = EmbeddedStore(scheme)
     store.load(loaded.objects)
+    # Without a driver, nothing schedules from the queue, which then only shows an order.
     queue = QueueSource.OWN if driver else QueueSource.FILES
     cluster = ClusterAccess(store, ", ".join(sources), loaded.as_of, lookup=FileLookup(store), queue_source=queue)
     parts = build_parts(settings, config, StdlibLog(), cluster=cluster, may_evict=driver, has_metrics=False)

@@ -18,7 +18,9 @@ async def version_and_clock(connection: Connection) -> tuple[str, int | None]:
     """Return the API server's version, and its wall clock in microseconds or None if it sends no Date header."""
     answer = await connection.request("GET", "/version", seconds=_SECONDS)
     version = str(json_object(answer).get("gitVersion"))
-    return version, None if answer.date is None else micros(parsedate_to_datetime(answer.date).isoformat())
+    if answer.date is None:
+        return version, None
+    return version, micros(parsedate_to_datetime(answer.date).isoformat())
 
 
 async def cluster_uid(connection: Connection) -> str:

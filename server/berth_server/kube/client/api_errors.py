@@ -114,6 +114,7 @@ def write_failure(code: int, body: bytes, retry_after: str | None = None) -> Kub
         return ThrottledError(text, retry_after=_seconds(retry_after, status) or DEFAULT_RETRY_AFTER)
     if code in REFUSALS:
         return RefusedError(text, code=code, reason=status.reason or str(code))
+    # Any other code, such as a 5xx, may come after the write was applied.
     return OutcomeUnknownError(text, status=f"{code} {status.reason or ''}".strip())
 
 

@@ -87,7 +87,8 @@ class Sockets:
 
     def create(self, address: tuple[Any, ...]) -> socket.socket:
         """Return a new socket for a result of `getaddrinfo`."""
-        created = socket.socket(*address[:3])
+        family, socket_type, protocol, *_ = address
+        created = socket.socket(family, socket_type, protocol)
         created.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in _TCP_OPTIONS.items():
             if hasattr(socket, name):
@@ -119,8 +120,10 @@ class _Session(Mutable, eq=False):
     credentials: Credentials
     tls: ssl.SSLContext
     route: Route
+    """Sends the writes."""
     http: aiohttp.ClientSession
     reserved: aiohttp.ClientSession
+    """The separate pool for the Lease."""
     sockets: Sockets
     running: int = 0
 
@@ -200,7 +203,7 @@ class Connection:
         """Replaced sessions. Each is closed when its last request has ended."""
         self._streams: set[_Stream] = set()
         self._renewing = asyncio.Lock()
-        self._renewed_at = -_RENEW_PAUSE_SECONDS
+        self._renewed_at = -_RENEW_PAUSE_SECONDS  # long enough ago to allow the first reload at once
         self._renewal_error = ""
         """Why the last reload of the credentials failed; empty if it succeeded."""
         self.accepts_gzip = False
@@ -329,6 +332,7 @@ class Connection:
             async with AsyncExitStack() as stack:
                 # Until the response arrives there is no connection to abort, so `abort` makes this timeout expire.
                 async with asyncio.timeout(None) as opening:
+                    # A deadline of 0 is in the past.
                     stream = _Stream(age, abort=partial(opening.reschedule, 0.0))
                     self._streams.add(stream)
                     stack.callback(self._streams.discard, stream)
@@ -347,14 +351,14 @@ class Connection:
 
     async def _authorized(self, send: Callable[[], Awaitable[T]], code_of: Callable[[T], int]) -> T:
         """Send a request. After a 401 or a TLS error, which had no effect, retry once with new credentials."""
-        aged_at = self._current.credentials.aged_at
+        aged_at = self._current.credentials.aged_at  # when the credentials are due for a reload
         if aged_at is not None and datetime.now(UTC) >= aged_at:
             await self._renew()
         try:
             if code_of(response := await send()) != _UNAUTHORIZED:
                 return response
         except aiohttp.ClientSSLError:
-            pass
+            pass  # the certificates may have been rotated
         await self._renew()
         if code_of(response := await send()) == _UNAUTHORIZED and self._renewal_error:
             raise RefusedError(self._renewal_error, code=_UNAUTHORIZED, reason="Unauthorized")
@@ -433,7 +437,7 @@ class Connection:
             self._source = replace(self._source, context=fresh.context)
         elif old.credentials.server != fresh.server:
             raise CredentialsError(f"{self._source} now names another server, {fresh.server}: restart to use it")
-        if old is not None and old.credentials.tls == fresh.tls:
+        if old is not None and old.credentials.tls == fresh.tls:  # the open connections remain usable
             old.credentials = fresh
             old.route = Route(fresh)
             return

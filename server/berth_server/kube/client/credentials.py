@@ -73,6 +73,7 @@ class Source:
     as_groups: tuple[str, ...] = ()
     """Whom to impersonate, as with kubectl's --as and --as-group. They replace the settings of the kubeconfig."""
     login: oidc.Login = field(default_factory=oidc.Login, compare=False, repr=False)
+    """Remembers, from one `read` to the next, the OIDC tokens that could not be saved."""
 
     @property
     def in_cluster(self) -> bool:
@@ -104,6 +105,7 @@ class Source:
         try:
             namespace = self._load_context().namespace
         except KubeconfigError as error:
+            # In a Pod, files that select no cluster are no error. Their context may still name a namespace.
             if not (isinstance(error, NoClusterError) and self.in_cluster):
                 raise CredentialsError(f"kubeconfig {self.files}: {error}") from None
             namespace = error.namespace
@@ -134,7 +136,7 @@ class Source:
     def _selects_no_cluster(self) -> bool:
         """Whether the kubeconfig files choose no cluster, in which case kubectl falls back to the Pod's cluster."""
         if self.kubeconfig and not existing_files(self.files):
-            return False
+            return False  # a missing file that the user has named is an error
         try:
             self._load_context()
         except KubeconfigError as error:
@@ -164,7 +166,8 @@ async def _of_context(context: Context, source: Source) -> Credentials:
         data = cluster.certificate_authority_data
         authority = read_field("certificate-authority", file, data)
     # Without a scheme, kubectl uses plain HTTP. Nobody asked for that, so no credentials are sent.
-    identity = await _identity(context, authority, source) if cluster.has_scheme else _Identity(None, None, None, None)
+    anonymous = _Identity(authorization=None, certificate=None, key=None, aged_at=None)
+    identity = await _identity(context, authority, source) if cluster.has_scheme else anonymous
     # Errors print the server, so leave out a password in its URL.
     server = cluster.url._replace(netloc=cluster.url.netloc.rpartition("@")[2]).geturl().rstrip("/")
     return Credentials(
@@ -192,6 +195,7 @@ async def _identity(context: Context, authority: bytes | None, source: Source) -
     if provider.name == "oidc":
         assert context.user_entry is not None, "only a file defines an auth provider"
         token = await source.login.id_token(context.user_entry, provider.settings, must_save=source.like_kubectl)
+        # Reload at the earlier of the two times that are set.
         aged_at = min(filter(None, (static.aged_at, token.aged_at)), default=None)
         return replace(static, authorization=_bearer(token.value), aged_at=aged_at)
     if provider.name == "gcp":
@@ -226,7 +230,8 @@ def _plugin_identity(status: ExecStatus) -> _Identity:
         certificate = status.client_certificate_data.encode()
         key = status.client_key_data.encode()
     if status.expires_at is not None:
-        aged_at = max(status.expires_at, datetime.now(UTC)) - EXPIRES_AHEAD  # the earliest times would overflow
+        # An expiry in the past counts as now, because subtracting from a date near the year 1 would overflow.
+        aged_at = max(status.expires_at, datetime.now(UTC)) - EXPIRES_AHEAD
     return _Identity(_bearer(status.token) if status.token else None, certificate, key, aged_at)
 
 

@@ -57,6 +57,7 @@ async def older_api(connection: Connection, followed: Followed) -> OlderApi | No
     The result is the API version to read and the cluster's minor version, such as `v1beta1` and 33. It is None if the
     cluster serves the resource as `followed` declares it, or not at all.
     """
+    # `followed` describes a resource that Berth watches. Most of them have only one API version.
     if not followed.older_versions:
         return None
     api = followed.api
@@ -69,7 +70,9 @@ async def older_api(connection: Connection, followed: Followed) -> OlderApi | No
     for version in sorted(versions, key=lambda name: (name != api.version, not followed.reads(name))):
         if await serves(connection, replace(api, version=version)):
             minor = await minor_version(connection)
-            return None if version == api.version and minor >= followed.complete_since else OlderApi(version, minor)
+            # Before the release `complete_since`, some features of the resource are off even in the declared version.
+            is_as_declared = version == api.version and minor >= followed.complete_since
+            return None if is_as_declared else OlderApi(version, minor)
     return None
 
 
@@ -93,6 +96,7 @@ async def absence(connection: Connection, followed: Followed, api: Api, error: K
     asks API discovery.
     """
     forbidden = isinstance(error, RefusedError) and error.code == 403
+    # An add-on is an API that a cluster may lack. An optional resource is one that Berth can work without.
     if followed.addon and (forbidden or isinstance(error, NotFoundError)):
         try:
             if not await serves(connection, api):

@@ -47,7 +47,7 @@ class Route:
         proxy = credentials.proxy
         self._loop = asyncio.get_running_loop()
         # The connector reads the address and the proxy from this request, and adds the proxy's password to it.
-        self._request = request = aiohttp.ClientRequest(
+        request = aiohttp.ClientRequest(
             hdrs.METH_POST,
             url,
             skip_auto_headers=(hdrs.ACCEPT_ENCODING,),
@@ -55,8 +55,10 @@ class Route:
             proxy=URL(proxy) if proxy else None,
             server_hostname=credentials.server_name,
         )
-        # A proxy that opens no tunnel needs the whole URL.
-        self._prefix = (str(request.url) if proxy and not request.is_ssl() else url.raw_path).removesuffix("/")
+        self._request = request
+        # For plain HTTP, a proxy opens no tunnel, so the request line must have the whole URL and not only the path.
+        needs_whole_url = proxy and not request.is_ssl()
+        self._prefix = (str(request.url) if needs_whole_url else url.raw_path).removesuffix("/")
 
     async def send(
         self,
@@ -74,8 +76,9 @@ class Route:
         """
         async with asyncio.timeout(limits.total):
             try:
-                connection = await pool.connect(self._request, [], limits)
+                connection = await pool.connect(self._request, traces=[], timeout=limits)
             except TimeoutError as error:
+                # This type tells the caller that nothing was sent.
                 raise aiohttp.ConnectionTimeoutError from error
             try:
                 all_headers = CIMultiDict(self._request.headers)

@@ -14,6 +14,7 @@ from berth.manifests.limits import SETTINGS_LIMIT
 from berth_server.kube.client.kubeconfig import Cluster, Exec, KubeconfigError
 
 _EXTENSION: Final = "client.authentication.k8s.io/exec"
+"""The name of the cluster's extension in a kubeconfig that is passed on to the plugin."""
 _ZERO_TIME: Final = datetime.min.replace(tzinfo=UTC)
 """What a plugin in Go prints for an expiry that it did not set."""
 
@@ -57,7 +58,7 @@ async def run_plugin(plugin: Exec, cluster: Cluster, authority: bytes | None) ->
 
     `authority`: the cluster's CA bundle in PEM. An interactive plugin reads from this process's terminal.
     """
-    interactive = plugin.interactive_mode != "Never" and os.isatty(0)
+    interactive = plugin.interactive_mode != "Never" and os.isatty(0)  # 0 is standard input
     if plugin.interactive_mode == "Always" and not interactive:
         raise KubeconfigError(f"exec: {plugin.command} has interactiveMode Always: run it from a terminal")
     spec: dict[str, Any] = {"interactive": interactive}
@@ -132,6 +133,7 @@ def _status(plugin: Exec, output: bytes) -> ExecStatus:
     except msgspec.ValidationError as error:
         raise KubeconfigError(f"exec: {plugin.command} printed an invalid status: {error}") from None
     certificate = status.client_certificate_data
-    if bool(certificate) != bool(status.client_key_data) or not (status.token or certificate):
+    has_half_a_pair = bool(certificate) != bool(status.client_key_data)
+    if has_half_a_pair or not (status.token or certificate):
         raise KubeconfigError(f"exec: {plugin.command} gave neither a token nor a client certificate with its key")
     return status

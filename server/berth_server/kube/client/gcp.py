@@ -41,6 +41,7 @@ async def access_token(provider: AuthProvider) -> str:
 
 
 def _has_expired(expiry: str) -> bool:
+    """Whether the token expires within _EXPIRES_AHEAD. An unreadable time counts as expired, and none as never."""
     if not expiry:
         return False
     try:

@@ -214,6 +214,7 @@ def existing_files(files: str) -> list[Path]:
     for file in filter(None, files.split(os.pathsep)):
         path = Path(os.path.expanduser(file))  # noqa: PTH111 - Path.expanduser fails for a user without a home
         try:
+            # A folder counts as a missing file.
             is_missing = stat.S_ISDIR(path.stat().st_mode)
         except OSError as error:
             is_missing = isinstance(error, (FileNotFoundError, NotADirectoryError))
@@ -251,10 +252,13 @@ def _has_address(cluster: Cluster) -> bool:
         _ = url.port  # raises ValueError unless it is a number
     except ValueError:
         return False
-    return url.scheme in {"https", "http"} and bool(url.hostname) and (cluster.has_scheme or url.path in {"", "/"})
+    # Without a scheme, `server` must be only a host with an optional port.
+    has_allowed_path = cluster.has_scheme or url.path in {"", "/"}
+    return url.scheme in {"https", "http"} and bool(url.hostname) and has_allowed_path
 
 
 def _first_wins(entries: Iterable[tuple[str, _T]]) -> dict[str, _T]:
+    """Return the entries by name. If a name repeats, its first value is kept."""
     return dict(reversed(list(entries)))
 
 
@@ -286,13 +290,14 @@ def _without_nulls(value: Any) -> Any:
     if isinstance(value, list):
         return [_without_nulls(child) for child in value]
     if isinstance(value, dict):
+        # An extension is free-form data for a plugin, so it keeps its nulls.
         return {k: v if k == "extension" else _without_nulls(v) for k, v in value.items() if v is not None}
     return value
 
 
 def _resolve_paths(file: _File, folder: Path) -> None:
     def resolved(path: str) -> str:
-        return path and os.path.normpath(folder / path)
+        return os.path.normpath(folder / path) if path else ""
 
     for cluster in (entry.cluster for entry in file.clusters):
         cluster.certificate_authority = resolved(cluster.certificate_authority)

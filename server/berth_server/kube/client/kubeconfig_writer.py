@@ -57,6 +57,7 @@ async def one_refresh_at_a_time(file: Path) -> AsyncIterator[None]:
                 folder = os.open(file.resolve().parent, os.O_RDONLY)
                 attempt.callback(os.close, folder)
                 fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                # The lock is ours, so keep the folder open until the outer block ends. Closing it unlocks it.
                 stack.push(attempt.pop_all())
 
         if not await _wait_for(lock, _TURN_SECONDS):
@@ -161,13 +162,13 @@ def with_provider_settings(content: bytes, user: str, settings: Mapping[str, str
     index = [(entry.get("name") or "") for entry in wanted["users"]].index(user)
     wanted["users"][index]["user"]["auth-provider"]["config"].update(settings)
     with suppress(KeyError, UnicodeError, yaml.YAMLError):
-        mark = codecs.BOM_UTF8 if content.startswith(codecs.BOM_UTF8) else b""
-        text = content.removeprefix(mark).decode()
+        bom = codecs.BOM_UTF8 if content.startswith(codecs.BOM_UTF8) else b""
+        text = content.removeprefix(bom).decode()
         for key, value in settings.items():
             text = _with_setting(text, index, key, value)
         # Use the edited text only if it parses to exactly the intended data.
         if load_yaml(text) == wanted:
-            return mark + text.encode()
+            return bom + text.encode()
     # The file is UTF-16, or reaches the token through a merge key or an alias. Keep its data, without the comments.
     return yaml.safe_dump(wanted, sort_keys=False).encode()
 
@@ -179,8 +180,10 @@ def _with_setting(text: str, user_index: int, key: str, value: str) -> str:
         config = _fields(config)[name]
     old = _fields(config).get(key)
     if old is None:
-        first_key = config.value[0][0].start_mark
-        if config.flow_style:
+        # Insert the setting before the mapping's first key.
+        first_key_node, _ = config.value[0]
+        first_key = first_key_node.start_mark
+        if config.flow_style:  # {a: b, c: d}
             entry = f"{json.dumps(key)}: {json.dumps(value)}, "
         else:
             newline = "\r\n" if "\r\n" in text else "\n"

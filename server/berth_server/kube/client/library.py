@@ -38,8 +38,12 @@ class LibraryClient(ApiClient):
             body=None if body is None else msgspec.json.encode(body),
             content_type=given["headers"].get("Content-Type", JSON_TYPE),
             seconds=_SECONDS,
-            fenced=False,
+            fenced=False,  # no check for leadership
         )
-        content = json_object(answer)  # the library would turn a proxy's page into an empty model
+        # Raise unless the answer is a successful JSON object. The library would turn a proxy's page into an empty
+        # model.
+        content = json_object(answer)
+        # This stands in for aiohttp's response, from which the library reads only these attributes.
         head: Any = SimpleNamespace(status=answer.code, reason="", headers={})
-        return RESTResponse(head, msgspec.json.encode(content))  # repaired, because the library accepts only UTF-8
+        # Encode the content anew, because `json_object` has repaired invalid UTF-8, which the library would reject.
+        return RESTResponse(head, msgspec.json.encode(content))

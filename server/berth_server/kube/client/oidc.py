@@ -64,6 +64,7 @@ class Login:
                     return await self._refresh(entry, must_save=must_save)
                 except RefreshRefusedError:
                     # kubectl does not wait for its turn, so it may have spent the same token a moment earlier.
+                    # If so, the file has changed, and its new tokens get a try.
                     if await kubeconfig_writer.provider_settings(entry) == stored:
                         raise
                     return await self._refresh(entry, must_save=must_save)
@@ -100,7 +101,8 @@ class Login:
             await kubeconfig_writer.save_tokens(entry, changes, replaces=in_file)
         except KubeconfigError as error:
             self._unsaved = {in_file: changes}
-            if changes.get("refresh-token", in_file) != in_file:
+            has_new_refresh_token = changes.get("refresh-token", in_file) != in_file
+            if has_new_refresh_token:
                 _log.warning("%s; the new refresh-token of user %r is lost when this process ends", error, entry.name)
         return tokens
 
@@ -125,6 +127,7 @@ def _parse(token: str) -> IdToken:
     """Read the expiry of a token. Its signature is for the API server to verify."""
     try:
         _, payload, _ = token.split(".")
+        # A JWT omits the padding of base64, and Python ignores padding that is not needed.
         expiry = msgspec.json.decode(base64.urlsafe_b64decode(f"{payload}=="), type=_Claims, strict=False).exp
         if expiry is None:
             return IdToken(token, None)

@@ -47,7 +47,8 @@ class _Grant(msgspec.Struct):
     error: str | None = None
 
     def is_refusal(self, status: int) -> bool:
-        return status >= HTTPStatus.MULTIPLE_CHOICES or bool(self.error)  # some issuers send an error with 200
+        # Any status from 300 up is a refusal. Some issuers also send an error with 200.
+        return status >= HTTPStatus.MULTIPLE_CHOICES or bool(self.error)
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +99,7 @@ class Issuer:
     ) -> tuple[int, bytes]:
         """Send a GET, or a POST of `form`, and return the status and the body."""
         origin = str(url.origin())
-        proxy = proxy_of(str(url), None)
+        proxy = proxy_of(str(url), configured=None)
         trusted_by, authority = self._authority()
         try:
             async with (
@@ -121,7 +122,8 @@ class Issuer:
             raise KubeconfigError(f"{trusted_by}: {error}") from None
         except (aiohttp.ClientError, HttpProcessingError, OSError) as error:
             failure = outage(error, origin, trusted_by, proxy)
-            # The other failures quote what was received.
+            # A RefusedError means that no connection was made. Any other failure may quote the response, so it is
+            # hidden.
             problem = failure if isinstance(failure, RefusedError) else f"no complete answer from {origin}"
             raise KubeconfigError(f"{problem}; {_CHECK_URL} and idp-certificate-authority") from None
 

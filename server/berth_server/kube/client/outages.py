@@ -44,4 +44,5 @@ def _unreachable(server: str, why: str) -> RefusedError:
 
 
 def _name(proxy: str | None) -> str:
+    """Name a proxy by its host and port, without the user and password before the `@`."""
     return f"the proxy {urlsplit(proxy or '').netloc.rpartition('@')[2]}"

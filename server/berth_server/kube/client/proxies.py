@@ -59,17 +59,20 @@ def _matches(entry: str, host: str, port: int | None, address: IPv4Address | IPv
     if entry == "*":
         return True
     with suppress(ValueError):
+        # An entry that is no network or IP address raises ValueError, and is matched as a host below.
         network = ip_network(entry, strict=False)
         return address is not None and address in network
     name, colon, entry_port = entry.rpartition(":")
     if not colon:
         name = entry
         entry_port = ""
+    # Remove the brackets of an IPv6 address, and the star of `*.example.com`.
     name = name.strip("[]").removeprefix("*")
     if not name or (entry_port and entry_port != str(port)):
         return False
     if address is not None:
         return address == _address(name)
+    # `example.com` matches itself and its subdomains, and `.example.com` only the subdomains.
     return host == name or host.endswith(name if name.startswith(".") else f".{name}")
 
 

@@ -25,9 +25,9 @@ def context() -> Context:
     token = FOLDER / "token"
     if not token.is_file() or not token.stat().st_size:
         raise KubeconfigError(f"there is no token in {token}: set automountServiceAccountToken, or pass --kubeconfig")
-    address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"  # an IPv6 address needs brackets
     cluster = Cluster(server=f"https://{address}", certificate_authority=str(FOLDER / "ca.crt"))
-    return Context("", "", cluster, KubeconfigUser(token_file=str(token)))
+    return Context(name="", namespace="", cluster=cluster, user=KubeconfigUser(token_file=str(token)))
 
 
 def namespace() -> str:

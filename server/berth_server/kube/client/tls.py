@@ -58,6 +58,7 @@ def _load_client_certificate(context: ssl.SSLContext, certificate: bytes, key: b
             chain_file = Path(folder, "chain")
             key_file = Path(folder, "key")
             chain_file.write_bytes(certificate)
+            # Without a separate key, the certificate's PEM may contain it.
             key_file.write_bytes(certificate if key is None else key)
             # Without a password, OpenSSL would prompt on the terminal for an encrypted key.
             context.load_cert_chain(chain_file, key_file, password="")

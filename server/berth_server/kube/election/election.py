@@ -65,7 +65,11 @@ class Election:
     """The election state of one replica. If `candidate` is false, it only observes the Lease and never leads."""
 
     def __init__(self, identity: str, timing: Timing | None = None, *, candidate: bool = True) -> None:
-        """`identity` must never be reused, or a new process could be mistaken for its predecessor."""
+        """`identity` must never be reused, or a new process could be mistaken for its predecessor.
+
+        In `timing`, `lease` is the configured duration, `renew` the renew deadline, and `retry` the time between
+        renewals. `write` is the longest that a write takes, and `poll` the time between the reads of a standby.
+        """
         self.identity = identity
         self.timing = timing or Timing()
         self.candidate = candidate
@@ -110,7 +114,9 @@ class Election:
                 self.state = LeaderState.LOST
             return
         # The Lease may show a renewal whose response was lost. Every renewal counts from when it was sent.
-        sent_at, _ = self._sent.get(record.renewed, (-inf, 0.0))
+        sent = self._sent.get(record.renewed)
+        # A renewal that is too old to be remembered counts for nothing.
+        sent_at = -inf if sent is None else sent.sent_at
         if sent_at > self._renewed_at:
             self._renewed_at = sent_at
             self._renewal_seconds = now - sent_at
@@ -130,8 +136,9 @@ class Election:
         `stamp` is the new renewTime, and `address` is where clients reach this replica. `extra` is the extra time that
         writes should get, in seconds.
         """
-        duration = ceil(max(self._wanted_duration() + extra, self._writes_end + self.timing.margin - now))
-        own_lease = LeaseRecord(self.identity, duration, stamp, stamp, 0, address)
+        outlasts_writes = self._writes_end + self.timing.margin - now
+        duration = ceil(max(self._wanted_duration() + extra, outlasts_writes))
+        own_lease = LeaseRecord(self.identity, duration, renewed=stamp, acquired=stamp, address=address)
         known = self.record
         if self.state is LeaderState.LOST or not self.candidate:
             return None
@@ -142,7 +149,7 @@ class Election:
         if not self._is_free(known, now):
             return None
         is_new_holder = known.holder != self.identity
-        return replace(own_lease, transitions=known.transitions + is_new_holder)
+        return replace(own_lease, transitions=known.transitions + int(is_new_holder))
 
     def may_write(self, now: float, extra: float = 0.0) -> bool:
         """Whether a write that is sent now, with `extra` seconds, will finish before another replica can lead.
@@ -162,6 +169,7 @@ class Election:
         """Return the extra seconds for a write that the Lease covers, even if an unanswered renewal is applied."""
         unanswered = [duration for sent_at, duration in self._sent.values() if sent_at >= self._renewed_at]
         stated = 0.0 if self.record is None else self.record.duration
+        # The shortest of these durations is the one to rely on. Its part beyond the configured duration is extra.
         return max(0.0, min([stated, *unanswered]) - self.timing.lease)
 
     def leader(self, now: float) -> LeaseRecord | None:
@@ -195,6 +203,9 @@ class Election:
         """Return the lease duration to state: the configured duration, or a longer one while renewals are slow."""
         timing = self.timing
         took = self._renewal_seconds
+        # Counted from the sending of one renewal: the next is sent after the retry period, or once this one is
+        # confirmed, and takes as long again. `lease_for(seconds)` is the duration that lets writes start for that many
+        # seconds.
         next_confirmed_after = max(timing.retry, took) + took
         if timing.lease_for(next_confirmed_after) <= timing.lease:
             return timing.lease

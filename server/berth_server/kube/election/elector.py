@@ -58,9 +58,11 @@ class Elector:
         self._wanted_extra = wanted_extra
         """Returns the extra seconds that writes should get."""
         self._pause: asyncio.Future[None] | None = None
+        """The sleep between two steps. Cancelling it starts the next step at once."""
         self._lease = lease
         self._clock = clock
         self._log = OutageLog.of(log)
+        """Is told whether the API server has `answered`, so that an outage is logged once for the whole server."""
         self._sleep = sleep
         self._has_current_lease = False
         """False after a failure, so that even a leader reads the Lease before its next renewal."""
@@ -85,6 +87,7 @@ class Elector:
 
         If so, the new leader need not wait for its watches to show the last writes of a previous leader.
         """
+        # `foreign` is the last Lease that another replica wrote, or None if this replica has seen none.
         return self._was_free and self.election.foreign == self._lease_at_look
 
     async def run(self, changed: Callable[[], None] = lambda: None) -> None:
@@ -92,6 +95,7 @@ class Elector:
         election = self.election
         while True:
             pause = await self._step()
+            # `passes` tells the state machine the time, so that a leader gives up at its renew deadline.
             election.passes(self._clock.monotonic())
             self._log_leader()
             changed()
@@ -161,6 +165,7 @@ class Elector:
             stamp = self._stamp()
             proposal = election.proposal(self._clock.monotonic(), stamp, self.address, self._wanted_extra())
             if proposal is not None:
+                # Without a version, the write creates the Lease.
                 version = "" if election.absent or election.record is None else election.record.version
                 election.sends(proposal, self._clock.monotonic())
                 published = replace(proposal, extender=self.extender, tls_name=self.tls_name)
@@ -189,7 +194,9 @@ class Elector:
         self._look_again()
         self._log_error(error)
         election = self.election
-        return min(election.timing.again, election.left(self._clock.monotonic()))
+        retry_delay = election.timing.again
+        seconds_left = election.left(self._clock.monotonic())
+        return min(retry_delay, seconds_left)
 
     async def _write(self, record: LeaseRecord, version: str) -> LeaseRecord:
         return await self._in_time(lambda seconds: self._lease.write(record, version, seconds))

@@ -67,6 +67,7 @@ class LeaseClient:
 
     async def read(self, seconds: float) -> LeaseRecord | None:
         """Return the current Lease, or None if it does not exist. `seconds` is the timeout."""
+        # `reserved` selects the Lease's own pool of connections, so the request never waits behind others.
         answer = await self._connection.request("GET", self._path, seconds=seconds, reserved=True)
         if answer.code in _SUCCESS:
             return self._remember(answer)
@@ -110,7 +111,7 @@ class LeaseClient:
             body=msgspec.json.encode(body),
             content_type=MERGE_PATCH if method == "PATCH" else JSON_TYPE,
             seconds=seconds,
-            fenced=False,
+            fenced=False,  # a replica must be able to write the Lease before it leads
             reserved=True,
         )
 

@@ -46,7 +46,7 @@ PROBE_SECONDS: Final = 3
 SILENCE_SECONDS: Final = 45.0
 """A watch that is silent for this long has outlived its timeout, so its connection is considered dead."""
 _FULL_SECONDS: Final = WATCH_SECONDS * 5 / 6 - 1
-"""A watch that lasted at least this long ended because of its timeout."""
+"""The shortest timeout with jitter, less a second. A watch that lasted this long ended because of its timeout."""
 _OK: Final = 200
 BASE_SECONDS: Final = 0.2
 CAP_SECONDS: Final = 10.0
@@ -73,6 +73,7 @@ class Reconnect:
     def failed(self, now: float, *, chance: float, lived: float = 0.0, retry_after: float = 0.0) -> None:
         """Record that a request failed, or that a watch ended with an error after `lived` seconds."""
         self.failures = 1 if lived >= HEALTHY_SECONDS else self.failures + 1
+        # The exponent is limited so that it cannot overflow.
         longest = min(CAP_SECONDS, BASE_SECONDS * 2.0 ** min(self.failures - 1, 16))
         # Jitter keeps at least half of the delay, so that retries never come in a burst.
         self._not_before = now + max(longest * (0.5 + chance / 2), retry_after)
@@ -96,15 +97,17 @@ class Reconnect:
 def listings_of(page: ListPage, kind: str, decoder: Decoder, *, first: bool) -> Iterator[Listing]:
     """Decode a page and yield it in parts of at most PART objects. `first` marks the first page of a list."""
     items = page.items or []
-    rest = page.metadata.continue_
-    starts = range(0, len(items) or 1, PART)
+    continue_token = page.metadata.continue_
+    starts = range(0, len(items) or 1, PART)  # an empty page still yields one part
     for start in starts:
+        resources, undecodable = decoder.decode_all(kind, items[start : start + PART])
         yield Listing(
             kind,
             page.metadata.version,
-            *decoder.decode_all(kind, items[start : start + PART]),
-            first=first and not start,
-            last=not rest and start == starts[-1],
+            resources,
+            undecodable,
+            first=first and start == 0,
+            last=not continue_token and start == starts[-1],
         )
 
 
@@ -128,6 +131,7 @@ class Informer:
         self._connection = connection
         self._metrics = metrics
         self._log = OutageLog.of(log)
+        """Is told whether the API server has `answered`, so that an outage is logged once for the whole server."""
         self._clock = clock
         self._monotonic = clock.monotonic
         self._silence = silence
@@ -169,7 +173,7 @@ class Informer:
                 if self._is_unreadable:
                     absent = Absence.OTHER_VERSION
                     self._log_absence(absent)
-                    yield Listing(self._kind, 0, (), absent=absent, older=self._older)
+                    yield Listing(self._kind, version=0, resources=(), absent=absent, older=self._older)
                 else:
                     async with aclosing(pages_of(self._page)) as pages:
                         async for page, is_first in pages:
@@ -183,7 +187,7 @@ class Informer:
                     self._fail(error)
                     continue
                 self._log_absence(absent)  # before the page takes effect, because the caller may pause after it
-                yield Listing(self._kind, 0, (), absent=absent)
+                yield Listing(self._kind, version=0, resources=(), absent=absent)
             self._reconnect.listed()
             self._succeed()
             self._log_absence(absent)
@@ -199,7 +203,7 @@ class Informer:
             await self._poll_while_absent()
             raise GoneError(f"{self._followed.api.resource} can be listed again")
         version = since
-        can_skip_check = True
+        can_skip_check = True  # the check for a restore of etcd, which is not needed right after a list
         while True:
             await asyncio.sleep(self._reconnect.wait(self._monotonic()))
             opened = self._monotonic()
@@ -266,7 +270,7 @@ class Informer:
             async with asyncio.timeout(PROBE_SECONDS), aclosing(probe) as events:
                 async for event in events:
                     if not event.version:
-                        break
+                        break  # the event's version is unreadable, so the last change is unknown
                     if event.type is not EventType.BOOKMARK and event.version <= until:
                         last = max(last, event.version)
                     if event.version >= until:
@@ -290,7 +294,7 @@ class Informer:
         """Poll until the resource is available, or absent for another reason. The interval grows to ten seconds."""
         polls = Reconnect()
         while True:
-            polls.failed(self._monotonic(), chance=_chance())
+            polls.failed(self._monotonic(), chance=_chance())  # counting each poll as a failure doubles the interval
             await asyncio.sleep(polls.wait(self._monotonic()))
             try:
                 if await self._is_served_differently() or await self._probe() is not self._absent:
@@ -368,7 +372,8 @@ class Informer:
                 for line in splitter.feed(chunk):
                     yield event_of(self._kind, line, self._decoder)
                     await pause()  # `readany` does not yield to other tasks while it has data
-                # The stream is busy if this chunk came soon after the previous chunk was handled.
+                # The stream is busy if this chunk came soon after the previous chunk was handled. `moderation` is both
+                # that threshold and the length of the pause, in seconds.
                 if now - last_chunk_done_at < self._followed.moderation:
                     await self._pause_for_batch(response)
                 last_chunk_done_at = self._monotonic()
@@ -410,6 +415,7 @@ class Informer:
         self._reconnect.failed(now, chance=_chance(), lived=lived, retry_after=retry_after)
         if is_outage(error):
             self._report_outage(error, now)
+        # Another watch or the election has noticed an outage, so this failure is probably a part of it.
         elif self._log.in_outage and self._quiet_until is None:
             self._quiet_until = now + _QUIET_SECONDS
         if not self._is_quiet:
@@ -424,6 +430,7 @@ class Informer:
             self._log.unanswered(self._kind, str(error))
         else:
             self._log.answered(self._kind)
+        # The quiet time is extended for as long as the outage lasts. A resource that fails alone gets it only once.
         if self._log.in_outage or self._quiet_until is None:
             self._quiet_until = now + _QUIET_SECONDS
 

@@ -23,6 +23,7 @@ _OK: Final = 200
 _ITEM_LEVEL: Final = 3
 """The nesting level of an item in the JSON of a page: the page is 1, and the array `items` is 2."""
 _SHOWN: Final = 64
+"""The most characters of an invalid value that an error quotes."""
 
 
 class ListMeta(msgspec.Struct, rename="camel"):
@@ -75,7 +76,7 @@ async def pages_of(fetch: Callable[[str], Awaitable[ListPage]]) -> AsyncGenerato
             raise UnavailableError("the list does not end: the API server never sends the last page")
         next_page = asyncio.ensure_future(fetch(token))
         try:
-            yield page, not used_tokens
+            yield page, not used_tokens  # no token is used before the first page
             page = await next_page
         finally:
             next_page.cancel()  # this also silences a failure that nobody has awaited
@@ -111,8 +112,8 @@ def _split(body: bytes) -> ListPage:
         return _pages.decode(body)
     except RecursionError:
         # One item is nested too deeply. Split the items without decoding them, so that the others are still read.
-        spans = containers(body, _ITEM_LEVEL)
-        page = _pages.decode(without(body, spans))
+        spans = containers(body, _ITEM_LEVEL)  # the start and end of each item
+        page = _pages.decode(without(body, spans))  # the page with null in place of each item
         if len(spans) != len(page.items or ()):
             raise msgspec.DecodeError(TOO_DEEP) from None
         return ListPage(page.metadata, [msgspec.Raw(body[start:end]) for start, end in spans])

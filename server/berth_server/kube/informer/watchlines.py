@@ -108,18 +108,19 @@ def _line_of(line: bytes) -> _Line:
 
 def _deep_line(line: bytes) -> _Line:
     """Parse an event whose object is nested too deeply for msgspec, by cutting the object out and keeping it raw."""
-    spans = containers(line, _OBJECT_LEVEL)
+    spans = containers(line, _OBJECT_LEVEL)  # the start and end of each JSON object or array at that level
     if len(spans) != 1:
         raise msgspec.DecodeError(TOO_DEEP)
-    read = _lines.decode(without(line, spans))
+    without_object = _lines.decode(without(line, spans))
     ((start, end),) = spans
-    return _Line(read.type, msgspec.Raw(line[start:end]))
+    return _Line(without_object.type, msgspec.Raw(line[start:end]))
 
 
 def bare_version(data: bytes | msgspec.Raw) -> int:
     """Return the resourceVersion of any object as a number, or 0 if it cannot be read."""
     whole = bytes(data)
     if is_too_deep(whole):
+        # Put null in place of the maps and lists inside `metadata`, `spec` and so on. The resourceVersion stays.
         whole = without(whole, containers(whole, _OBJECT_LEVEL + 1))
     try:
         text = _bare.decode(whole).metadata.resource_version

@@ -63,15 +63,13 @@ class Damage:
 
     def may_be_needed(self, fault: Fault) -> bool | None:
         """Return whether the fault may hide an object that Berth needs, or None if there is no sign of any object."""
-        if fault.text:
+        if fault.text:  # the text of the damaged document, if the parser could tell where it is
             # If the last document is damaged, the file may be truncated, and may have lost objects of any type in it.
             is_last = self._file.data.endswith(fault.text.encode())
             types = _own_types(fault.text)
-            if types and not (self._needs(types) or (is_last and self._has_needed_types)):
-                return False
             if types:
-                return True
-        return self._mentions_a_kind or None
+                return self._needs(types) or (is_last and self._has_needed_types)
+        return True if self._mentions_a_kind else None
 
     def _needs(self, types: set[tuple[str, str]]) -> bool:
         return any(self._unpacker.may_need(api_version, kind) for api_version, kind in types)
@@ -85,6 +83,7 @@ class Damage:
         """Whether the file's text anywhere looks like a list of objects, or names a kind that Berth watches."""
         kinds = "|".join(map(re.escape, self._unpacker.scheme.followed))
         pattern = rf"(?i)kind\W+(?:List|(?:{kinds})(?:List)?)\b|apiVersion\W+[\w./]+\W+items\b"
+        # Without its zero bytes, ASCII text in UTF-16 matches too.
         return re.search(pattern.encode(), self._file.data.replace(b"\0", b"")) is not None
 
 
@@ -93,12 +92,14 @@ def _own_types(text: str) -> set[tuple[str, str]]:
     # The values of `apiVersion` and of `kind` that appear at each indentation.
     levels: dict[int, dict[str, list[str]]] = {}
     for line in _TYPE_LINE.finditer(text):
-        for field, value in _TYPE_FIELD.findall(line[2]):
-            levels.setdefault(len(line[1]), {"apiVersion": [], "kind": []})[field].append(value)
+        indentation, rest = line.groups()
+        for field, value in _TYPE_FIELD.findall(rest):
+            levels.setdefault(len(indentation), {"apiVersion": [], "kind": []})[field].append(value)
     if not levels:
         return set()
     outer, *inner = (levels[depth] for depth in sorted(levels))
-    # kubectl prints the kind of a list after its items. If it is there, no item is cut off.
+    # kubectl prints the kind of a list after its items. If it is there, no item is cut off, so the types of the
+    # items are what counts.
     if outer["kind"] == ["List"] and inner and text.rfind("List") > text.rfind("apiVersion"):
         outer = inner[0]
     versions = outer["apiVersion"]
@@ -186,6 +187,7 @@ class BundleReader:
                 else:
                     yield from self.unpacker.unpack(document.where, value, implied)
                 continue
+            # The document is damaged. `is_needed` is None if nothing suggests that it has Kubernetes objects at all.
             is_needed = self.scheme.is_needed(implied.get("kind", "")) or damage.may_be_needed(document)
             if is_needed is None and file.is_member:
                 skipped.append(file.name)
@@ -199,6 +201,7 @@ class BundleReader:
     def _implied(self, file: File) -> JSON:
         """Return the kind that a file's path in a support bundle implies. Older bundles omit it from the objects."""
         _, in_bundle, below = f"/{file.name}".rpartition(f"/{_BUNDLE_FOLDER}/")
+        # The path is `cluster-resources/nodes.json` or `cluster-resources/pods/NAMESPACE.json`.
         kind = self._kind_named(re.split(r"[/.]", below)[0]) if in_bundle and below.count("/") <= 1 else ""
         return {"kind": kind} if kind else {}
 
@@ -217,7 +220,9 @@ class BundleReader:
             case {"items": _, "metadata": {"selfLink": str(link)}}:
                 path = PurePosixPath(link)
                 kind = self._kind_named(path.name)
+                # The link is /apis/GROUP/VERSION/PLURAL, or /api/v1/PLURAL for the core group.
                 group = path.parts[2] if path.parts[1:2] == ("apis",) and path.parts[2:] else ""
+                # Old clusters served some workloads in the group `extensions`.
                 is_needed = kind and group in (self.scheme.api(kind).group, "extensions")
                 return {**value, "kind": f"{kind}List"} if is_needed else {"kind": "List", "items": []}
             case {"items": _} if kind := self._kind_named(PurePath(file.name).name.partition(".")[0]):
@@ -254,6 +259,7 @@ def _without_logs(file: File) -> File:
     The logs become empty lines, so that errors have the line numbers of the original file.
     """
     data = file.data
+    # Search only the last kilobyte.
     if closing_line := _CLOSING_LINE.search(data, max(len(data) - 1024, 0)):
         data = data[: closing_line.start()]
     if _LOG_START in data:
@@ -263,6 +269,7 @@ def _without_logs(file: File) -> File:
 
 def _is_partial_cluster_info(paths: list[PurePath]) -> bool:
     """Whether the files are from `kubectl cluster-info dump` for its default namespaces."""
+    # The command writes this file for each namespace, by default only for kube-system and the current one.
     namespaces = {path.parent.name for path in paths if path.stem == "replication-controllers"}
     return "kube-system" in namespaces and len(namespaces) <= 2
 

@@ -64,11 +64,11 @@ class History:
             raise GoneError(f"version {version} is too old: changes are kept from {self._floor} on")
         return self._appended - len(self._changes) + bisect_right(self._changes, version, key=_version_of)
 
-    def at(self, place: int) -> StoredChange | None:
+    def at(self, position: int) -> StoredChange | None:
         """Return the change at a position, or None if it has not happened yet. Raises GoneError if it was dropped."""
-        if place == self._appended:
+        if position == self._appended:
             return None
-        behind = self._appended - place
+        behind = self._appended - position
         if behind > len(self._changes):
             raise GoneError(f"fell {behind} changes behind, and {len(self._changes)} are kept")
         return self._changes[-behind]

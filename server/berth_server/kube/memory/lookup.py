@@ -19,10 +19,12 @@ class FileLookup(Lookup):
 
     @override
     async def serves(self, api: Api) -> bool:
+        """Whether the files have any object of this resource."""
         return any(map(self._store.has_any, _store_names(api)))
 
     @override
     async def find(self, api: Api, namespace: str, selectors: Mapping[str, str]) -> Found:
+        # `sources` yields the JSON of each object.
         return Found([raw for kind in _store_names(api) for raw in self._store.sources(kind, namespace)])
 
 

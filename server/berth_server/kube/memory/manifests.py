@@ -53,6 +53,7 @@ _WITH_QUANTITIES: Final = frozenset(
     )
 )
 _RESOURCE_LIST: Final = re.compile(rb'"(?:%b)":\s*\{[^{}]*\}' % "|".join(RESOURCE_LISTS).encode())
+"""Matches a map of quantities in JSON, such as `"requests": {"cpu": "1"}`."""
 
 
 class _AsOf(Frozen):
@@ -110,7 +111,9 @@ def load_cluster(
     _check_uids(manifest for manifest in merged if manifest.kind in scheme.followed)
     if warning := next(_doubtful_quantities(merged), None):
         reader.reporter.note(FileWarning(warning))
-    lacking = frozenset(scheme.followed.keys() - reader.unpacker.listed - {manifest.kind for manifest in merged})
+    # `listed` has the kinds for which the files have a typed list, such as an empty PodList.
+    known_kinds = reader.unpacker.listed | {manifest.kind for manifest in merged}
+    lacking = frozenset(scheme.followed.keys() - known_kinds)
     if "Pod" in lacking:
         _warn_of_empty_nodes(merged, scheme, reader.reporter)
     return LoadedCluster(objects, moment.instant, moment.origin, moment.live, lacking)
@@ -160,22 +163,20 @@ def _merged(files: Iterable[list[ManifestObject]], scheme: Scheme, reporter: Loa
     Two objects of one name in one file are an error, unless their UID shows that a program listed one object twice.
     """
     merged: dict[tuple[str, str, str], ManifestObject] = {}
-    differing: dict[tuple[str, str, str], None] = {}
+    differing: dict[tuple[str, str, str], None] = {}  # an ordered set of the objects whose copies differ
     for file in files:
         in_this_file: dict[tuple[str, str, str], ManifestObject] = {}
         for manifest in file:
             key = manifest.kind, manifest.namespace, manifest.name
             earlier = in_this_file.setdefault(key, manifest)
-            if (
-                earlier is not manifest
-                and scheme.is_needed(manifest.kind)
-                and not (manifest.uid and manifest.uid == earlier.uid)
-            ):
+            is_listed_twice = manifest.uid and manifest.uid == earlier.uid
+            if earlier is not manifest and scheme.is_needed(manifest.kind) and not is_listed_twice:
                 raise manifest.fault(f"the same object is in {earlier.place}")
             if (earlier := merged.setdefault(key, manifest)) is manifest:
-                continue
+                continue  # the first copy in any file
             have_versions = is_version(manifest.version) and is_version(earlier.version)
-            if not (have_versions and int(manifest.version) < int(earlier.version)):
+            is_older = have_versions and int(manifest.version) < int(earlier.version)
+            if not is_older:
                 merged[key] = manifest
             if not _are_alike(manifest, earlier, scheme):
                 differing[key] = None
@@ -282,7 +283,7 @@ def with_priorities(found: list[ManifestObject], note: Callable[[str], None]) ->
             yield manifest
         elif fields := classes.fields(name):
             if fields.get("preemptionPolicy") != "Never":
-                fields.pop("preemptionPolicy", None)  # keep the object's own policy
+                fields.pop("preemptionPolicy", None)  # only a class that never preempts overrides the object's policy
             yield structs.replace(manifest, raw=raw | {"spec": raw["spec"] | fields})
         else:
             missing.setdefault(name, manifest.title)
@@ -295,12 +296,13 @@ def _may_need_class(manifest: ManifestObject, classes: PriorityClasses) -> bool:
     """Rule out most objects without decoding them. An object with a resourceVersion has passed admission."""
     if manifest.version or manifest.kind not in _WITH_PRIORITY:
         return False
-    return (
-        bool(classes.default)
-        or not isinstance(manifest.raw, Verbatim)
-        or b"priorityClassName" in bytes(manifest.raw.source)
-    )
+    if classes.default:
+        return True
+    if not isinstance(manifest.raw, Verbatim):
+        return True  # the object is decoded already, so ruling it out would save nothing
+    return b"priorityClassName" in bytes(manifest.raw.source)
 
 
 def _whole(manifest: ManifestObject) -> JSON:
+    """Return the object as decoded JSON. A `Verbatim` is an object that is still the bytes of its file."""
     return manifest.raw.whole() if isinstance(manifest.raw, Verbatim) else manifest.raw

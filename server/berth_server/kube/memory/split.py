@@ -21,6 +21,7 @@ from berth.manifests.sources import File
 from berth.manifests.yaml_values import Aliases, yaml_value
 
 _PIECE: Final = 2**20
+"""The bytes that are checked for UTF-8 at a time, so that a large file is never decoded whole."""
 _SEPARATOR: Final = re.compile(rb"^---\n", re.MULTILINE)
 _ITEMS: Final = re.compile(rb"^items:\n(?=- )", re.MULTILINE)
 _OTHER_BREAKS: Final = (b"\r", b"\n...", b"\n--- ", b"\n---\t", *(char.encode() for char in "\x85\u2028\u2029\ufeff"))
@@ -52,7 +53,9 @@ def split(file: File, aliases: Aliases, progress: Callable[[str], None]) -> list
 
     Return None if the file is anything but a plain sequence of objects and lists.
     """
-    if is_dense(file.data) or not _is_utf8(file.data):
+    if is_dense(file.data):
+        return None  # it has more values in a row than any Kubernetes object, which the full parser reports
+    if not _is_utf8(file.data):
         return None
     values = _json_values(file.data)
     if values is None and not file.is_json:
@@ -77,13 +80,15 @@ def _is_utf8(data: bytes) -> bool:
 
 def _json_values(data: bytes) -> list[tuple[_Head, msgspec.Raw]] | None:
     """Split JSON into its top-level objects, without copying. Each of several objects must start a line."""
-    view = memoryview(data)[len(codecs.BOM_UTF8) if data.startswith(codecs.BOM_UTF8) else 0 :]
+    bom_length = len(codecs.BOM_UTF8) if data.startswith(codecs.BOM_UTF8) else 0
+    view = memoryview(data)[bom_length:]
     try:
         try:
             return [(_heads.decode(view), msgspec.Raw(view))]
         except msgspec.DecodeError as error:
             if "trailing characters" not in str(error):
                 raise
+        # More follows the first object, so the file has several.
         ends = [*(match.start() for match in _BETWEEN.finditer(view)), len(view)]
         parts = (view[start:end] for start, end in zip([0, *ends], ends, strict=False))
         return [(_heads.decode(part), msgspec.Raw(part)) for part in parts]
@@ -102,6 +107,7 @@ def _yaml_values(
     def encoded(start: int, end: int, *, is_item: bool = False) -> msgspec.Raw:
         progress(f"parsing {PurePath(file.name).name}: {100 * start // len(data)}%")
         value = _yaml(data[start:end].decode(), aliases)
+        # The text of an item starts with "- ", so it parses as a list of one object.
         return msgspec.Raw(msgspec.json.encode(value[0] if is_item else value))
 
     values = []
@@ -121,7 +127,7 @@ def _yaml_values(
             if not (head.kind or "").endswith("List") or head.items != []:
                 return None
             head.items = [encoded(*span, is_item=True) for span in pairwise(starts)]
-            values.append((head, msgspec.Raw()))
+            values.append((head, msgspec.Raw()))  # a list needs no source, because its head has the items
     except (UnreadableError, msgspec.MsgspecError, UnicodeError, OverflowError):
         return None  # for example, an alias of an anchor in another item
     return values

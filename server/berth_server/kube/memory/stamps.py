@@ -28,6 +28,7 @@ def brought_to(cluster: LoadedCluster, now: datetime) -> LoadedCluster:
 def _moved(value: Any, by: timedelta, field: str = "") -> Any:
     """Return a copy of a JSON value with its timestamps shifted. `field` is the key under which the value stands."""
     match value:
+        # An object that is still the bytes of its file is decoded first.
         case Verbatim():
             return _moved(value.whole(), by)
         case dict():

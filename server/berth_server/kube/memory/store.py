@@ -94,7 +94,7 @@ class Watch(AsyncIterator[WatchEvent]):
         except GoneError:
             self._closed = True
             raise
-        self._place = place + (change is not None)
+        self._place = place if change is None else place + 1
         return change
 
     def _start(self) -> int:
@@ -157,14 +157,14 @@ class EmbeddedStore(Store):
         """Objects are sorted by namespace and name."""
         version = self._version
         objects = [stored for _, stored in sorted(self._objects.get(kind, {}).items())]
-        for start in range(0, len(objects) or 1, PAGE):
+        for start in range(0, len(objects) or 1, PAGE):  # an empty list still has one page
             is_last = start + PAGE >= len(objects)
             page = objects[start : start + PAGE]
             decoder = self._scheme.decoder
             resources, undecodable = decoder.decode_all(
                 kind, (stored.resource(decoder) if isinstance(stored, Verbatim) else stored.json for stored in page)
             )
-            yield Listing(kind, version, resources, undecodable, first=not start, last=is_last)
+            yield Listing(kind, version, resources, undecodable, first=start == 0, last=is_last)
 
     @override
     def watch(self, kind: str, since: int) -> Watch:
@@ -178,6 +178,7 @@ class EmbeddedStore(Store):
 
     @override
     async def read(self, ref: ObjectRef) -> Resource:
+        # As on an API server, a read goes by name, whatever the UID.
         return self._decoded(ref.kind, self._find(replace(ref, uid="")))
 
     @override
@@ -244,7 +245,7 @@ class EmbeddedStore(Store):
             )
         ref = ObjectRef(write.kind, write.namespace, write.name, write.uid)
         stored = self._find(ref)
-        _check_version(ref, stored, str(write.version or ""))
+        _check_version(ref, stored, str(write.version or ""))  # version 0 means any version
         if isinstance(write, DeleteObject):
             await self.delete(ref)
             return Identity(write.name, write.namespace, write.uid)
@@ -324,7 +325,8 @@ class EmbeddedStore(Store):
         """Add an object that has its UID and creation time. Watches get no event for it, so they must list again."""
         if self._objects.setdefault(new.kind, {}).setdefault((new.namespace, new.name), new) is not new:
             raise ConflictError(f"{_named(ObjectRef(new.kind, new.namespace, new.name))} already exists")
-        new.version = self._version = self._version + 1
+        self._version += 1
+        new.version = self._version
         self._history(new.kind).skip_to(self._version)
 
     def _decoded(self, kind: str, stored: _Stored) -> Resource:
@@ -359,7 +361,8 @@ class EmbeddedStore(Store):
         uid = metadata.get("uid") or self._new_uid()
         created = metadata.get("creationTimestamp") or format_time(self._now())
         metadata = {**metadata, "uid": uid, "creationTimestamp": created}
-        return ref, self._successor(_Encoded(b"", uid, 0), {**raw, "metadata": metadata})
+        placeholder = _Encoded(json=b"", uid=uid, version=0)  # `_successor` takes only the UID from it
+        return ref, self._successor(placeholder, {**raw, "metadata": metadata})
 
     def _successor(self, stored: _Stored, raw: JSON) -> _Stored:
         """Return `raw` encoded with the next resource version, without storing it."""

@@ -119,6 +119,7 @@ class Unpacker:
 
         For `kind: pod`, the fix is "kind must be written Pod". The result is empty if nothing is wrong.
         """
+        # The type is one that Berth watches, so only its version can be wrong.
         if (followed := self.scheme.followed.get(self.scheme.store_name(value))) is not None:
             _, slash, version = (value.get("apiVersion") or "").partition("/")
             if slash and followed.older_versions and not followed.reads(version):
@@ -131,7 +132,8 @@ class Unpacker:
             if kind in (api.name.lower(), api.plural):
                 if group in ("", api.group):
                     return f"kind must be written {api.name}"
-                if "." not in group and group != "extensions":  # the group of a custom resource has a dot
+                # A group with a dot may be another project's, and old clusters have served kinds in `extensions`.
+                if "." not in group and group != "extensions":
                     return f"apiVersion must be {api.group}{'/' if api.group else ''}{api.version}"
         return "" if _KIND.fullmatch(value["kind"]) else "kind must consist of ASCII letters and digits"
 
@@ -196,7 +198,7 @@ class Unpacker:
         namespace = metadata.namespace or (_DEFAULT_NAMESPACE if is_namespaced else "")
         name = metadata.name
         uid = metadata.uid
-        heartbeat = is_read and self.scheme.followed[kind].heartbeat(resource)
+        heartbeat = self.scheme.followed[kind].heartbeat(resource) if is_read else None
         verbatim = Verbatim(kind, type_meta, source, namespace, name, uid, created, resource if is_read else None)
         return ManifestObject(where, kind, namespace, name, uid, created, version, verbatim, heartbeat or "")
 
@@ -223,7 +225,7 @@ def _parsed(where: str, source: msgspec.Raw) -> Any:
     document = next(documents("", bytes(source), json_only=True, unique_keys=False), None)
     if isinstance(document, Fault):
         raise ManifestError(f"{where}: {document.problem}")
-    return document and document.value
+    return None if document is None else document.value
 
 
 def _checked(where: str, kind: str, value: JSON, unpacker: Unpacker) -> ManifestObject:
@@ -233,6 +235,7 @@ def _checked(where: str, kind: str, value: JSON, unpacker: Unpacker) -> Manifest
     name = _text(metadata, "name", f"{where}: {kind}: metadata") if isinstance(metadata, dict) else ""
     if not name or not isinstance(metadata, dict):
         raise ManifestError(f"{where}: {kind}: metadata.name is missing")
+    # This only checks that the field is a string.
     _text(value, "apiVersion", f"{where}: {_title(kind, '', name)}")
     if fix := unpacker.misspelling(value):
         raise ManifestError(f"{where}: {_title(kind, '', name)}: {fix}")
@@ -244,6 +247,7 @@ def _checked(where: str, kind: str, value: JSON, unpacker: Unpacker) -> Manifest
     if created and parse_time(created) is None:
         raise ManifestError(f"{where}: {title}: metadata.creationTimestamp {created!r} is not an RFC 3339 time")
     try:
+        # `plain` converts what the parser has produced to values that JSON can hold exactly.
         raw = plain({**value, "metadata": _completed(metadata, namespace)})
     except InexactError as error:
         raise ManifestError(f"{where}: {title}: {shown(str(error))}") from None
@@ -254,6 +258,7 @@ def _checked(where: str, kind: str, value: JSON, unpacker: Unpacker) -> Manifest
 
 
 def _completed(metadata: JSON, namespace: str) -> JSON:
+    """Return the metadata with its namespace, and with "" in place of each null label or annotation."""
     return with_texts({**metadata, "namespace": namespace} if namespace else metadata)
 
 
@@ -308,6 +313,7 @@ def _type(value: Any) -> str:
 
 def _with_implied_type(value: JSON, implied: JSON) -> JSON:
     """Fill in the kind and apiVersion that the enclosing list or the file's name implies."""
+    # A document without a kind, but with items, is a list of the implied kind.
     if implied and not value.get("kind") and "items" in value:
         value = {**value, "kind": "List"}
     if value.get("kind") and value["kind"] != implied.get("kind"):

@@ -57,6 +57,7 @@ class Verbatim(msgspec.Struct, gc=False):
         resource = self.decoded or decoder.decode(self.kind, self.source)
         self.decoded = None
         metadata = resource.metadata
+        # The struct is frozen, but nobody else has it yet, so it is changed in place.
         force_setattr(metadata, "namespace", self.namespace)
         force_setattr(metadata, "uid", self.uid)
         force_setattr(metadata, "creation_timestamp", self.created)

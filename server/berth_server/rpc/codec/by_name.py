@@ -52,6 +52,7 @@ class MessageEncoder:
     def __call__(self, message_type: type[MessageT], value: object) -> MessageT:
         """Return a new message for the value."""
         message = message_type()
+        # `_fill` is a generator, which does its work only while it is iterated.
         for _ in self._fill(message, value):
             pass
         return message
@@ -104,18 +105,18 @@ class MessageEncoder:
         """Return the writer for a field: a scalar, a submessage, a list of either, or a map."""
         name = field.name
         inner = field.message_type
-        if inner is None:
+        if inner is None:  # a scalar, or a list of scalars
             convert = _converter(field)
             if field.is_repeated:
                 return lambda message, values: getattr(message, name).extend(map(convert, values))
             return lambda message, value: setattr(message, name, convert(value))
-        if not field.is_repeated:
+        if not field.is_repeated:  # one submessage
             return lambda message, value: [(getattr(message, name), value)]
-        if not inner.GetOptions().map_entry:
+        if not inner.GetOptions().map_entry:  # a list of messages
             return lambda message, values: ((getattr(message, name).add(), value) for value in values)
-        if inner.fields_by_name["value"].message_type is not None:
+        if inner.fields_by_name["value"].message_type is not None:  # a map of messages
             return lambda message, values: ((getattr(message, name)[key], values[key]) for key in values)
-        return lambda message, values: getattr(message, name).update(values)
+        return lambda message, values: getattr(message, name).update(values)  # a map of scalars
 
 
 def _converter(field: FieldDescriptor) -> Callable[[Any], Any]:
@@ -135,5 +136,6 @@ def enum_numbers(enum: EnumDescriptor) -> dict[str, Any]:
 
     For example, the key of RESERVATION_STATE_HELD is `HELD`.
     """
+    # The first value of each enum is PREFIX_UNSPECIFIED.
     prefix = enum.values[0].name.removesuffix("UNSPECIFIED")
     return {value.name.removeprefix(prefix): value.number for value in enum.values}

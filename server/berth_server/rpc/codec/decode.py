@@ -4,8 +4,7 @@ This module does not read the cluster: the service checks whether a named object
 function raises PlacementError INVALID_FIELD with all violations. The decoders of mutating calls can also raise
 UID_REQUIRED and INLINE_NOT_ALLOWED.
 
-`check.passed` raises the violations that were recorded so far. `check.passed(None)` does so where the next step needs
-valid fields.
+The helpers in `fields` and `parts` record violations in `check`, which raises them all at the end.
 """
 
 from collections.abc import Sequence
@@ -56,7 +55,7 @@ def filter_question(request: pb.FilterRequest, *, deadline: float | None) -> Fil
         page_size=fields.row_count(request.page_size, "page_size", check, default=DEFAULT_ROWS),
         page_token=parts.page_token(request.page_token, check),
     )
-    return check.passed(question)
+    return check.result_or_raise(question)
 
 
 def score_question(request: pb.ScoreRequest, *, deadline: float | None) -> ScoreRequest:
@@ -68,7 +67,7 @@ def score_question(request: pb.ScoreRequest, *, deadline: float | None) -> Score
         limit=fields.row_count(request.limit, "limit", check, default=DEFAULT_ROWS),
         candidates=parts.names(request.candidates, "candidates", check),
     )
-    return check.passed(question)
+    return check.result_or_raise(question)
 
 
 def plan_question(request: pb.PlanRequest, *, identity: str, deadline: float | None) -> PlanRequest:
@@ -82,7 +81,7 @@ def plan_question(request: pb.PlanRequest, *, identity: str, deadline: float | N
         dry_run=request.dry_run,
         attempt_id=fields.bounded(request.attempt_id, "attempt_id", check),
     )
-    check.passed(question)
+    check.raise_if_any()
     if not question.dry_run:
         existing(question.item)  # raises INLINE_NOT_ALLOWED for a manifest, which cannot be reserved
     return question
@@ -95,7 +94,7 @@ async def plan_batch(
     if len(request.plans) > MAX_BATCH:
         check = Violations()
         check.add("plans", f"must have at most {MAX_BATCH} entries, not {len(request.plans)}")
-        check.passed(None)
+        check.raise_if_any()
     batch: list[PlanRequest | Failure] = []
     for plan in request.plans:
         try:
@@ -114,7 +113,7 @@ def reserve_question(request: pb.ReserveRequest, *, identity: str, deadline: flo
     owner = parts.owner_of(identity, request.owner_token, check)
     hold = parts.hold_seconds(request.hold, check)
     profile = fields.bounded(request.profile, "profile", check)
-    check.passed(None)
+    check.raise_if_any()
     return ReserveRequest(existing(item), candidate, owner, hold=hold, profile=profile, deadline=deadline)
 
 
@@ -124,9 +123,10 @@ def renew_question(request: pb.RenewReservationRequest | pb.GetReservationReques
     question = RenewRequest(
         reservation_id=fields.required(request.reservation_id, "reservation_id", check),
         owner=parts.owner_of(identity, request.owner_token, check),
+        # A GetReservation is a renewal for 0 seconds, which changes nothing.
         hold=parts.hold_seconds(request.hold, check) if isinstance(request, pb.RenewReservationRequest) else 0.0,
     )
-    return check.passed(question)
+    return check.result_or_raise(question)
 
 
 def renew_batch(request: pb.RenewReservationsRequest, *, identity: str) -> RenewBatchRequest:
@@ -137,7 +137,7 @@ def renew_batch(request: pb.RenewReservationsRequest, *, identity: str) -> Renew
         or sum(len(renewal.reservation_ids) for renewal in request.renewals) > MAX_BATCH
     ):
         check.add("renewals", f"must name at most {MAX_BATCH} reservations: send the rest in another call")
-        check.passed(None)
+        check.raise_if_any()
     renewals = [
         Renewal(
             reservation_ids=parts.names(renewal.reservation_ids[:], f"renewals[{index}].reservation_ids", check),
@@ -146,7 +146,7 @@ def renew_batch(request: pb.RenewReservationsRequest, *, identity: str) -> Renew
         )
         for index, renewal in enumerate(request.renewals)
     ]
-    return check.passed(RenewBatchRequest(renewals))
+    return check.result_or_raise(RenewBatchRequest(renewals))
 
 
 def wait_request(request: pb.WaitForReservationRequest, *, identity: str, deadline: float | None) -> WaitRequest:
@@ -167,7 +167,7 @@ def wait_request(request: pb.WaitForReservationRequest, *, identity: str, deadli
         check.add("scope", "must be WAIT_SCOPE_ITEM or WAIT_SCOPE_GROUP, or be left out")
     elif request.scope == pb.WAIT_SCOPE_ITEM and isinstance(what, GroupRef):
         check.add("scope", "cannot be WAIT_SCOPE_ITEM in a request that names a group")
-    check.passed(None)
+    check.raise_if_any()
     subject = what if isinstance(what, GroupRef) else existing(what)
     return WaitRequest(subject, owner, wait, hold, ReadOptions(deadline=deadline), _WAIT_SCOPES[request.scope])
 
@@ -181,7 +181,7 @@ def transfer_request(
     item = parts.item_ref(request.item, "item", check, uid_required=True)
     owner = parts.owner_of(identity, request.owner_token, check)
     hold = parts.hold_seconds(request.hold, check)
-    check.passed(None)
+    check.raise_if_any()
     return TransferRequest(reservation_id, existing(item), owner, hold, ReadOptions(deadline=deadline))
 
 
@@ -192,13 +192,13 @@ def release_question(request: pb.ReleaseRequest, *, identity: str) -> ReleaseReq
         if request.reservation_id:
             check.add("reservation_id", "must be empty if item is set")
         item = parts.item_ref(request.item, "item", check, uid_required=True)
-        owner = check.passed(parts.owner_of(identity, request.owner_token, check))
-        return ReleaseRequest("", owner, item=existing(item))
+        owner = check.result_or_raise(parts.owner_of(identity, request.owner_token, check))
+        return ReleaseRequest(reservation_id="", owner=owner, item=existing(item))
     question = ReleaseRequest(
         reservation_id=fields.required(request.reservation_id, "reservation_id", check),
         owner=parts.owner_of(identity, request.owner_token, check),
     )
-    return check.passed(question)
+    return check.result_or_raise(question)
 
 
 def bind_question(request: pb.BindRequest, *, identity: str, deadline: float | None) -> BindRequest:
@@ -209,9 +209,9 @@ def bind_question(request: pb.BindRequest, *, identity: str, deadline: float | N
     if request.HasField("target"):
         item = parts.item_ref(request.target.item, "target.item", check, uid_required=True)
         candidate = parts.candidate_ref(request.target.candidate, "target.candidate", check)
-        check.passed(None)
+        check.raise_if_any()
         return BindRequest((existing(item), candidate), owner, attempt_id, deadline)
     if not request.reservation_id:
         check.add("reservation_id", "is required unless target is set")
     reservation_id = fields.bounded(request.reservation_id, "reservation_id", check)
-    return check.passed(BindRequest(reservation_id, owner, attempt_id, deadline))
+    return check.result_or_raise(BindRequest(reservation_id, owner, attempt_id, deadline))

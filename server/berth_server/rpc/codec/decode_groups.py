@@ -23,10 +23,10 @@ async def plan_group_question(
 ) -> PlanGroupRequest:
     """Decode a PlanGroup."""
     check = Violations()
-    inline = request.HasField("inline_group")
+    inline = request.HasField("inline_group")  # the group is given as manifests, and need not exist
     what = await inline_group(request.inline_group, "inline_group", check, pause) if inline else _what(request, check)
     question = PlanGroupRequest(what, parts.read_options(request.read, deadline, check))
-    return check.passed(question)
+    return check.result_or_raise(question)
 
 
 def reserve_group_question(
@@ -42,7 +42,7 @@ def reserve_group_question(
         hold=parts.hold_seconds(request.hold, check),
         explained=not request.brief,
     )
-    return check.passed(question)
+    return check.result_or_raise(question)
 
 
 def bind_group_question(request: pb.BindGroupRequest, *, identity: str, deadline: float | None) -> BindGroupRequest:
@@ -54,7 +54,7 @@ def bind_group_question(request: pb.BindGroupRequest, *, identity: str, deadline
         attempt_id=fields.bounded(request.attempt_id, "attempt_id", check),
         read=ReadOptions(deadline=deadline),
     )
-    return check.passed(question)
+    return check.result_or_raise(question)
 
 
 def release_group_question(
@@ -68,7 +68,7 @@ def release_group_question(
         read=ReadOptions(deadline=deadline),
         only_own=request.only_own,
     )
-    return check.passed(question)
+    return check.result_or_raise(question)
 
 
 def _what(request: _Request, check: Violations) -> GroupRef | ExistingItem:
@@ -92,4 +92,5 @@ def _what(request: _Request, check: Violations) -> GroupRef | ExistingItem:
                 return item
         case _:
             check.add("what", "must be a pod_group, a composite_pod_group or a member")
-    return GroupRef("", "", "")
+    # Only a case that has recorded a violation gets here.
+    return GroupRef(kind="", namespace="", name="")

@@ -41,7 +41,7 @@ def explain_question(request: pb.ExplainRequest, *, deadline: float | None) -> E
         read=parts.read_options(request.read, deadline, check),
         matrix_rows=fields.row_count(request.matrix_rows, "matrix_rows", check, default=0),
     )
-    return check.passed(question)
+    return check.result_or_raise(question)
 
 
 def explain_pending_request(request: pb.ExplainPendingRequest, *, deadline: float | None) -> ExplainPendingRequest:
@@ -50,6 +50,7 @@ def explain_pending_request(request: pb.ExplainPendingRequest, *, deadline: floa
     kind, _, name = request.workload.partition("/")
     if request.workload and not (kind and name):
         check.add("workload", "must be Kind/name, such as Deployment/web")
+    # These calls only check the lengths.
     fields.bounded(kind, "workload", check)
     fields.bounded(name, "workload", check)
     question = ExplainPendingRequest(
@@ -59,7 +60,7 @@ def explain_pending_request(request: pb.ExplainPendingRequest, *, deadline: floa
         max_names=fields.row_count(request.max_names, "max_names", check, default=DEFAULT_ROWS),
         read=parts.read_options(request.read, deadline, check),
     )
-    return check.passed(question)
+    return check.result_or_raise(question)
 
 
 def list_query(request: ListRequest, kind: str = "") -> ListQuery:
@@ -85,7 +86,7 @@ def list_query(request: ListRequest, kind: str = "") -> ListQuery:
     )
     if query.group and not query.namespace:
         check.add("group", "needs a namespace")
-    return check.passed(query)
+    return check.result_or_raise(query)
 
 
 def label_selector(text: str, check: Violations) -> Selector:
@@ -106,7 +107,7 @@ def label_selector(text: str, check: Violations) -> Selector:
 def _requirement(match: re.Match[str]) -> Requirement:
     if match["absent"]:
         return Requirement(match["absent"], Operator.DOES_NOT_EXIST)
-    relation = match["sign"] or match["word"]
+    relation = match["sign"] or match["word"]  # `=`, `==` or `!=`; or `in` or `notin`
     if not relation:
         return Requirement(match["key"], Operator.EXISTS)
     values = frozenset(value.strip() for value in (match["value"] or match["values"] or "").split(","))

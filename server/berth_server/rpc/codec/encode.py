@@ -17,7 +17,7 @@ from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Inva
 from berth_server.objects.candidate import CandidateRef
 from berth_server.rpc.codec.by_name import enum_numbers
 from berth_server.rpc.codec.times import put_instant, put_span
-from berth_server.rpc.errors import TABLE, sent_metadata
+from berth_server.rpc.errors import TABLE, number_of, sent_metadata
 
 _MAX_INT64: Final = 2**63 - 1
 _MIN_INT32: Final = -(2**31)
@@ -89,14 +89,14 @@ def put_bind(response: placement_pb.BindResponse, answer: results.BindResult) ->
 def put_plan(response: placement_pb.PlanResponse, answer: results.PlanResult) -> None:
     """Fill a PlanResponse."""
     _put_common_fields(response, answer)
-    if answer.best:
+    if answer.best:  # the candidates with the highest scores
         _add_scored(response.best.add, answer.best)
     _put_result(response, answer.result)
 
 
 def put_failure(into: placement_pb.Failure, failure: results.Failure) -> None:
     """Fill the failure of one batch entry with the error that it would get as a separate call."""
-    into.code = TABLE[failure.reason].code.value[0]
+    into.code = number_of(TABLE[failure.reason].code)
     into.reason = failure.reason.value
     into.message = failure.message
     into.metadata.update(sent_metadata(failure.reason, failure.metadata))
@@ -138,7 +138,7 @@ def _put_common_fields(
     """Fill what Filter, Score and Plan all return: the snapshot, the pool, the diagnosis and the verdict."""
     put_snapshot(response.snapshot, answer.snapshot)
     pool = response.pool
-    pool.SetInParent()
+    pool.SetInParent()  # protobuf's way to mark a submessage as present
     pool.namespace = answer.pool.namespace
     pool.runtime = answer.pool.name
     pool.kind = answer.pool.kind
@@ -200,7 +200,7 @@ def _add_scored(add: Callable[..., pb.ScoredCandidate], rows: Iterable[results.S
         into = add(total=row.total)
         put_candidate(into.candidate, row.candidate)
         add_scores(into.scores.add, row.scores)
-        if row.steered:
+        if row.steered:  # the reason why steering uses this candidate last
             into.steered = row.steered
         if row.rejection is not None:
             put_rejection(into.rejection, row.rejection)

@@ -1,7 +1,7 @@
 """Validates single request fields: sizes, names, versions and durations.
 
 Each function records violations in `check` and returns a value of the right type. An invalid value never leaves the
-decoder, because `Violations.passed` raises. Durations are compared in integer nanoseconds, so bounds are exact.
+decoder, which raises the violations at its end. Durations are compared in integer nanoseconds, so bounds are exact.
 """
 
 from typing import Final
@@ -20,7 +20,7 @@ _MAX_DURATION_SECONDS: Final = 315_576_000_000  # google.protobuf.Duration
 
 
 def row_count(value: int, field: str, check: Violations, *, default: int) -> int:
-    """Validate a row count of 1 to 1000. Return `default` for 0."""
+    """Validate a row count of at most MAX_ROWS. Return `default` for 0, which means that the field is unset."""
     if not 0 <= value <= MAX_ROWS:
         check.add(field, f"must be 0 to {MAX_ROWS}, not {value}")
     return value or default

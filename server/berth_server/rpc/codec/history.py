@@ -19,7 +19,7 @@ def decisions_question(request: pb.WatchDecisionsRequest) -> DecisionsRequest:
     """Decode a WatchDecisions. Raises PlacementError INVALID_FIELD."""
     check = Violations()
     since_id = fields.bounded(request.since_id, "since_id", check)
-    return check.passed(DecisionsRequest(since_id, parts.namespace_of(request.namespace, "namespace", check)))
+    return check.result_or_raise(DecisionsRequest(since_id, parts.namespace_of(request.namespace, "namespace", check)))
 
 
 def decisions_responses(answer: DecisionsResult) -> Iterator[pb.WatchDecisionsResponse]:
@@ -42,6 +42,7 @@ def decisions_responses(answer: DecisionsResult) -> Iterator[pb.WatchDecisionsRe
 
 
 def _put_decision(into: pb.Decision, decision: Decision, namespace: str) -> None:
+    """Fill one decision. If the watch is limited to a `namespace`, victims of other namespaces are only counted."""
     into.id = decision.id
     into.generation = decision.generation
     into.kind = decision.kind

@@ -22,6 +22,7 @@ from berth_server.rpc.codec.violations import Violations
 MAX_OBJECTS: Final = 1000
 _GROUPS: Final = (POD_GROUP, COMPOSITE_POD_GROUP)
 _NO_MEMBERS: Final = (*_GROUPS, *FOREIGN_KINDS)
+"""The kinds that are groups, including the PodGroups of other projects. Every other object is a member."""
 _WORKLOAD: Final = "Workload"
 """Accepted and skipped: a group carries its own copy of everything that placement needs from its Workload."""
 _KINDS: Final = (*_GROUPS, _WORKLOAD, RUN, POD, *TEMPLATES)
@@ -77,6 +78,7 @@ def _objects(given: pb.InlineObject, path: str, check: Violations) -> list[Inlin
         return []
     if kind in _GROUPS:
         return [_group(whole, field)]
+    # TEMPLATES has the workloads with a Pod template, such as Deployment.
     if kind in TEMPLATES:
         return of_template(whole, given.count, field, check)
     return [InlineObject(field, as_item(whole, field, check), given.count or None)]
@@ -95,9 +97,11 @@ def of_template(owner: JSON, count: int, field: str, check: Violations) -> list[
         copies = count or _number(spec, "replicas", 1, path, check)
         return [InlineObject(field, as_item(owner, field, check), copies)]
     parallelism = count or _number(spec, "parallelism", 1, path, check)
+    # A Job never runs more Pods at once than it needs completions.
     copies = count or min(parallelism, _number(spec, "completions", parallelism, path, check))
     groups = []
     pod = at(spec, "template", "spec")
+    # The Job controller creates a PodGroup with the Job's name, unless the template names a group itself.
     if isinstance(spec.get("scheduling"), dict) and "schedulingGroup" not in pod:
         pod["schedulingGroup"] = {"podGroupName": owner["metadata"]["name"]}
         priority = {key: pod[key] for key in ("priorityClassName", "priority") if key in pod}
@@ -121,6 +125,7 @@ def _with_policy(scheduling: JSON, parallelism: int) -> JSON:
 def _group(whole: JSON, field: str) -> InlineObject:
     """Return the manifest of a group as an object. The PodGroup of another scheduler gets a kind of its own."""
     api_group = str(whole.get("apiVersion")).partition("/")[0]
+    # The coscheduling plugin has had two API groups, and both mean the same kind.
     foreign = FOREIGN_GROUPS.get(COSCHEDULING if api_group == OLD_COSCHEDULING else api_group)
     return InlineObject(field, as_object(whole, foreign.kind if foreign else whole["kind"]))
 
@@ -128,7 +133,7 @@ def _group(whole: JSON, field: str) -> InlineObject:
 def _number(spec: JSON, key: str, default: int, path: str, check: Violations) -> int:
     """Return the count in `spec[key]`, or `default` if it is unset or invalid."""
     value = spec.get(key)
-    if type(value) is int and value >= 0:
+    if type(value) is int and value >= 0:  # `isinstance` would accept a bool
         return value
     if value is not None:
         check.add(f"{path}.{key}", "must be an integer of at least 0")

@@ -68,8 +68,11 @@ def as_item(whole: dict[str, Any], field: str, check: Violations) -> Hypothetica
     if kind == RUN:
         return as_object(whole, RUN)
     pod = pod_of(whole, field, check.add) if kind in TEMPLATES else whole
+    # A claim that a controller has yet to create is described by its template.
     item = as_object(template.with_unmade_claims(pod, whole), POD)
-    if kind not in ("CronJob", "PodTemplate"):  # the next Job of a CronJob replaces no other
+    # `source` names the object whose Pods may exist already. A CronJob has none, because its next Job replaces no
+    # other.
+    if kind not in ("CronJob", "PodTemplate"):
         item = replace(item, source=f"{kind}/{whole['metadata']['name']}")
     if not template.is_numbered(pod, whole):
         return item
@@ -90,7 +93,7 @@ def _checked_kind(whole: dict[str, Any], field: str, check: Violations) -> str:
     kind = whole.get("kind")
     if not isinstance(kind, str) or kind not in _API_VERSION:
         check.add(f"{field}.kind", f"must be {', '.join(_API_VERSION)}")
-        return RUN
+        return RUN  # a placeholder, so that decoding can go on to find further violations
     version = _API_VERSION[kind]
     if whole.get("apiVersion", version) != version:
         check.add(f"{field}.apiVersion", f"must be {version}, or absent")
@@ -112,6 +115,7 @@ def _metadata(metadata: Any, field: str, check: Violations) -> dict[str, Any]:
             check.add(f"{field}.{key}", "must be a string")
         elif len(value) > most:
             check.add(f"{field}.{key}", f"must have at most {most} characters, not {len(value)}")
+    # Labels and annotations must be strings. `with_texts` turns a null into "".
     for name, _ in no_texts(metadata):
         check.add(f"{field}.{name}", "must be a string: write its value in quotes")
     return with_texts(metadata)
@@ -124,6 +128,7 @@ class _Converter:
         self._check = check
         self._values = 0
         self._texts: dict[_Path, str] = {}
+        """The paths that `_spelled` has turned into text so far."""
         self._lengths: list[tuple[int, _Path]] = []
         """The length of each list and object so far. The longest is the one to shorten."""
 
@@ -140,6 +145,7 @@ class _Converter:
             if len(text) > MAX_KEY or len(key) > MAX_KEY:
                 long_members.append(key)
         for key in long_members:
+            # A long value is an error only in a field such as `nodeName` or `topologyKey`.
             is_name = key.lower().endswith(("name", "key")) and not _FREE_TEXT.search(self._spelled(path))
             if is_name or len(key) > MAX_KEY:
                 self._check.add(self._spelled((path, key)), f"a key or a name must have at most {MAX_KEY} characters")

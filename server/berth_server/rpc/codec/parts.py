@@ -40,8 +40,8 @@ def item_ref(item: pb.Item, field: str, check: Violations, *, uid_required: bool
         case "pod":
             return _existing(POD, item.pod, f"{field}.pod", check, uid_required=uid_required)
         case "manifest" if uid_required:
-            # The decoder of the request refuses a manifest, with `api.requests.existing`. Writes are not throttled, so
-            # no time is spent on decoding the manifest.
+            # A call that needs a UID cannot take a manifest, and its decoder will refuse this empty stand-in. Such
+            # calls are not throttled, so no time is spent on decoding the manifest.
             kind = item.manifest.fields["kind"].string_value
             return HypotheticalItem(RUN if kind == RUN else POD, b"")
         case "manifest":

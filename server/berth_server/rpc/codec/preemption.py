@@ -16,12 +16,13 @@ async def preview_request(
     """Decode a PreviewPreemption. Raises PlacementError INVALID_FIELD with all violations."""
     check = Violations()
     what = await _preemptor(request, check, pause)
-    return check.passed(PreviewRequest(what, parts.read_options(request.read, deadline, check)))
+    return check.result_or_raise(PreviewRequest(what, parts.read_options(request.read, deadline, check)))
 
 
 async def _preemptor(
     request: pb.PreviewPreemptionRequest, check: Violations, pause: ShortSteps
 ) -> ItemRef | GroupRef | InlineGroup:
+    """Decode what is to be placed. `pause` lets other tasks run while the manifests of an inline group are decoded."""
     match request.WhichOneof("what"):
         case "pod_group":
             return parts.group_ref(POD_GROUP, request.pod_group, "pod_group", check)

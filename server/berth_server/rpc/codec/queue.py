@@ -40,31 +40,32 @@ def pop_arguments(request: pb.PopRequest) -> PopArguments:
         wait=fields.seconds(request.wait, "wait", check, most=MAX_WAIT),
         lease=fields.seconds(request.lease, "lease", check, most=MAX_LEASE) or LEASE_SECONDS,
     )
-    return check.passed(arguments)
+    return check.result_or_raise(arguments)
 
 
 def attempt_of(request: pb.DoneRequest) -> str:
-    """Decode a Done."""
+    """Decode a Done, and return its attempt ID."""
     check = Violations()
-    return check.passed(fields.required(request.attempt_id, "attempt_id", check))
+    return check.result_or_raise(fields.required(request.attempt_id, "attempt_id", check))
 
 
 def stats_interval(request: pb.WatchQueueStatsRequest) -> float:
     """Decode a WatchQueueStats, and return the seconds between two responses."""
     check = Violations()
-    return check.passed(fields.seconds(request.interval, "interval", check, most=MAX_WAIT) or DEFAULT_INTERVAL)
+    return check.result_or_raise(fields.seconds(request.interval, "interval", check, most=MAX_WAIT) or DEFAULT_INTERVAL)
 
 
 def pop_response(popped: Iterable[results.PoppedItem], clock: Clock) -> pb.PopResponse:
     """Encode the popped items. `clock` converts the ends of their leases to wall time."""
     response = pb.PopResponse()
     for attempt in popped:
+        # An independent item's placement stays valid wherever later items are placed.
         into = response.items.add(
             attempt_id=attempt.attempt_id, attempt=int32(attempt.attempt), independent=attempt.is_independent
         )
         _put_item(into, attempt.item, is_group=attempt.is_group)
         left = attempt.lease_until - clock.monotonic()
-        put_instant(into.lease_until, instant(clock.wall() + round(left * SECOND)))
+        put_instant(into.lease_until, instant(clock.wall() + round(left * SECOND)))  # in microseconds
     return response
 
 

@@ -32,6 +32,7 @@ async def related_objects(given: Sequence[Struct], check: Violations, pause: Sho
         whole = as_json(manifest, field, check)
         whole.pop("status", None)
         objects.append(as_object(whole, str(whole.get("kind"))))
+        # Only a ResourceSlice has a list of devices here.
         if isinstance(slice_devices := at(whole, "spec").get("devices"), list):
             devices += len(slice_devices)
         if devices > MAX_DEVICES:
@@ -56,6 +57,7 @@ def _shared(whole: JSON, affinities: set[bytes]) -> int:
             affinity = msgspec.json.encode(spec.get("nodeAffinity"), order="sorted")
             is_new = affinity not in affinities
             affinities.add(affinity)
+            # A local volume concerns only one Node.
             return _requirements(spec.get("nodeAffinity")) if is_new and not _is_local(spec) else 0
         case "StorageClass":
             return _requirements(whole.get("allowedTopologies"))
@@ -63,19 +65,22 @@ def _shared(whole: JSON, affinities: set[bytes]) -> int:
             return max(_requirements(whole.get("nodeTopology")), 1)
         case "ResourceSlice" if not spec.get("nodeName"):
             return max(_requirements(spec), 1)
-    return int(whole.get("kind") == "DeviceTaintRule")
+        case "DeviceTaintRule":
+            return 1
+    return 0
 
 
 def _is_local(volume: JSON) -> bool:
     """Whether the node affinity of a volume's spec is exactly one hostname."""
     match at(volume, "nodeAffinity", "required").get("nodeSelectorTerms"):
         case [{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [_]}]} as term]:
-            return len(term) == 1
+            return len(term) == 1  # the term has no `matchFields` as well
     return False
 
 
 def _requirements(value: Any) -> int:
     """Count the requirements of all selectors in a JSON value: each `key`, and each entry of `matchLabels`."""
     if isinstance(value, dict):
-        return ("key" in value) + len(at(value, "matchLabels")) + sum(map(_requirements, value.values()))
+        own = int("key" in value) + len(at(value, "matchLabels"))
+        return own + sum(map(_requirements, value.values()))
     return sum(map(_requirements, value)) if isinstance(value, list) else 0

@@ -31,10 +31,12 @@ def _itself(value: Any) -> Any:
 
 
 def _missing_kinds(result: Any) -> list[str]:
+    """Return the kinds of the objects that the result's caveats report as missing."""
     return sorted({caveat.kind for caveat in result.caveats if isinstance(caveat, MissingObject)})
 
 
 def _observed_version(named: Any) -> str:
+    """Return the resourceVersion of a listed object, or "" for a result that has none."""
     return str(getattr(named, "version", ""))
 
 
@@ -50,11 +52,12 @@ def _used(amounts: tuple[int, int]) -> int:
 
 def _backoff_left(row: Any) -> Any:
     """Return the remaining backoff, or None to leave the field unset if the row has no `not_before`."""
-    return row.not_before and row.backoff_left
+    return row.backoff_left if row.not_before else None
 
 
 def _absence(view: Any) -> Any:
-    return view.absent and view.absent.value
+    """Return why a watched resource could not be listed, or None if it was listed."""
+    return view.absent.value if view.absent else None
 
 
 def _if_failure(result: Any) -> Failure | None:
@@ -66,6 +69,7 @@ def _unless_failure(result: Any) -> Any:
 
 
 def _plan_verdict(plan: Any) -> Any:
+    """Return the verdict on a member that the plan had to leave out, if any, or else the verdict on the group."""
     return plan.left_out or plan.verdict
 
 
@@ -89,7 +93,7 @@ _LISTS: Final[dict[str, dict[str, Source]]] = {
     "ListCandidatesResponse": {"candidates": "rows"},
     "CandidateSummary": {
         "runtime": "pool.name",
-        "available": lambda candidate: not candidate.reason,
+        "available": lambda candidate: not candidate.reason,  # `reason` says why it is unavailable
         **_within("pool", "namespace", "kind"),
     },
     "ResourceUse": {"capacity": _capacity, "used": _used},
@@ -140,6 +144,7 @@ _ANSWERS: Final[dict[str, dict[str, Source]]] = {
         **_within("name", "title", "kind", "namespace", "name"),
         **_within("obstacle", "reason", "message"),
     },
+    # The value is one pair from `_placements`.
     "CandidateCount": {"candidate": itemgetter(0), "count": itemgetter(1)},
     "AddedCandidates": {"daemon_pods": "daemons"},
 }

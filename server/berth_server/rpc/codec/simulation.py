@@ -60,17 +60,17 @@ async def simulate_question(
     read = parts.read_options(request.read, deadline, check)
     objects = await related_objects(request.objects, check, pause)
     valid = [change for change in changes if change is not None]
-    return check.passed(
+    return check.result_or_raise(
         SimulateRequest(
-            steps,
-            valid,
-            read,
-            objects,
-            request.copies,
-            request.fill_copies,
-            request.preempt,
-            request.remedies,
-            request.update,
+            steps=steps,
+            changes=valid,
+            read=read,
+            objects=objects,
+            copies=request.copies,
+            fill=request.fill_copies,
+            preempt=request.preempt,
+            remedies=request.remedies,
+            update=request.update,
         )
     )
 
@@ -81,7 +81,7 @@ def _check_counts(request: pb.SimulateRequest, check: Violations) -> None:
     # A request needs no step if it drains a candidate.
     drains = any(change.HasField("drain") for change in changes)
     for field, least, most in (
-        ("steps", int(not drains), MAX_STEPS),
+        ("steps", 0 if drains else 1, MAX_STEPS),
         ("changes", 0, MAX_CHANGES),
         ("objects", 0, MAX_OBJECTS),
     ):
@@ -93,12 +93,13 @@ def _check_counts(request: pb.SimulateRequest, check: Violations) -> None:
     if request.update and (request.copies or request.fill_copies or repeats_a_step or request.preempt):
         check.add("update", "cannot be combined with preempt, or with copies of a step or of all steps")
     _check_sizes_of_changes(changes, check)
-    check.passed(None)
+    check.raise_if_any()
 
 
 def _check_sizes_of_changes(changes: Sequence[pb.ClusterChange], check: Violations) -> None:
     if sum(change.add.count for change in changes) > MAX_ADDED:
         check.add("changes", f"must add at most {MAX_ADDED} candidates")
+    # Each change has at most one of the two. Reading one name beyond the limit is enough to exceed it.
     capacities = [change.add.capacity or change.resize.capacity for change in changes]
     resources = {name for capacity in capacities for name in islice(capacity, MAX_RESOURCES + 1)}
     if len(resources) > MAX_RESOURCES:
@@ -129,7 +130,7 @@ async def _step(step: pb.SimulationStep, field: str, check: Violations, pause: S
     # A DaemonSet has no number of replicas: it places one Pod on each candidate.
     given = step.item.manifest.fields
     if "kind" in given and given["kind"].string_value == "DaemonSet":
-        return Step(field, what, 1, per_candidate=True, update=update)
+        return Step(field, what, count=1, per_candidate=True, update=update)
     return Step(field, what, step.count or replicas, step.fill, owner=step.owner, update=update, autoscaled=autoscaled)
 
 
@@ -139,12 +140,15 @@ def _created(whole: JSON, field: str, check: Violations) -> tuple[HypotheticalIt
     kind = str(whole.get("kind"))
     if kind not in (RUN, POD, *TEMPLATES):
         check.add(f"{field}.kind", f"{kind:.63} can't be placed: give a Run, a Pod, or a controller such as a Job")
-        return HypotheticalItem(RUN, b""), None
+        return HypotheticalItem(RUN, b""), None  # a placeholder, since the request will be refused
     if kind not in TEMPLATES:
         return as_item(whole, field, check), None
-    objects = of_template(whole, 0, field, check)
+    objects = of_template(whole, count=0, field=field, check=check)  # 0 keeps the manifest's number of replicas
+    if len(objects) == 1:
+        (pods,) = objects
+        return pods.what, pods.copies
     # Only a Job or CronJob with its own PodGroup yields more than one object.
-    return (objects[0].what, objects[0].copies) if len(objects) == 1 else (checked_tree(objects, field, check), None)
+    return checked_tree(objects, field, check), None
 
 
 def _change(change: pb.ClusterChange, path: str, check: Violations) -> Change | None:
@@ -194,8 +198,9 @@ def _candidate(key: pb.CandidateKey, field: str, check: Violations, *, named: bo
     if key.kind not in ("", RUN, POD):
         check.add(f"{field}.kind", f"must be {RUN} for a Runtime Pod or {POD} for a Node")
     namespace = parts.namespace_of(key.namespace, f"{field}.namespace", check) or DEFAULT_NAMESPACE
-    name = (fields.required if named else fields.bounded)(key.name, f"{field}.name", check)
-    return CandidateKey(key.kind or RUN, "" if key.kind == POD else namespace, name)
+    validate = fields.required if named else fields.bounded
+    name = validate(key.name, f"{field}.name", check)
+    return CandidateKey(key.kind or RUN, "" if key.kind == POD else namespace, name)  # a Node has no namespace
 
 
 def _capacity(capacity: Mapping[str, str], field: str, check: Violations) -> dict[str, str]:

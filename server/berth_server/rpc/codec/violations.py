@@ -13,7 +13,7 @@ MAX_VIOLATIONS: Final = 10_000
 
 
 class Violations:
-    """The violations of one request. Decoders add to it, and then call `passed`."""
+    """The violations of one request. Decoders add to it, and then call `result_or_raise`."""
 
     __slots__ = ("_found", "_reason")
 
@@ -25,12 +25,12 @@ class Violations:
     def add(self, field: str, description: str) -> None:
         """Record that `field` (a proto field path) is invalid. `description` states the requirement.
 
-        Once there are MAX_VIOLATIONS violations, this raises PlacementError, as `passed` does.
+        Once there are MAX_VIOLATIONS violations, this raises PlacementError, as `raise_if_any` does.
         """
         self._found.append(FieldViolation(field, description))
         self._reason = Reason.INVALID_FIELD
         if len(self._found) >= MAX_VIOLATIONS:
-            self.passed(None)
+            self.raise_if_any()
 
     def add_missing_uid(self, field: str) -> None:
         """Record a missing UID. The error's reason is UID_REQUIRED, or INVALID_FIELD if there are other violations."""
@@ -38,10 +38,16 @@ class Violations:
             FieldViolation(field, "is required in a call that reserves, releases or binds; get it from a read")
         )
 
-    def passed(self, value: T) -> T:
+    def result_or_raise(self, value: T) -> T:
         """Return `value` if there are no violations. Otherwise raise PlacementError with all of them."""
+        if self._found:
+            self.raise_if_any()
+        return value
+
+    def raise_if_any(self) -> None:
+        """Raise PlacementError with all violations so far, if there are any."""
         if not self._found:
-            return value
+            return
         first = self._found[0]
         message = f"{first.field}: {first.description}."
         if len(self._found) > 1:

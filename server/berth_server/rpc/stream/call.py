@@ -54,12 +54,13 @@ class Call:
         except Exception as error:  # noqa: BLE001 - see fail
             self.fail(error)
 
-    async def wait_for_turn(self, turns: ReadThrottle) -> None:
+    async def wait_for_turn(self, read_throttle: ReadThrottle) -> None:
         """Throttle a decoded read as its unary RPC is. A Plan may have to wait, but is never rejected."""
         if self.verb in ("filter", "score"):
-            await turns.take()
+            await read_throttle.take()  # rejects the call if the server is busy
+        # A Plan of a manifest reserves nothing, so it counts as a read.
         elif self.verb == PLAN and isinstance(self.question.item, HypotheticalItem):
-            await turns.wait()
+            await read_throttle.wait()
 
     def fail(self, error: Exception) -> None:
         """Fail the call. Any error but a PlacementError is a bug, which is logged and hidden from the caller."""
@@ -72,7 +73,7 @@ class Call:
         """Fill in the answer, and return the name of its gRPC status code."""
         into.id = self.message.id
         if self.timed_out:
-            into.failure.code = _OUT_OF_TIME.value[0]
+            into.failure.code = errors.number_of(_OUT_OF_TIME)
             into.failure.message = f"No answer within {self.timeout:g} s, the timeout of the call."
             return _OUT_OF_TIME.name
         if self.error is None:
@@ -88,7 +89,7 @@ def _timeout(message: pb.DriveCall) -> float:
     if not message.HasField("timeout"):
         return 0.0
     check = Violations()
-    return check.passed(fields.seconds(message.timeout, "timeout", check, most=MAX_TIMEOUT))
+    return check.result_or_raise(fields.seconds(message.timeout, "timeout", check, most=MAX_TIMEOUT))
 
 
 def _put_error(into: pb.DriveAnswer, error: PlacementError) -> str:

@@ -52,10 +52,10 @@ class CallOrdering:
             return _of_item(getattr(call, verb).item)
         if verb == "bind":
             bind = call.bind
-            named = _of_item(bind.target.item) if bind.HasField("target") else self._of_hold(bind.reservation_id)
+            named = _of_item(bind.target.item) if bind.HasField("target") else self._of_reservation(bind.reservation_id)
             return *named, *self._of_attempt(bind.attempt_id)
         if verb == "release":
-            return self._of_hold(call.release.reservation_id)
+            return self._of_reservation(call.release.reservation_id)
         return self._of_attempt(call.done.attempt_id) if verb == "done" else ()
 
     def before(self, subject: str) -> asyncio.Task[None] | None:
@@ -92,10 +92,12 @@ class CallOrdering:
         return list(self._attempts)
 
     def _of_attempt(self, attempt_id: str) -> tuple[str, str]:
+        """Return the attempt's ID and the UID of its item. The UID is empty for an unknown attempt or a group."""
         known = self._attempts.get(attempt_id)
         return attempt_id, "" if known is None else known.uid
 
-    def _of_hold(self, reservation_id: str) -> tuple[str, ...]:
+    def _of_reservation(self, reservation_id: str) -> tuple[str, ...]:
+        """Return the UID and the name of the reserved item, or only the ID if the reservation is unknown."""
         held = self._service.reservation(reservation_id)
         return (reservation_id,) if held is None else (held.uid, f"{held.kind}/{held.namespace}/{held.name}")
 
@@ -103,4 +105,5 @@ class CallOrdering:
 def _of_item(item: resources_pb2.Item) -> tuple[str, str]:
     """Return the item's UID and its `kind/namespace/name`. Each is empty if the request does not give it."""
     kind, key = (POD, item.pod) if item.HasField("pod") else (RUN, item.run)
-    return key.uid, key.name and f"{kind}/{key.namespace or DEFAULT_NAMESPACE}/{key.name}"
+    full_name = f"{kind}/{key.namespace or DEFAULT_NAMESPACE}/{key.name}" if key.name else ""
+    return key.uid, full_name

@@ -5,7 +5,7 @@ applies backpressure to a client that does not read its answers. All answers tha
 sending a message costs more than adding an answer to it.
 
 Three kinds of task share the work. `_read` decodes the incoming messages, and starts a task for each call or series of
-plans. Those tasks run the calls, and add the finished calls to `_ready`. `hold` encodes and sends their answers.
+plans. Those tasks run the calls, and add the finished calls to `_ready`. `serve` encodes and sends their answers.
 """
 
 import asyncio
@@ -35,22 +35,27 @@ MAX_REFUSED: Final = 1024
 
 A message with more calls ends the stream, because one message can hold two million calls.
 """
-PACE_SHARE: Final = 1 / 3
+RATE_SHARE: Final = 1 / 3
 """How much of a caller's rate limit a streamed call uses, relative to a unary call. This reflects its lower cost."""
 
 
 class StreamRules:
     """The limits, deadlines and metrics that all streams of a server share.
 
-    `admission` limits the concurrent calls, `pace` the rate of each caller, and `turns` the reads.
+    `admission` limits the number of concurrent calls.
     """
 
     def __init__(
-        self, admission: CallLimiter, pace: RateLimiter, turns: ReadThrottle, metrics: Metrics, deadlines: CallDeadlines
+        self,
+        admission: CallLimiter,
+        rate_limiter: RateLimiter,
+        read_throttle: ReadThrottle,
+        metrics: Metrics,
+        deadlines: CallDeadlines,
     ) -> None:
         self.admission = admission
-        self.pace = pace
-        self.turns = turns
+        self.rate_limiter = rate_limiter
+        self.read_throttle = read_throttle
         self.deadlines = deadlines
         self._metrics = metrics
         self._observers: dict[str, ObserveCall] = {}
@@ -58,7 +63,7 @@ class StreamRules:
     def count(self, verb: str, code: str, seconds: float) -> None:
         """Record a call in the metrics of the unary RPC with the same name."""
         if not verb:
-            return
+            return  # the call is of no type that this server knows
         observe = self._observers.get(verb)
         if observe is None:
             observe = self._observers[verb] = self._metrics.call_observer(*method_of(verb))
@@ -82,11 +87,11 @@ class StreamSession:
         self._tasks = Tasks()
         self._in_progress = 0
         self._has_news = asyncio.Event()
-        """Wakes `hold` when an answer is ready, or when reading has ended."""
+        """Wakes `serve` when an answer is ready, or when reading has ended."""
         self._has_capacity = asyncio.Event()
         """Wakes `_read` when answers were sent, so that fewer calls are in progress."""
 
-    async def hold(self, requests: AsyncIterator[pb.DriveRequest]) -> AsyncGenerator[pb.DriveResponse, None]:
+    async def serve(self, requests: AsyncIterator[pb.DriveRequest]) -> AsyncGenerator[pb.DriveResponse, None]:
         """Yield responses until the client has closed its side and every call is answered.
 
         When the stream ends for any reason, the scheduling attempts that it popped and did not finish are abandoned.
@@ -116,6 +121,7 @@ class StreamSession:
             calls = message.calls
             if len(calls) > MAX_REFUSED:
                 raise _too_many(len(calls))
+            # Wait for room. An oversized message never has room, so it waits only until nothing is in progress.
             while self._in_progress and self._in_progress + len(calls) > MAX_CALLS:
                 self._has_capacity.clear()
                 await self._has_capacity.wait()
@@ -130,10 +136,12 @@ class StreamSession:
         if not self._has_quota:
             return
         count = len(message.calls)
-        # Loop, because other calls of the same caller may use the quota first.
-        while (wait := self._rules.pace.wait(self._identity, count * PACE_SHARE)) > 0:  # noqa: ASYNC110
+        # `wait` takes the tokens and returns 0, or returns the seconds until they are there. Loop, because other calls
+        # of the same caller may take them first.
+        while (wait := self._rules.rate_limiter.wait(self._identity, count * RATE_SHARE)) > 0:  # noqa: ASYNC110
             await asyncio.sleep(wait)
-        self._rules.pace.charge(self._identity, message.ByteSize(), paid=count * PACE_SHARE)
+        # A large message costs further tokens, by its size.
+        self._rules.rate_limiter.charge(self._identity, message.ByteSize(), paid=count * RATE_SHARE)
 
     async def _decode(self, messages: Sequence[pb.DriveCall]) -> list[Call]:
         calls = self._arrived(messages)
@@ -167,6 +175,7 @@ class StreamSession:
 
     def _begin(self, calls: Sequence[Call]) -> None:
         """Start one task for `calls`. The task first waits for the earlier calls about the same items."""
+        # A subject is an identifier of a call's item, such as its UID. Unknown identifiers are empty, and skipped.
         subjects: list[str] = []
         for call in calls:
             subjects += filter(None, self._ordering.subjects(call.verb, call.message))
@@ -202,7 +211,7 @@ class StreamSession:
             return
         try:
             with self._rules.admission:
-                await call.wait_for_turn(self._rules.turns)
+                await call.wait_for_turn(self._rules.read_throttle)
                 call.result = await self._verbs[call.verb].ask(call.question)
         except Exception as error:  # noqa: BLE001 - see Call.fail
             call.fail(error)
@@ -210,7 +219,7 @@ class StreamSession:
         if call.verb == "pop":
             self._ordering.popped(call.result, self._clock.monotonic())
         elif call.verb == "done":
-            self._ordering.done(call.question)
+            self._ordering.done(call.question)  # the decoded request of a Done is its attempt ID
 
     # --- writing --------------------------------------------------------------------------------------------------
 

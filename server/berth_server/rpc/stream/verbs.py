@@ -44,7 +44,8 @@ def verbs_of(service: Service, clock: Clock, identity: str) -> Mapping[str, Verb
 
 def method_of(verb: str) -> tuple[str, str]:
     """Return the service and method names under which metrics count a verb."""
-    return "berth.v1.QueueService" if verb in {"pop", "done"} else "berth.v1.PlacementService", verb.title()
+    service = "berth.v1.QueueService" if verb in {"pop", "done"} else "berth.v1.PlacementService"
+    return service, verb.title()
 
 
 def _queue_verbs(service: Service, clock: Clock) -> Mapping[str, Verb[Any, Any]]:
@@ -62,7 +63,7 @@ def _queue_verbs(service: Service, clock: Clock) -> Mapping[str, Verb[Any, Any]]
     verbs["done"] = Verb(
         lambda call, _: queue.attempt_of(call.done),
         service.done,
-        lambda into, _: into.done.SetInParent(),
+        lambda into, _: into.done.SetInParent(),  # the answer has no fields, so only mark it as present
     )
     return verbs
 

@@ -197,7 +197,7 @@ async def test_nothing_is_kept_of_a_run_that_is_over(store: EmbeddedStore, time:
     await time.run_for(1)
     await store.delete(ObjectRef("Run", "n", "b"))
     await time.run_for(1)
-    assert playing.play._lives == {}
+    assert playing.play._executions == {}
     await playing.stop()
 
 

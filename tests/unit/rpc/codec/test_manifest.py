@@ -31,7 +31,7 @@ def _decoded(content: dict[str, Any]) -> Any:
     struct = Struct()
     struct.update(content)
     check = Violations()
-    return msgspec.json.decode(check.passed(hypothetical(struct, "item.manifest", check)).manifest)
+    return msgspec.json.decode(check.result_or_raise(hypothetical(struct, "item.manifest", check)).manifest)
 
 
 @pytest.mark.costly
@@ -80,7 +80,7 @@ def test_null_labels_are_empty_and_others_are_named() -> None:
     check = Violations()
     hypothetical(struct, "item.manifest", check)
     with pytest.raises(Exception, match=r"item\.manifest\.metadata\.labels\[version\]"):
-        check.passed(None)
+        check.raise_if_any()
 
 
 def test_needs_no_metadata_at_all() -> None:

@@ -28,7 +28,7 @@ def read(content: Json) -> Json:
     struct = Struct()
     struct.update(content)
     check = Violations()
-    item = check.passed(hypothetical(struct, "item.manifest", check))
+    item = check.result_or_raise(hypothetical(struct, "item.manifest", check))
     assert item.kind == "Pod"
     found: Json = msgspec.json.decode(item.manifest)
     return found
