@@ -9,6 +9,7 @@ import pathlib
 from collections.abc import Collection, Iterable, Iterator
 from difflib import get_close_matches
 from functools import cache, lru_cache
+from operator import itemgetter
 from typing import Any, Final
 
 import msgspec
@@ -20,6 +21,10 @@ STORED: Final = pathlib.Path(__file__).with_suffix(".json")
 """For each type, its fields with their types. A type is "" if it has no fields. `make rules-docs` writes it."""
 POD_TEMPLATE: Final = "core.v1.PodTemplateSpec"
 _PLACEMENT_RULES: Final = ("nodeSelector", "affinity", "tolerations", "topologySpreadConstraints")
+_VERY_SIMILAR: Final = 0.85
+_LOOSELY_SIMILAR: Final = 0.7
+"""The least similarity of two names, from 0 to 1, for the hint "did you mean"."""
+
 Findings = Iterator[tuple[Path, str]]
 """The path of each unknown field, and a message."""
 
@@ -43,8 +48,9 @@ def type_of(manifest: Any) -> str:
     """Return the type of a built-in object, or "" if its kind or version is not known."""
     version = text(manifest, "apiVersion")
     kind = text(manifest, "kind")
+    # Without an apiVersion, try the core group, apps and batch.
     names = [f"{version}/{kind}"] if version else [f"{group}v1/{kind}" for group in ("", "apps/", "batch/")]
-    return next(filter(_types().__contains__, names), "")
+    return next((name for name in names if name in _types()), "")
 
 
 def unknown_fields(value: Any, path: Path, of_type: str) -> Findings:
@@ -55,7 +61,7 @@ def unknown_fields(value: Any, path: Path, of_type: str) -> Findings:
 def _unknown(value: Any, trail: tuple[tuple[Path, str], ...]) -> Findings:
     """Yield the unknown fields in `value`. `trail` has (path, type) of the value, then of each object around it."""
     path, of_type = trail[0]
-    known = _types()[of_type]
+    known = _types()[of_type]  # the type of each field, which is "" if there are no fields inside to check
     for key, field in mapping(value).items():
         if key not in known:
             yield _finding(path, key, _hint(key, known, trail))
@@ -78,9 +84,12 @@ def _hint(key: str, known: Collection[str], trail: tuple[tuple[Path, str], ...])
         for steps_up, (path, of_type) in enumerate(trail)
         if (below := _homes(of_type).get(key)) is not None
     ]
-    if meant := _similar(key, known, 0.85 if homes else 0.7):
+    if meant := _similar(key, known, _VERY_SIMILAR if homes else _LOOSELY_SIMILAR):
         return f'did you mean "{meant}"?'
-    return f"it belongs in {min(homes, key=lambda home: home[0])[1] or 'the top level'}" if homes else ""
+    if not homes:
+        return ""
+    _distance, nearest_home = min(homes, key=itemgetter(0))
+    return f"it belongs in {nearest_home or 'the top level'}"
 
 
 @lru_cache(maxsize=64)
@@ -88,8 +97,8 @@ def _homes(root: str) -> dict[str, Path]:
     """Return for each field name in or below a type the path of the nearest object that has it."""
     homes: dict[str, Path] = {}
     queue: list[tuple[str, Path]] = [(root, ())]
-    seen = {"", root}
-    for of_type, path in queue:
+    seen = {"", root}  # "" is the type without fields
+    for of_type, path in queue:  # breadth first: the queue grows during the loop
         for key, inner in _types()[of_type].items():
             homes.setdefault(key, path)
             if inner not in seen:
@@ -103,7 +112,7 @@ def near_misses(value: Any, paths: Iterable[str]) -> Findings:
 
     Any other field may be valid. So a key is reported only if it closely resembles a known field that is absent.
     """
-    known: dict[Path, set[str]] = {}
+    known: dict[Path, set[str]] = {}  # by the path of an object: the names of its known fields
     for steps in (path.split(".") for path in paths if path):
         for depth, step in enumerate(steps):
             known.setdefault(tuple(steps[:depth]), set()).add(step)
@@ -111,7 +120,7 @@ def near_misses(value: Any, paths: Iterable[str]) -> Findings:
         given = mapping(value, *path)
         absent = [name for name in names if name not in given]
         for key in given:
-            if key not in names and (meant := _similar(key, absent, 0.85)):
+            if key not in names and (meant := _similar(key, absent, _VERY_SIMILAR)):
                 yield _finding(path, key, f'did you mean "{meant}"?')
 
 
@@ -126,7 +135,8 @@ def beside_template(value: Any, template: Path) -> Findings:
 def _similar(key: str, names: Iterable[str], cutoff: float) -> str:
     """Return the name most like `key`, ignoring case, or "" if none reaches the similarity `cutoff` (0 to 1)."""
     by_lowercase = {name.lower(): name for name in names}
-    return "".join(by_lowercase[close] for close in get_close_matches(str(key).lower(), by_lowercase, 1, cutoff))
+    matches = get_close_matches(str(key).lower(), by_lowercase, n=1, cutoff=cutoff)
+    return by_lowercase[matches[0]] if matches else ""
 
 
 def _finding(path: Path, key: str, hint: str) -> tuple[Path, str]:

@@ -28,6 +28,10 @@ _LAUNCHER_LAST: Final = (
 )
 
 
+_MOST_DIGITS: Final = 9
+"""Only this many digits of a minimum are read, because `int` refuses very long text."""
+
+
 def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int, operator_minimum: int) -> Iterator[str]:
     """Yield the caveats of a custom workload's gangs.
 
@@ -39,11 +43,13 @@ def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int, operator_m
         if name := _gang_name(pod_set.template):
             gangs.setdefault(name, []).append(pod_set)
     gang_members = [pod_set for members in gangs.values() for pod_set in members]
+    # `min-count: all` counts the Pods of one Job, so it is misleading if the gang has several replicas or copies.
     if ALL_PODS in map(_min_count, gang_members) and sum(pod_set.replicas for pod_set in gang_members) * copies > 1:
         yield f"{MIN_COUNT}: all makes each Job a gang of its own, and works only for Jobs; all are placed as one gang"
     problems: list[str] = []
     for members in gangs.values():
         problems += _problems_of_gang(workload, members, copies)
+    # Without a gang in the templates, the operator itself may create one.
     if not gangs and text(workload, "kind") == "LeaderWorkerSet":
         problems += _of_operators_groups(workload, sets)
     elif not gangs:
@@ -57,7 +63,7 @@ def _problems_of_gang(workload: JSON, members: Sequence[PodSet], copies: int) ->
     minimums = set(map(_min_count, members))
     total = copies * _count(members)
     # A minimum that is no number, such as `all` or none, counts as all Pods.
-    needed = max(int(minimum[:9]) if minimum.isdecimal() else total for minimum in minimums)
+    needed = max(int(minimum[:_MOST_DIGITS]) if minimum.isdecimal() else total for minimum in minimums)
     return [problem for at_first, problem in _orders(workload, members) if copies * at_first < needed]
 
 
@@ -70,9 +76,11 @@ def _orders(workload: JSON, members: Sequence[PodSet]) -> Iterator[tuple[int, st
         return
     if exclusive := [pods for pods in members if binds_leader_first(annotations | _of_job(pods))]:
         # With an exclusive topology, only the first Pod of each Job exists until that Pod is bound.
-        yield _count(members) - sum(pods.replicas * (pods.size - 1) for pods in exclusive), LEADER_BOUND_FIRST
+        followers = sum(pods.replicas * (pods.size - 1) for pods in exclusive)
+        yield _count(members) - followers, LEADER_BOUND_FIRST
     is_in_order = get(spec, "startupPolicy", "startupPolicyOrder") == "InOrder"
     later = members[1:] if is_in_order else _dependants(spec, members)
+    # With `min-count: all`, each Job is a gang of its own, so no gang waits for a later Job.
     if later and ALL_PODS not in map(_min_count, members):
         yield _count(members) - _count(later), JOBS_IN_ORDER
     if spec.get("launcherCreationPolicy") == "WaitForWorkersReady" and len(members) > 1:
@@ -109,7 +117,9 @@ def _of_operators_groups(workload: JSON, sets: Sequence[PodSet]) -> Iterator[str
     Only the operator's configuration says whether it creates them. A scheduler other than the default one suggests so.
     """
     schedulers = {text(pods.template, "spec", "schedulerName") for pods in sets}
-    if _count(sets) <= 1 or schedulers <= {"", "default-scheduler"}:
+    uses_default_scheduler = schedulers <= {"", "default-scheduler"}
+    is_leader_alone = _count(sets) <= 1
+    if is_leader_alone or uses_default_scheduler:
         return
     # With LeaderReady the operator lowers the minimum to 1. The leader is then bound, so exclusive-topology works.
     if get(workload, "spec", "startupPolicy") == "LeaderReady":
@@ -124,18 +134,20 @@ def note_separate_runs(entries: Sequence[Entry], pod_groups: Mapping[tuple[str, 
     For example, two Jobs of four Pods both name the gang `train` with a minimum of 4. A cluster starts each Job alone,
     but the simulation places both in one step. `pod_groups` has other projects' PodGroups by (namespace, name).
     """
+    # An entry's `origin` is the object in the user's file that the entry stands for, such as a JobSet.
     by_workload_and_gang: dict[tuple[int, str], list[Entry]] = {}
     for entry in entries:
         link = gang_of(entry.manifest)
         if link is not None and entry.manifest["kind"] != "Pod":
             by_workload_and_gang.setdefault((id(entry.origin), link.name), []).append(entry)
 
-    complete_gangs: set[tuple[str, str, str]] = set()
+    complete_gangs: set[tuple[str, str, str]] = set()  # (namespace, gang name, "Job" or "workload")
     for (_, name), of_workload in by_workload_and_gang.items():
         origin = of_workload[0].origin
         if not _has_own_minimum(of_workload, pod_groups.get((origin.namespace, name))):
             continue
-        # A Job and another workload always join, as a launcher and its workers do.
+        # A Job and another workload always join, as a launcher and its workers do. The Jobs of a `translated` object
+        # only stand in for a custom kind, so they count as another workload.
         is_job = of_workload[0].manifest["kind"] in ("Job", "CronJob") and not origin.translated
         noun = "Job" if is_job else "workload"
         if (origin.namespace, name, noun) in complete_gangs:
@@ -149,7 +161,7 @@ def _has_own_minimum(of_workload: Sequence[Entry], pod_group: Entry | None) -> b
     """Whether one workload names a gang, and has enough Pods to reach that gang's minimum alone."""
     stated = text(template_of(of_workload[0].manifest), "metadata", "annotations", MIN_COUNT)
     of_group = str(get(pod_group.manifest, "spec", "minMember")) if pod_group else ""
-    minimum = max((int(count[:9]) for count in (stated, of_group) if count.isdecimal()), default=0)
+    minimum = max((int(count[:_MOST_DIGITS]) for count in (stated, of_group) if count.isdecimal()), default=0)
     is_gang = stated == ALL_PODS or minimum > 1
     return is_gang and minimum <= sum(pod_count(entry.manifest) for entry in of_workload)
 

@@ -38,6 +38,10 @@ _MAX_GANGS: Final = 1000
 """The most steps in one request. Each replica with a topology is a gang, and takes one step."""
 _MAX_BYTES: Final = 4 * 2**20
 """The largest size of a request. Jobs that take more could not be sent."""
+_VALUE_BYTES: Final = 4
+"""The least that one value takes in a request, besides its text."""
+_MOST_DIGITS: Final = 9
+"""Only this many digits of a count are read, because `int` refuses very long text."""
 _FIX: Final = "give fewer workloads, or fewer replicas of them"
 
 
@@ -88,9 +92,9 @@ class Expansion:
 def _least_size(content: object) -> int:
     """Return a lower bound of the bytes in a request. It iterates, because the depth is not checked yet."""
     parts: list[object] = [content]
-    for part in parts:
+    for part in parts:  # the list grows during the loop, by the keys and values of each part
         parts += [*mapping(part), *mapping(part).values(), *sequence(part)]
-    return sum(4 + len(part) if isinstance(part, str) else 4 for part in parts)
+    return sum(_VALUE_BYTES + len(part) if isinstance(part, str) else _VALUE_BYTES for part in parts)
 
 
 def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, expansion: Expansion) -> Iterator[Entry]:
@@ -102,16 +106,19 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, ex
     2. The object's own minimum is the one that it states, or all its Pods if it is a gang without one.
     3. If the gangs of step 1 do not reach that minimum, the other Jobs get one PodGroup for the rest.
     """
-    copies = whole.number(kind.copies, 1)
-    sets = [pod_set for pod_set in sets if pod_set.replicas * pod_set.size * copies]
+    # `kind.copies` and `kind.minimum` are paths of fields. A copy repeats all Pod sets, as in a LeaderWorkerSet.
+    copies = whole.number(kind.copies, default=1)
+    sets = [pod_set for pod_set in sets if pod_set.replicas * pod_set.size * copies != 0]
     expander = _Expander(whole, kind, name, copies, Labeller(whole, kind, sets, name, copies), expansion)
     for number, pod_set in enumerate(sets):
         expander.add(number, pod_set)
     gangs = expander.gangs
     loose = expander.loose
     total = copies * sum(pod_set.replicas * pod_set.size for pod_set in sets)
-    terms = _operator_terms(loose)
-    minimum = whole.number(kind.minimum, 0) or (total if terms or _is_gang(whole, kind, sets) else 0)
+    terms = _operator_terms(loose)  # Berth's annotations for a gang's topology and disruption mode
+    minimum = whole.number(kind.minimum, default=0)
+    if not minimum and (terms or _is_gang(whole, kind, sets)):
+        minimum = total
     whole.origin.caveats += gang_caveats(whole.value, sets, copies, minimum)
     for group, gang in gangs.items():
         size = sum(pod_count(member.manifest) for member in gang.members)
@@ -150,9 +157,10 @@ class _Expander:
 
     def _exclusive_topology(self, pod_set: PodSet) -> str:
         """Return the topology key of which each replica wants a domain to itself, or ""."""
-        if self.labeller.has_own_nodes(pod_set):
+        if self.labeller.has_own_nodes(pod_set):  # a node selector already keeps the replicas apart
             return ""
         path = ("metadata", "annotations", self.kind.exclusive.annotation if self.kind.exclusive else "")
+        # The annotation on the object around the template, such as a Job of a JobSet, wins over that on the whole.
         return text(pod_set.parent, *path) or text(self.whole.value, *path)
 
     def _add_gangs(self, number: int, pod_set: PodSet, topology: str, *, is_exclusive: bool) -> None:
@@ -214,7 +222,8 @@ def linked(entries: Sequence[Entry], foreign: Sequence[Entry], names: Names) -> 
             pod_groups, member = _declared_gang(entry, link, known.get((origin.namespace, link.name)))
         for pod_group in pod_groups:
             key = origin.namespace, text(pod_group.manifest, "metadata", "name")
-            result += [] if key in added else [pod_group]
+            if key not in added:
+                result.append(pod_group)
             added.add(key)
         result.append(member)
     return result
@@ -235,15 +244,16 @@ def _declared_gang(entry: Entry, link: GangLink, group: Entry | None) -> tuple[l
     if topology := text(annotations, _REQUIRED):
         entry = replace(entry, manifest=put(manifest, path, {TOPOLOGY_KEY: topology, **annotations}))
     if (
-        link.source == LABEL
+        link.source == LABEL  # Berth's own gang label
         and manifest["kind"] == "StatefulSet"
         and get(manifest, "spec", "podManagementPolicy") != "Parallel"
     ):
         entry.origin.caveats.append("the order of its Pods: a gang never starts without podManagementPolicy: Parallel")
     if group is None:
         return [], entry
-    Scope(group.manifest, (), group.origin).number("spec.minMember", 1)  # raises InputError with the file and line
-    group.origin.translated = True
+    # The number is read only to validate it: a bad value raises InputError with the file and line.
+    Scope(group.manifest, (), group.origin).number("spec.minMember", default=1)
+    group.origin.translated = True  # marks the PodGroup as used, so that it is not counted as skipped
     return [group], entry
 
 
@@ -256,7 +266,8 @@ def _kueue_gang(entry: Entry, names: Names) -> list[Entry]:
     topology = text(metadata, "annotations", _REQUIRED)
     name = ""
     minimum = 0
-    if not topology or get(template, "spec", "schedulingGroup") or get(manifest, "spec", "scheduling"):
+    uses_workload_api = get(template, "spec", "schedulingGroup") or get(manifest, "spec", "scheduling")
+    if not topology or uses_workload_api:
         return [entry]
     if manifest["kind"] in ("Job", "CronJob", "StatefulSet"):
         name = names.unique(origin.namespace, text(manifest, "metadata", "name") or "hypothetical")
@@ -264,7 +275,7 @@ def _kueue_gang(entry: Entry, names: Names) -> list[Entry]:
         manifest = put(manifest, ("metadata", "name"), name)
     elif (total := text(metadata, "annotations", f"{_KUEUE}pod-group-total-count")).isdecimal():
         name = text(metadata, "labels", f"{_KUEUE}pod-group-name")
-        minimum = int(total[:9])
+        minimum = int(total[:_MOST_DIGITS])
     if not name or minimum < 1:
         return [entry]
     return list(_grouped(name, minimum, topology, [replace(entry, manifest=manifest)], origin))
@@ -291,7 +302,7 @@ def _note_kueue(origin: Origin, metadata: JSON) -> None:
 
 def _grouped(name: str, minimum: int, topology: str, members: Sequence[Entry], origin: Origin) -> Iterator[Entry]:
     """Yield a new PodGroup, and then the members with their templates changed to name that group."""
-    origin.translated = True
+    origin.translated = True  # other manifests now stand in for the user's object
     spec: JSON = {"schedulingPolicy": {"gang": {"minCount": minimum}}}
     if topology:
         spec["schedulingConstraints"] = {"topology": [{"key": topology}]}

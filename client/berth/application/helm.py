@@ -112,7 +112,8 @@ def _with_repeated_keys(fault: Fault) -> Document:
     Many charts repeat a label, and Helm takes the last one.
     """
     try:
-        return Document(fault.source, 0, fault.line, yaml_value(fault.text, unique_keys=False), "")
+        value = yaml_value(fault.text, unique_keys=False)
+        return Document(fault.source, number=0, line=fault.line, value=value, text="")
     except UnreadableError:
         raise InputError(str(fault)) from None
 
@@ -157,7 +158,9 @@ class TriedObject:
         """Whether the object is a built-in workload that gets new Pods in this upgrade."""
         kind = self.body["kind"]
         is_workload = api_group(self.body) in ("", "apps", "batch") and kind != "PodTemplate"
-        if self.refusal or self.is_dropped or not (is_workload and get(template_of(self.body), "spec")):
+        if self.refusal or self.is_dropped:
+            return False
+        if not (is_workload and get(template_of(self.body), "spec")):
             return False
         if not pod_count(self.body) or get(self.body, "spec", "suspend") is True:
             return False
@@ -209,7 +212,7 @@ def read_release(source: str, stdin: BinaryIO | None) -> HelmRelease:
     if found and isinstance(found[0], Fault):
         # For a chart from an OCI registry, Helm 4 first prints lines such as "Pulled: ...".
         _, opening, rest = found[0].text.partition("\n{")
-        found = list(documents(name, opening + rest)) or found
+        found = list(documents(name, opening + rest)) or found  # without a JSON object, the first fault stays
     match found:
         case [Fault() as fault, *_]:
             raise InputError(f"{fault}; {_FIX}")
@@ -260,7 +263,9 @@ def dropped_obstacles(tried: Sequence[TriedObject]) -> list[str]:
 def _keeps_placement(tried: TriedObject, rules: Rules) -> bool:
     """Whether a custom resource changes no field that can affect its Pods' placement, as with a new retention."""
     rule = rules.get((api_group(tried.body), tried.body["kind"]))
-    if rule is None or not rule.placement_fields or not tried.live or tried.events:
+    if rule is None or not rule.placement_fields:  # nothing says which of its fields affect placement
+        return False
+    if not tried.live or tried.events:  # a new object or a hook is created afresh
         return False
     paths = [dotted.split(".") for dotted in rule.placement_fields]
     return all(get(tried.body, *path) == get(tried.live, *path) for path in paths)
@@ -284,7 +289,7 @@ def _why_unmet(workload: TriedObject, needed: TriedObject, *, comes_later: bool)
 
     `comes_later` is true if Helm applies `needed` after the workload. An object with `events` is a hook.
     """
-    if needed.is_dropped:
+    if needed.is_dropped:  # Helm deletes it after the pre-upgrade hooks have run
         return "" if workload.events == ["pre-upgrade"] else "which the upgrade deletes; keep it in the chart"
     kind = needed.body["kind"]
     # A forecast runs the first hooks without the release's ordinary claims and classes, so it finds that problem
@@ -295,7 +300,8 @@ def _why_unmet(workload: TriedObject, needed: TriedObject, *, comes_later: bool)
     if needed.is_new and needed.events == ["post-upgrade"] and not workload.events:
         return "which is a post-upgrade hook, so that --wait would hang; make it a pre-upgrade hook"
     is_temporary = "hook-succeeded" in text(needed.body, "metadata", "annotations", "helm.sh/hook-delete-policy")
-    if needed.events and is_temporary and not (workload.events and set(workload.events) <= set(needed.events)):
+    is_hook_of_same_events = bool(workload.events) and set(workload.events) <= set(needed.events)
+    if needed.events and is_temporary and not is_hook_of_same_events:
         return "which Helm deletes after its hooks; remove hook-succeeded from its helm.sh/hook-delete-policy"
     # A hook that runs earlier still sees the old content.
     content = needed.live if workload.events and comes_later and needed.live else needed.body
@@ -308,10 +314,11 @@ def _why_unmet(workload: TriedObject, needed: TriedObject, *, comes_later: bool)
 
 def _always_counts(body: JSON) -> bool:
     """Whether an object is simulated even if unchanged: others refer to it, or its last rollout may be unfinished."""
+    # APPLIED has the kinds that create no Pods but affect placement, such as claims and classes.
     is_looked_up = api_group(body) in BUILT_IN_GROUPS and body["kind"] in (*APPLIED, "HorizontalPodAutoscaler")
     return is_looked_up or _rolls_out(body)
 
 
 def _rolls_out(body: JSON) -> bool:
-    """Whether Berth has a model of the object's rollout."""
+    """Whether Berth has a model of the object's rollout. It has one for the kinds of `apps`, except for gangs."""
     return api_group(body) == "apps" and not (gang_of(body) or get(template_of(body), "spec", "schedulingGroup"))

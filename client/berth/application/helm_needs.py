@@ -22,6 +22,7 @@ CONFIGURATION: Final = {"ConfigMap": "configMap", "Secret": "secret"}
 def needs(workload: JSON, dependency: JSON, default_namespace: str) -> bool:
     """Whether the Pods of a workload need the object `dependency`, such as a claim, a Secret or a ServiceAccount."""
     namespace = text(workload, "metadata", "namespace") or default_namespace
+    # An empty namespace is that of a cluster-scoped object, or of one that Helm puts into the release's namespace.
     if text(dependency, "metadata", "namespace") not in ("", namespace):
         return False
     spec = mapping(template_of(workload), "spec")
@@ -29,7 +30,7 @@ def needs(workload: JSON, dependency: JSON, default_namespace: str) -> bool:
     name = text(dependency, "metadata", "name")
     if kind == "PersistentVolumeClaim":
         return any(text(volume, "persistentVolumeClaim", "claimName") == name for volume in sequence(spec, "volumes"))
-    if kind in CONFIGURATION and not api_group(dependency):
+    if kind in CONFIGURATION and not api_group(dependency):  # of the core group, and no custom kind of that name
         return (kind, name) in required_configuration(workload)
     return kind in NAMED_BY and spec.get(NAMED_BY[kind]) == name
 
@@ -45,6 +46,7 @@ def required_configuration(workload: JSON) -> dict[tuple[str, str], set[str]]:
         for reference in _references(spec, field):
             name = text(reference, "name") or text(reference, "secretName")
             if name and not reference.get("optional"):
+                # A variable names its key itself, and a volume lists its keys in `items`.
                 keys = {text(entry, "key") for entry in (reference, *sequence(reference, "items"))}
                 required.setdefault((kind, name), set()).update(keys - {""})
     return required

@@ -40,8 +40,10 @@ class PodSetRule(_Strict, frozen=True, kw_only=True):
     default_replicas: int | dict[str, int] = 1
     """The count if `replicas` is not set, or such a count for each lowercase name of a Pod set."""
     min_replicas: str | int = 0
+    """A path, or a fixed number."""
     max_replicas: str = ""
     size: str = ""
+    """The path of the number of Pods in one replica, such as the parallelism of a JobSet's Job."""
     max_size: str = ""
     size_offset: int = 0
     """Added to the size. It is -1 for the workers of a LeaderWorkerSet, whose size includes the leader."""
@@ -107,7 +109,7 @@ class KindRule(_Strict, frozen=True, kw_only=True):
     def paths(self) -> list[str]:
         """The paths of all fields that this description reads, except those inside lists and maps."""
         of_sets = (path for rule in self.pod_sets for path in ([rule.each] if rule.each else rule.paths))
-        embedded = self.embeds.each or self.embeds.path if self.embeds else ""
+        embedded = (self.embeds.each or self.embeds.path) if self.embeds else ""
         return [self.copies, self.minimum, embedded, *self.caveats, *of_sets]
 
 

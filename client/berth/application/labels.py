@@ -20,6 +20,8 @@ _PLACEHOLDER: Final = re.compile(r"\{(name|set|Set|index|globalIndex|pod)\}")
 _MAX_PARTS: Final = 500
 """The most Jobs that one object is split into. That is half of the steps of a request."""
 _OF_JOBS: Final = ("job-name", "batch.kubernetes.io/job-name")
+"""The labels in which the Job controller gives a Pod the name of its Job."""
+_MAX_LABEL_VALUE: Final = 63
 
 
 class Labeller:
@@ -46,8 +48,8 @@ class Labeller:
             whole.origin.caveats.append(f"the label {unknown[0]}, which its operator may add")
         self._splits = True
         """False if splitting by index would give too many Jobs. The index labels are then left out."""
-        totals = ((pods, copies * pods.replicas * pods.size) for pods in sets)
-        if sum(total // size for pods, total in totals if (size := self._part_size(pods))) > _MAX_PARTS:
+        jobs = sum(copies * pods.replicas * pods.size // size for pods in sets if (size := self._part_size(pods)))
+        if jobs > _MAX_PARTS:
             whole.origin.caveats.append(f"the indexes of its Pods, because more than {_MAX_PARTS} differ")
             self._splits = False
 
@@ -56,14 +58,16 @@ class Labeller:
         # Without manualSelector, a stand-in Job would label its Pods with its own name, not that of the operator's Job.
         manual = {} if self._selected_labels.isdisjoint(_OF_JOBS) else {"manualSelector": True}
         pods = self._sets[number]
-        size = (self._splits and self._part_size(pods)) or numbers.stop - numbers.start
+        size = self._part_size(pods) if self._splits else 0
+        if not size:  # one Job has all these Pods
+            size = numbers.stop - numbers.start
         for first in numbers[::size]:
             values = {"name": self._name, "set": pods.name, "Set": pods.spelling}
             index, position = divmod(first, self._replica_size(pods))
             # A placeholder gets a value only if all Pods of this Job share it.
             if size <= self._replica_size(pods):
                 values |= {"index": str(index), "globalIndex": str(self._replicas_before[number] + index)}
-            if 1 in (size, self._replica_size(pods)):
+            if size == 1 or self._replica_size(pods) == 1:
                 values["pod"] = str(pods.first_pod + position)
             template = with_labels(pods.template, self._labels(values))
             if self.has_own_nodes(pods):
@@ -79,10 +83,10 @@ class Labeller:
         """Return the operator's labels with their placeholders filled in from `values`, and cut to a valid length.
 
         A label is left out if `values` lacks one of its placeholders, because its value then differs among the Job's
-        Pods.
+        Pods. The cut keeps the end of a value, which has the indexes. A value may not start with a dash or a dot.
         """
         return {
-            key: _PLACEHOLDER.sub(lambda found: values[found[1]], pattern)[-63:].lstrip("-.")
+            key: _PLACEHOLDER.sub(lambda found: values[found[1]], pattern)[-_MAX_LABEL_VALUE:].lstrip("-.")
             for key, pattern in self._kind.labels.items()
             if values.keys() >= set(_PLACEHOLDER.findall(pattern))
         }
@@ -108,7 +112,7 @@ def with_labels(template: JSON, added: dict[str, str]) -> JSON:
 def _words_in_rules(template: JSON) -> Iterator[str]:
     """Yield every key and string in a template's affinity and spread constraints. The label keys are among them."""
     parts: list[Any] = [get(template, "spec", "affinity"), get(template, "spec", "topologySpreadConstraints")]
-    for part in parts:
+    for part in parts:  # the list grows during the loop, by the keys and values of each part
         parts += [*mapping(part), *mapping(part).values(), *sequence(part)]
         if isinstance(part, str):
             yield part

@@ -89,7 +89,7 @@ class Entry:
         template_path = TEMPLATES.get(self.manifest["kind"], ())
         if template_path and path[: len(template_path)] == template_path:
             return (*self.template, *path[len(template_path) :])
-        # A path such as `spec.containers` that only the template has is a path in one of the Pods.
+        # If only the template has the first two keys, such as `spec.containers`, the path is one in a Pod.
         if (
             template_path
             and get(self.manifest, *path[:2]) is None
@@ -154,7 +154,7 @@ class Application:
     @property
     def workloads(self) -> list[Workload]:
         """The workloads in the order of the input."""
-        by_origin: dict[Origin | int, Workload] = {}
+        by_origin: dict[Origin | int, Workload] = {}  # a step without an owner is filed under its number
         for number, part in enumerate(_parts(self.entries)):
             owners = {entry.origin for entry in part if entry.manifest["kind"] not in GROUPS}
             translated = any(entry.origin.translated for entry in part)
@@ -183,6 +183,7 @@ class Application:
 
     def without_gangs(self, *, with_caveat: bool = True) -> "Application":
         """Drop the PodGroups that stand in for other kinds of gangs, for a cluster without the PodGroup API."""
+        # `_group_key` is None for the entries that are no groups.
         stand_in_groups = {_group_key(entry.manifest) for entry in self.entries if entry.origin.translated} - {None}
         entries = []
         for entry in self.entries:
@@ -214,10 +215,11 @@ class Application:
             return ""
         if place["object"]:
             entry = self.applied[int(place["object"])]
-        elif 0 <= (step := int(place["step"] or 0) - first_step) < len(parts):
-            entry = parts[step][int(place["member"] or 0)]
         else:
-            return ""
+            step = int(place["step"] or 0) - first_step
+            if not 0 <= step < len(parts):  # a step of the request that is not this application's
+                return ""
+            entry = parts[step][int(place["member"] or 0)]
         return entry.origin.say(entry.locate(_path(place["path"])), problem)
 
     def invalid_fields(self, verdicts: Sequence[Verdict]) -> list[str]:
@@ -244,6 +246,7 @@ def _tolerating(manifest: JSON) -> Any:
     names = {name for container in containers for name in mapping(container, "resources", "limits")}
     added = [{"key": name, "operator": "Exists", "effect": "NoSchedule"} for name in sorted(filter(is_extended, names))]
     added = [toleration for toleration in added if toleration not in sequence(spec, "tolerations")]
+    # `tolerations` that are no list are left for the server to report.
     if not added or not isinstance(spec.get("tolerations"), list | None):
         return manifest
     return put(manifest, (*path, "tolerations"), [*sequence(spec, "tolerations"), *added])
@@ -263,14 +266,14 @@ def _path(dotted_path: str) -> Path:
 
 
 def is_tree(manifests: Sequence[JSON]) -> bool:
-    """Whether the manifests of a step must be sent as an inline group."""
+    """Whether the manifests of a step must be sent as an inline group: they are several, a group, or name a gang."""
     return len(manifests) > 1 or manifests[0]["kind"] in GROUPS or has_berth_gang(manifests[0])
 
 
 def _parts(entries: Sequence[Entry]) -> Iterator[list[Entry]]:
     """Yield the manifests of each step. A tree of groups is one step, ordered by its first manifest."""
     parents = {key: _parent(entry.manifest) for entry in entries if (key := _group_key(entry.manifest))}
-    steps: dict[_Key | int, list[Entry]] = {}
+    steps: dict[_Key | int, list[Entry]] = {}  # by the root of a tree, or by the number of an entry without a group
     for number, entry in enumerate(entries):
         group = _group_key(entry.manifest) or _parent(entry.manifest) or _declared(entry.manifest, parents)
         steps.setdefault(number if group is None else _root(group, parents), []).append(entry)

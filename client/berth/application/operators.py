@@ -44,7 +44,7 @@ def completed(body: JSON) -> Any:
         case "kubeflow.org", "PyTorchJob" if get(body, "spec", "pytorchReplicaSpecs", "Master"):
             worker = ("spec", "pytorchReplicaSpecs", "Worker", "template")
             return _appended(body, worker, "initContainers", _WAIT_FOR_MASTER)
-    return body
+    return body  # the operators of other objects add nothing that Berth knows of
 
 
 def _ray_cluster(spec: JSON) -> JSON:
@@ -56,9 +56,8 @@ def _ray_cluster(spec: JSON) -> JSON:
     workers = []
     for group in sequence(spec, "workerGroupSpecs"):
         with_init_container = _appended(group, ("template",), "initContainers", _WAIT_FOR_HEAD)
-        workers.append(
-            _of_type(_appended(with_init_container, ("template",), "containers", *of_all_pods), ("template",), "worker")
-        )
+        with_sidecars = _appended(with_init_container, ("template",), "containers", *of_all_pods)
+        workers.append(_of_type(with_sidecars, ("template",), "worker"))
     return spec | {"workerGroupSpecs": workers} if workers else spec
 
 
@@ -84,7 +83,7 @@ def _of_type(parent: Any, template: tuple[str, ...], node_type: str) -> Any:
     if not mapping(parent, *template):
         return parent
     path = (*template, "metadata", "labels")
-    of_group = mapping(parent, *template[:-1], "labels")
+    of_group = mapping(parent, *template[:-1], "labels")  # the head or worker group has `labels` beside its template
     return put(parent, path, _RAY_LABELS | mapping(parent, *path) | of_group | {"ray.io/node-type": node_type})
 
 

@@ -17,6 +17,7 @@ from berth.manifests.places import Path
 _MAX_COUNT: Final = 2**31 - 1
 _MAX_DEPTH: Final = 16
 _GUESSED: Final = "pods"
+"""The name of a Pod set that was guessed."""
 _COUNTS: Final = ("replicas", "parallelism", "instances", "count")
 """The names of the fields that are guessed to be a number of Pods."""
 _SIGNS_OF_PODS: Final = frozenset(("replicas", "instances", "image", "container", "containers", "podTemplate"))
@@ -85,7 +86,11 @@ class Scope:
 
 
 def described(whole: Scope, kind: KindRule) -> Iterator[PodSet]:
-    """Yield the Pod sets of an object of a known kind. Raises InputError."""
+    """Yield the Pod sets of an object of a known kind. Raises InputError.
+
+    Most fields of a rule are paths. `each` leads to a list or map with one Pod set in each element. The Pod set exists
+    unless the field at `unless` is set, and only if each field in `when` has one of the listed values.
+    """
     whole.note(kind.caveats)
     for rule in kind.pod_sets:
         for element in whole.elements(rule.each):
@@ -94,16 +99,28 @@ def described(whole: Scope, kind: KindRule) -> Iterator[PodSet]:
             ):
                 continue
             element.note(rule.caveats)
+            # `size_offset` is -1 for the workers of a LeaderWorkerSet, whose stated size includes the leader.
             size = min(element.number(rule.size, 1), element.number(rule.max_size, _MAX_COUNT)) + rule.size_offset
+            # The rule's fixed name, or the element's own, or else its key in the list or map.
             name = (
                 rule.name or text(element.at(rule.name_from).value) or (str(element.path[-1]) if rule.each else "pods")
             )
             template = _template(element, rule, kind)
             replicas = _replicas(element, rule, name.lower())
             # The template is at `spec.template` of its parent, such as a Job of a JobSet.
-            parent = get(element.value, *template.path[len(element.path) : -2])
+            path_in_element = template.path[len(element.path) :]
+            parent = get(element.value, *path_in_element[:-2])
             first_pod = max(-rule.size_offset, 0)
-            yield PodSet(name.lower(), template.value, template.path, replicas, max(size, 0), parent, name, first_pod)
+            yield PodSet(
+                name=name.lower(),
+                template=template.value,
+                path=template.path,
+                replicas=replicas,
+                size=max(size, 0),
+                parent=parent,
+                spelling=name,
+                first_pod=first_pod,
+            )
 
 
 def typos(whole: Scope, kind: KindRule) -> Findings:
@@ -112,16 +129,16 @@ def typos(whole: Scope, kind: KindRule) -> Findings:
     for rule in kind.pod_sets:
         for element in whole.elements(rule.each):
             yield from element.located(near_misses(element.value, rule.paths if rule.each else ()))
-            if rule.pod_fields:
+            if rule.pod_fields:  # the kind has a Pod's fields outside a template on purpose
                 continue
-            for template in rule.template[-1:]:
+            for template in rule.template[-1:]:  # the last of the template's possible paths, if there is any
                 yield from element.located(beside_template(element.value, tuple(template.split("."))))
 
 
 def _replicas(scope: Scope, rule: PodSetRule, name: str) -> int:
     """Return the replicas of the Pod set `name`, or their default, within the minimum and the maximum."""
     default = rule.default_replicas
-    least = rule.min_replicas
+    least = rule.min_replicas  # a number, or the path of one
     replicas = scope.number(rule.replicas, default if isinstance(default, int) else default.get(name, 1))
     replicas = max(replicas, least if isinstance(least, int) else scope.number(least, 0))
     return min(replicas, scope.number(rule.max_replicas, replicas))
@@ -142,7 +159,7 @@ def _template(scope: Scope, rule: PodSetRule, kind: KindRule) -> Scope:
         fields = mapping(scope.at(rule.pod_fields).value)
         resources = next(filter(None, (scope.at(path).value for path in rule.resources)), fields.get("resources"))
         return Scope(_of_fields(fields, resources), scope.path, scope.origin)
-    given = given or scope.at(rule.template[-1])
+    given = given or scope.at(rule.template[-1])  # without a template, the error below names its last possible path
     if not mapping(given.value, "spec"):
         raise given.error("must be a Pod template with a spec")
     return given
@@ -162,6 +179,7 @@ def _dropped(scope: Scope, rule: PodSetRule, kind: KindRule) -> list[str]:
     """Return the fields at `podFields` that are neither part of a Pod nor named in the description."""
     paths = (*rule.paths, kind.copies, kind.minimum, *kind.caveats)
     described_keys = {path.removeprefix(f"{rule.pod_fields}.").partition(".")[0] for path in paths}
+    # `inert_fields` are the fields of a container that do not affect placement.
     return sorted(mapping(scope.at(rule.pod_fields).value).keys() - pod_fields() - inert_fields() - described_keys)
 
 
@@ -170,6 +188,7 @@ def guessed(value: Any, path: Path, replicas: int = 1) -> Iterator[PodSet]:
 
     Its count is the product of the counts above it: `replicas: 2` around a pool with `count: 3` gives six Pods.
     """
+    # A Pod template. A spec with a count of its own is searched below instead, so that its count applies.
     if _has_containers(get(value, "spec")) and mapping(value, "spec").keys().isdisjoint(_COUNTS):
         yield PodSet(_GUESSED, value, path, replicas)
         return

@@ -27,10 +27,11 @@ _DEFAULT: Final = "default"
 def queue_caveats(body: JSON) -> Iterator[str]:
     """Yield a caveat for each queue that is named anywhere in an object, also in its templates."""
     parts: list[Any] = [body]
-    for part in parts:
+    for part in parts:  # the list grows during the loop, by the objects and lists inside each part
         for key, value in mapping(part).items():
             if key in _BY_KEY and value and isinstance(value, str):
                 yield _BY_KEY[key].format(value)
+        # Volcano's own kinds have `spec.queue`, and Kubeflow's jobs name a Volcano queue in their `runPolicy`.
         is_volcano = api_group(part) in _VOLCANO_GROUPS
         of_job = is_volcano and (text(part, "spec", "queue") or text(part, "spec", "jobTemplate", "spec", "queue"))
         if queue := of_job or text(part, "runPolicy", "schedulingPolicy", "queue"):
@@ -47,6 +48,7 @@ def default_queue_caveat(queue: JSON, body: JSON) -> str:
         return ""
     if (api_group(queue), queue.get("kind")) == ("kueue.x-k8s.io", "LocalQueue"):
         namespaces = {text(manifest, "metadata", "namespace") for manifest in (queue, body)} - {""}
-        return _KUEUE.format(_DEFAULT) if len(namespaces) < 2 else ""
+        may_share_namespace = len(namespaces) < 2  # a manifest without a namespace may go into either
+        return _KUEUE.format(_DEFAULT) if may_share_namespace else ""
     is_volcano = api_group(queue) in _VOLCANO_GROUPS and api_group(body) in _VOLCANO_GROUPS
     return _VOLCANO.format(_DEFAULT) if is_volcano and queue.get("kind") == "Queue" else ""

@@ -84,7 +84,7 @@ def of_manifests(
 ) -> Application:
     """Like `read`, for manifests that are already parsed. It skips None, which PyYAML makes of an empty document."""
     given = (
-        Document("manifests", number, 0, as_json(manifest), "")
+        Document("manifests", number, line=0, value=as_json(manifest), text="")
         for number, manifest in enumerate(manifests, 1)
         if manifest is not None
     )
@@ -116,7 +116,9 @@ class _Reader:
         self._warnings: list[str] = []
         self._left_out: list[Origin] = []
         self._names = gangs.Names()
+        """Makes the names of stand-in Jobs and PodGroups unique."""
         self._expansion = gangs.Expansion()
+        """Limits the stand-in Jobs to what one request can hold."""
         self._job_sets = gangs.Expansion()
         """Limits the JobSets of TrainJobs. Each repeats all of its runtime, also the parts that become no Job."""
 
@@ -126,15 +128,16 @@ class _Reader:
             if _is_idle_hook(origin.source.body):
                 self._skipped["Helm hook"] += 1
             else:
-                self._add(Scope(origin.source.body, (), origin), origin.source.name or "hypothetical", 0)
+                self._add(Scope(origin.source.body, (), origin), origin.source.name or "hypothetical", depth=0)
         if not self._entries:  # The user asks about the runtimes themselves, so run each with its defaults.
             for origin in (runtime for runtime in self._origins if runtime.source.kind in trainer.RUNTIMES):
                 source = origin.source
                 origin.caveats.append("a runtime creates no Pods; this is a TrainJob with the runtime's defaults")
                 reference = {"spec": {"runtimeRef": {"kind": source.kind, "name": source.name}}}
-                self._train_job(Scope(reference, (), origin), source.name, 0)
-                self._skipped[source.kind] -= 1
+                self._train_job(Scope(reference, (), origin), source.name, depth=0)
+                self._skipped[source.kind] -= 1  # the loop above has counted the runtime as skipped
         self._note_queues()
+        # Insert the PodGroups that the entries name. That marks each PodGroup of `_foreign` in use as `translated`.
         entries = gangs.linked([self._scaled(entry) for entry in self._entries], self._foreign, self._names)
         self._skipped.update(entry.origin.source.kind for entry in self._foreign if not entry.origin.translated)
         # Try the conversion to protobuf now, while an error can still name the file and the object.
@@ -148,7 +151,8 @@ class _Reader:
                 self._warn(origin, doubtful_quantities(origin.source.body))
         warnings = list(dict.fromkeys(self._warnings))
         left_out = list(dict.fromkeys(self._left_out))
-        return Application(entries, self._applied, +self._skipped, warnings, left_out)
+        skipped = +self._skipped  # unary plus drops the kinds whose count is 0
+        return Application(entries, self._applied, skipped, warnings, left_out)
 
     def _note_queues(self) -> None:
         """Add a caveat for each queue that a workload names or, if it names none, for a default queue in the input."""
@@ -164,8 +168,10 @@ class _Reader:
         origin = whole.origin
         group = api_group(body)
         kind = text(body, "kind")
-        if not kind or depth > _MAX_NESTING:
-            raise whole.error("is nested too deeply" if kind else "must be an object with kind, metadata and spec")
+        if not kind:
+            raise whole.error("must be an object with kind, metadata and spec")
+        if depth > _MAX_NESTING:
+            raise whole.error("is nested too deeply")
         self._warn(origin, unknown_fields(body, whole.path, type_of(body)))
         self._warn(origin, whole.located(near_misses(body, _READ_PATHS.get(kind, ()))))
         if rule := self._rules.get((group, kind)):
@@ -177,7 +183,7 @@ class _Reader:
             self._entries.append(Entry(_in_namespace(body, origin), origin, path))
         elif group in _OWN_GROUPS and kind in APPLIED:
             self._applied.append(Entry(_in_namespace(body, origin), origin))
-        elif group in API_GROUPS and kind == "PodGroup":
+        elif group in API_GROUPS and kind == "PodGroup":  # of another project, such as Volcano
             self._foreign.append(Entry(_in_namespace(body, origin), origin))
         else:
             self._add_unknown(whole, group, kind, name)
@@ -209,7 +215,7 @@ class _Reader:
             min_replicas = Scope(autoscaler.source.body, (), autoscaler).number("spec.minReplicas", 1)
             replicas = get(entry.manifest, "spec", "replicas")
             entry.origin.autoscaled = replicas != 0
-            if entry.origin.translated:
+            if entry.origin.translated:  # a stand-in Job of a custom object has no replicas to raise
                 entry.origin.caveats.append("its HorizontalPodAutoscaler")
                 break
             if replicas is None or (type(replicas) is int and 0 < replicas < min_replicas):
@@ -232,7 +238,7 @@ class _Reader:
                 inner = element.at(embeds.path)
                 if inner.value is None:
                     continue
-                if embeds.kind:
+                if embeds.kind:  # only a spec is embedded, so build a whole object around it
                     head = {"apiVersion": f"{embeds.group}/v1", "kind": embeds.kind}
                     body = {**head, "metadata": get(whole.value, "metadata"), "spec": inner.value}
                     inner = _Spec(body, inner.path, whole.origin)
@@ -279,6 +285,7 @@ class _Spec(Scope):
 
 def _may_create_pods(group: str, kind: str, body: JSON) -> bool:
     """Whether an object of an unknown kind, in which no template was found, may still create Pods."""
+    # A kind named like a built-in workload may be one under a wrong apiVersion.
     is_familiar = kind.lower() in map(str.lower, (*TEMPLATES, "Run"))
     if is_familiar or group not in BUILT_IN_GROUPS:
         return True

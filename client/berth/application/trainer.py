@@ -11,7 +11,8 @@ from berth.application.pod_sets import Scope
 from berth.application.values import JSON, api_group, get, mapping, put, sequence, text
 
 GROUP: Final = "trainer.kubeflow.org"
-RUNTIMES: Final = ("ClusterTrainingRuntime", "TrainingRuntime")
+_CLUSTER_RUNTIME: Final = "ClusterTrainingRuntime"
+RUNTIMES: Final = (_CLUSTER_RUNTIME, "TrainingRuntime")
 _STEP: Final = f"{GROUP}/trainjob-ancestor-step"
 """The label that gives a replicated Job its role. The value `trainer` marks the Job that trains."""
 _POD: Final = ("template", "spec", "template", "spec")
@@ -33,13 +34,14 @@ def job_set(job: Scope, manifests: Sequence[Any]) -> tuple[JSON, bool]:
     template = mapping(runtime, "spec", "template") or {"spec": {"replicatedJobs": [_BARE]}}
     for patch in sequence(job.value, "spec", "runtimePatches"):
         template = _merged(template, mapping(patch, "trainingRuntimeSpec", "template"))
+    # A `Scope` is a part of an input object. `note` adds the caveat of each of these fields that is set.
     job.note(_CAVEATS)
     Scope(runtime, (), job.origin).note({"spec.scheduling": "the scheduling policy of its runtime"})
     policy = Scope(get(runtime, "spec", "mlPolicy"), (), job.origin)
     jobs = sequence(template, "spec", "replicatedJobs")
     # The trainer is the replicated Job with that role's label or, if none has it, the one named `node`.
-    named = next((job for job in jobs if text(job, "name") == _NODE), None)
-    labelled = next((job for job in jobs if text(job, "template", "metadata", "labels", _STEP) == "trainer"), None)
+    named = next((each for each in jobs if text(each, "name") == _NODE), None)
+    labelled = next((each for each in jobs if text(each, "template", "metadata", "labels", _STEP) == "trainer"), None)
     jobs = [
         _for_job(replicated, job, policy, is_trainer=replicated is (labelled or named))
         if isinstance(replicated, dict)
@@ -51,11 +53,11 @@ def job_set(job: Scope, manifests: Sequence[Any]) -> tuple[JSON, bool]:
 
 def _runtime(job: Scope, manifests: Sequence[Any]) -> Any:
     """Return the runtime that a TrainJob names. If the input lacks it, add a caveat and return None."""
-    kind = text(job.value, "spec", "runtimeRef", "kind") or RUNTIMES[0]
+    kind = text(job.value, "spec", "runtimeRef", "kind") or _CLUSTER_RUNTIME
     name = text(job.value, "spec", "runtimeRef", "name")
     wanted = GROUP, kind, name
     for runtime in manifests:
-        is_visible = kind == RUNTIMES[0] or text(runtime, "metadata", "namespace") in ("", job.origin.namespace)
+        is_visible = kind == _CLUSTER_RUNTIME or text(runtime, "metadata", "namespace") in ("", job.origin.namespace)
         if is_visible and (api_group(runtime), runtime["kind"], text(runtime, "metadata", "name")) == wanted:
             return runtime
     job.origin.caveats.append(f"its {kind} {name}, which is not in the input; add it with -f")
@@ -78,7 +80,8 @@ def _for_job(replicated: JSON, job: Scope, policy: Scope, *, is_trainer: bool) -
     elif is_trainer and policy.value is not None:
         replicated = _with_count(replicated, policy.number("numNodes", 1), job)
     resources = mapping(job.value, "spec", "trainer", "resourcesPerNode")
-    if not resources or not (has_nodes or (is_trainer and launcher_works)):
+    has_training_pods = has_nodes or (is_trainer and launcher_works)
+    if not resources or not has_training_pods:
         return replicated
     containers = [
         _merged(container, {"resources": resources}) if text(container, "name") == _NODE else container
@@ -89,7 +92,7 @@ def _for_job(replicated: JSON, job: Scope, policy: Scope, *, is_trainer: bool) -
 
 def _with_count(replicated: JSON, pods: int, job: Scope) -> Any:
     """Return the replicated Job with `pods` Pods in all, divided evenly among its replicas. Raises InputError."""
-    replicas = Scope(replicated, (), job.origin).number("replicas", 1) or 1
+    replicas = Scope(replicated, (), job.origin).number("replicas", default=1) or 1  # 0 replicas count as 1
     if pods % replicas:
         raise job.at(_NUM_NODES).error(f"must be a multiple of the {replicas} replicas in the runtime")
     return _merged(replicated, {"template": {"spec": dict.fromkeys(("parallelism", "completions"), pods // replicas)}})
@@ -100,5 +103,7 @@ def _merged(base: Any, patch: Any) -> Any:
     if isinstance(base, dict) and isinstance(patch, dict):
         return {**base, **{key: _merged(base.get(key), value) for key, value in patch.items()}}
     if isinstance(base, list) and isinstance(patch, list) and all(text(entry, "name") for entry in (*base, *patch)):
-        return list(_merged(*({entry["name"]: entry for entry in side} for side in (base, patch))).values())
+        base_by_name = {entry["name"]: entry for entry in base}
+        patch_by_name = {entry["name"]: entry for entry in patch}
+        return list(_merged(base_by_name, patch_by_name).values())
     return patch

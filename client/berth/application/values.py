@@ -75,14 +75,16 @@ def gang_of(manifest: Any) -> GangLink | None:
 def has_berth_gang(manifest: Any) -> bool:
     """Whether the Pods name a gang that is meant for Berth. The server then finds its PodGroup, if it needs one."""
     link = gang_of(manifest)
-    return link is not None and (
-        link.source == LABEL or text(template_of(manifest), "spec", "schedulerName") == "berth"
-    )
+    if link is None:
+        return False
+    has_berths_label = link.source == LABEL
+    return has_berths_label or text(template_of(manifest), "spec", "schedulerName") == "berth"
 
 
 def pod_count(manifest: JSON) -> int:
     """Return how many Pods of a built-in kind run at once. An invalid count is left for the server to report."""
-    spec = mapping(manifest, *TEMPLATES.get(manifest["kind"], ())[:-1])
+    template_path = TEMPLATES.get(manifest["kind"], ())
+    spec = mapping(manifest, *template_path[:-1])  # the counts are beside the template
     keys = ("parallelism", "completions") if manifest["kind"] in ("Job", "CronJob") else ("replicas",)
     # A Job runs the smaller of its parallelism and its completions. Only the first of the keys defaults to 1.
     first, *others = (spec.get(key) for key in keys)

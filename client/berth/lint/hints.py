@@ -9,6 +9,7 @@ from berth.workload import models
 from berth.workload.codec import field_names
 
 _PART: Final = re.compile(r"\[([^\]]*)\]|([^.\[\]]+)")
+"""Matches one step of a field path: what is in brackets, or else a name between dots."""
 _KNOWN: Final = frozenset[str]().union(
     *(
         field_names(model)
@@ -40,12 +41,14 @@ _ELSEWHERE: Final = {
 
 def path_of(field: str) -> Path:
     """Split a field path such as `spec.a[0].b` into keys and indexes."""
-    return tuple(int(index) if index.isdigit() else index or name for index, name in _PART.findall(field))
+    # Brackets have an index, or a key such as that in `labels[team]`.
+    return tuple(int(inside) if inside.isdigit() else inside or name for inside, name in _PART.findall(field))
 
 
 def unknown(field: str) -> str:
     """Return a message suffix that suggests the intended name of an unknown field, or ""."""
-    name = str(path_of(field)[-1:][0]) if path_of(field) else ""
+    path = path_of(field)
+    name = str(path[-1]) if path else ""
     if name in _ELSEWHERE:
         return f"; {_ELSEWHERE[name]}"
     meant = nearest(name, sorted(_KNOWN))

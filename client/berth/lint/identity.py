@@ -16,7 +16,7 @@ from berth.workload.versions import GROUP
 
 OURS: Final = ("Workload", "PodGroup", "CompositePodGroup", "PriorityClass", "Pod")
 """The kinds that the linter has rules for."""
-_IN_GROUP: Final = OURS[:4]
+_IN_GROUP: Final = tuple(kind for kind in OURS if kind != "Pod")
 """Those of `OURS` that are in the API group scheduling.k8s.io."""
 _GONE: Final = {"v1alpha1": "1.35", "v1alpha2": "1.36"}  # the last Kubernetes release that served each version
 # The kinds of the core group (v1), which almost never gains new ones.
@@ -29,6 +29,8 @@ _CORE: Final = frozenset(
 )
 # Other projects' API groups that look like a typo of scheduling.k8s.io.
 _OTHERS: Final = frozenset({"scheduling.x-k8s.io"})
+# A word that is at most this many edits from the right one counts as a typo.
+_MOST_EDITS: Final = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +63,10 @@ def identify(body: dict[str, Any], target: Target) -> Identity | Mistake:
         return Mistake("items", "must be a list of objects")
     if not api_version:
         meant = kind if kind in OURS else nearest(kind, OURS)
-        return Mistake("apiVersion", _missing("apiVersion", body, target.served(meant)[:1] if meant else ()))
+        best_version = target.served(meant)[:1] if meant else ()  # the storage version comes first
+        return Mistake("apiVersion", _missing("apiVersion", body, best_version))
     group, slash, version = api_version.rpartition("/")
-    if "/" in group or not version or (slash and not group):
+    if "/" in group or not version or (slash and not group):  # such as `a/b/v1`, `apps/` or `/v1`
         return Mistake(
             "apiVersion", f"{_quoted(api_version)} is not of the form group/version{_suggestion(kind, target)}"
         )
@@ -76,12 +79,13 @@ def _in_group(kind: str, api_version: str, group: str, target: Target) -> Identi
         return _ours(kind, api_version, target)
     if group == "":
         return _core(kind, api_version, target)
-    if group not in _OTHERS and (distance(group, GROUP) < 3 or group.casefold() == "scheduling"):
+    if group not in _OTHERS and (distance(group, GROUP) <= _MOST_EDITS or group.casefold() == "scheduling"):
         return Mistake("apiVersion", f"no API group {_quoted(group)}{_suggestion(kind, target, GROUP)}")
     # An API group without a dot or under k8s.io belongs to Kubernetes, which has these kinds nowhere else, so this is a
     # mistake. A third-party API group may define a kind with the same name.
     if ("." not in group or group.endswith(".k8s.io")) and nearest(kind, OURS):
         return Mistake("apiVersion", f"{_quoted(group)} has no kind {_quoted(kind)}{_suggestion(kind, target)}")
+    # Another project's kind with one of our names is counted as `PodGroup.scheduling.volcano.sh`, to tell them apart.
     return Identity(f"{kind}.{group}" if kind in OURS else kind, api_version, known=False)
 
 
@@ -111,7 +115,7 @@ def _core(kind: str, api_version: str, target: Target) -> Identity | Mistake:
         return Mistake("apiVersion", f"no API {_quoted(api_version)} in Kubernetes{_suggestion(kind, target)}")
     if kind not in _CORE:
         meant = nearest(kind, OURS)
-        if meant and meant != "Pod":
+        if meant and meant != "Pod":  # a kind of scheduling.k8s.io, so the apiVersion is what is wrong
             return Mistake("apiVersion", f"v1 has no kind {_quoted(kind)}{_suggestion(kind, target)}")
         meant = nearest(kind, sorted(_CORE))
         return Mistake("kind", f"v1 has no kind {_quoted(kind)}" + (f"; write `kind: {meant}`" if meant else ""))
@@ -124,6 +128,7 @@ def _suggestion(kind: str, target: Target, group: str = "") -> str:
     `group` is the API group that the user probably meant, if a typo suggests one.
     """
     meant = kind if kind in OURS else nearest(kind, OURS)
+    # A Pod is not in the API group that the typo suggests, so `v1` would be bad advice then.
     if meant and target.served(meant) and (not group or meant != "Pod"):
         return f"; write `apiVersion: {target.served(meant)[0]}`" + (f" and `kind: {meant}`" if meant != kind else "")
     return f", did you mean {group}?" if group else ""
@@ -136,7 +141,7 @@ def _kinds_of(api_version: str, target: Target) -> Iterator[str]:
 
 def _missing(field: str, body: dict[str, Any], likely_values: Any) -> str:
     """Return the message for a missing kind or apiVersion. It names a misspelled key, or else the likely values."""
-    misspelled_key = next((key for key in body if key != field and distance(key, field) < 3), None)
+    misspelled_key = next((key for key in body if key != field and distance(key, field) <= _MOST_EDITS), None)
     if misspelled_key is not None:
         return f"is missing; write `{field}` for {_quoted(misspelled_key)}"
     words = list(likely_values)

@@ -16,7 +16,7 @@ from berth.workload.answer import Answer
 def judged(manifest: Object, identity: Identity, classes: Classes, target: Target) -> Iterator[Finding]:
     """Yield the errors and warnings that an API server would return for creating the object."""
     body = creatable(manifest.body)
-    known, missing = classes.concerning(body)
+    known, missing = classes.concerning(body)  # the PriorityClasses that it needs, and the names that the input lacks
     for name in missing:
         message = f"PriorityClass {name} is not in the input; assuming that it exists and matches"
         yield finding(manifest, "spec.priorityClassName", message, "warning")
@@ -27,10 +27,11 @@ def judged(manifest: Object, identity: Identity, classes: Classes, target: Targe
     for warning in answer.warnings[len(answer.unknown_fields) :]:
         yield finding(manifest, "", warning, "warning")
     for cause in answer.causes:
-        yield finding(manifest, cause.field, cause.message + hints.instead(cause.field, body))
+        suggestion = hints.instead(cause.field, body)  # such as "; must be at least 1", or ""
+        yield finding(manifest, cause.field, cause.message + suggestion)
     if not answer.accepted and not answer.causes:
         yield _refusal(manifest, answer, body)
-    if answer.accepted and target.gates is not None:
+    if answer.accepted and target.gates is not None:  # None enables all gates, so nothing is dropped
         yield from _dropped(manifest, identity, answer, known, target)
 
 

@@ -69,8 +69,9 @@ def _concerned(manifest: Object) -> bool:
     """Return whether these checks apply. Other projects also have kinds named PodGroup and Workload."""
     if not isinstance(manifest.body, dict):
         return False
-    prefix = f"{GROUP}/" if manifest.kind in _IN_GROUP else ""
-    return str(manifest.body.get("apiVersion")).startswith(prefix)
+    if manifest.kind not in _IN_GROUP:
+        return True
+    return str(manifest.body.get("apiVersion")).startswith(f"{GROUP}/")
 
 
 _IN_GROUP: Final = ("Workload", "PodGroup", "CompositePodGroup")
@@ -98,9 +99,7 @@ def _group(manifest: Object, by_key: dict[Key, Object]) -> Iterator[Found]:
         yield _found(manifest, "spec.workloadRef.workloadName", f"Workload {name} is not in the input", "warning")
         return
     field = "podGroupTemplates" if manifest.kind == "PodGroup" else "compositePodGroupTemplates"
-    templates = {
-        value_at(template, "name"): template for template in _templates(value_at(workload.body, "spec"), field)
-    }
+    templates = {value_at(entry, "name"): entry for entry in _templates(value_at(workload.body, "spec"), field)}
     if template not in templates:
         yield _found(
             manifest,
@@ -114,6 +113,7 @@ def _group(manifest: Object, by_key: dict[Key, Object]) -> Iterator[Found]:
 
 def _differing(spec: Any, template: Any) -> Iterator[str]:
     """Yield the names of the fields in which a group's spec differs from its template."""
+    # Only the choice of `basic` or `gang` is compared, because a group's count may change.
     group_policy = value_at(spec, "schedulingPolicy")
     template_policy = value_at(template, "schedulingPolicy")
     if (

@@ -8,7 +8,8 @@ from berth.lint.findings import Finding, Summary
 
 Format: TypeAlias = Literal["text", "json", "github"]
 
-_COLOURS: Final = {"error": "\x1b[31m", "warning": "\x1b[33m"}
+_COLOURS: Final = {"error": "\x1b[31m", "warning": "\x1b[33m"}  # red and yellow
+# What GitHub requires to be escaped in the message of a workflow command, and in its properties.
 _ESCAPES: Final = {"%": "%25", "\r": "%0D", "\n": "%0A"}
 _ESCAPES_IN_PROPERTIES: Final = {**_ESCAPES, ":": "%3A", ",": "%2C"}
 
@@ -16,6 +17,7 @@ _ESCAPES_IN_PROPERTIES: Final = {**_ESCAPES, ":": "%3A", ",": "%2C"}
 def line_of_text(finding: Finding, *, colour: bool = False) -> str:
     """Return `FILE:LINE: OBJECT: FIELD: MESSAGE`, omitting empty parts. Warnings are marked as such."""
     severity = f"{_COLOURS[finding.severity]}{finding.severity}\x1b[0m" if colour else finding.severity
+    # Without colour, only a warning says its severity.
     marked = "" if finding.severity == "error" and not colour else severity
     place = f"{finding.source}:{finding.line}" if finding.line else finding.source
     return ": ".join(part for part in (place, marked, finding.label, finding.field, finding.message) if part)

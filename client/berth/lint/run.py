@@ -28,11 +28,11 @@ def lint(
     for document in documents:
         if isinstance(document, Fault):
             summary.unreadable += 1
-            yield Finding(document.source, document.line, "", "", document.problem, unreadable=True)
+            yield Finding(document.source, document.line, label="", field="", message=document.problem, unreadable=True)
         else:
             parsed += objects(document)
     if not parsed and not summary.unreadable:
-        yield Finding("input", 0, "", "", "contains no objects", unreadable=True)
+        yield Finding("input", line=0, label="", field="", message="contains no objects", unreadable=True)
     classes = Classes(
         manifest.body for manifest in parsed if manifest.kind == "PriorityClass" and isinstance(manifest.body, dict)
     )
@@ -44,7 +44,7 @@ def lint(
         findings = [*_judged(manifest, identity, classes, target, strict=strict), *cross_findings.get(id(manifest), ())]
         if findings and any(problem.severity == "error" for problem in findings):
             summary.refused += 1
-        elif isinstance(identity, Identity) and not identity.known:
+        elif isinstance(identity, Identity) and not identity.known:  # a kind without rules
             summary.skipped[identity.kind] += 1
         else:
             summary.ok += 1
@@ -61,7 +61,7 @@ def _judged(
     manifest: Object, identity: Identity | Mistake, classes: Classes, target: Target, *, strict: bool
 ) -> Iterator[Finding]:
     """Yield the findings about one object by itself, without the checks between objects."""
-    if manifest.lists > 1:
+    if manifest.lists > 1:  # the number of lists around the object
         yield finding(manifest, "", "is in a list within a list, which kubectl refuses")
     match identity:
         case Mistake(field, message):

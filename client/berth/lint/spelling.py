@@ -26,8 +26,13 @@ def distance(word: str, other: str) -> int:
     for row, letter in enumerate(word, start=1):
         current = [row]
         for column, other_letter in enumerate(other, start=1):
-            cost = min(current[-1] + 1, row_above[column] + 1, row_above[column - 1] + (letter != other_letter))
-            if row > 1 and column > 1 and letter == other[column - 2] and word[row - 2] == other_letter:
+            by_insertion = current[-1] + 1
+            by_deletion = row_above[column] + 1
+            by_substitution = row_above[column - 1] + (letter != other_letter)
+            cost = min(by_insertion, by_deletion, by_substitution)
+            # `row` and `column` count from 1, so the letters before these two are at `row - 2` and `column - 2`.
+            is_swap = row > 1 and column > 1 and letter == other[column - 2] and word[row - 2] == other_letter
+            if is_swap:
                 cost = min(cost, two_rows_above[column - 2] + 1)
             current.append(cost)
         two_rows_above = row_above
@@ -38,5 +43,5 @@ def distance(word: str, other: str) -> int:
 def nearest(word: str, words: Iterable[str]) -> str | None:
     """Return the closest of `words` within two edits (one for a word of up to four letters), or None."""
     reach = 2 if len(word) > 4 else 1
-    closest = min(((distance(word, known), known) for known in words), default=(_FAR, ""))
-    return closest[1] if closest[0] <= reach else None
+    edits, closest = min(((distance(word, known), known) for known in words), default=(_FAR, ""))
+    return closest if edits <= reach else None

@@ -14,13 +14,13 @@ class Target:
     """The target cluster. `gates` has the enabled feature gates; None enables all gates that concern groups."""
 
     release: Release = NEWEST
-    rules: Rules = DOCUMENTED
+    rules: Rules = DOCUMENTED  # the release's own rules, and those that the next release adds
     gates: frozenset[Gate] | None = None
 
     def served(self, kind: str) -> tuple[str, ...]:
         """Return the apiVersions in which the cluster serves a kind. The result is empty if the kind's gate is off."""
         resource = RESOURCES[kind]
-        if resource.api_version is not None:
+        if resource.api_version is not None:  # a Pod or a PriorityClass, which has one version and no gate
             return (resource.api_version,)
         versions = resource.versions(self.release, open_gates(self.gates, self.release))
         return tuple(resource.api_version_in(version) for version in versions)
@@ -30,7 +30,7 @@ class Target:
         return review(
             "create",
             body,
-            version=api_version.rpartition("/")[2],
+            version=api_version.rpartition("/")[2],  # `v1beta1` for `scheduling.k8s.io/v1beta1`
             classes=classes,
             gates=self.gates,
             rules=self.rules,

@@ -56,6 +56,7 @@ class _Limited(io.BufferedIOBase):
             size = _ZIP_TRAILER
         if self.header_limit is None:
             return self._file.read(min(size, self.step or size))
+        # Reading one byte more than is allowed shows that the limit is exceeded.
         data = self._file.read(min(size, self.header_limit - self.header_bytes + 1))
         self.header_bytes += len(data)
         if self.header_bytes > self.header_limit:
@@ -99,14 +100,16 @@ def tar_members(file: IO[bytes], budget: Budget) -> Iterator[Member]:
         while entry := archive.next():
             archive.members.clear()  # type: ignore[attr-defined] # tarfile keeps every entry
             # A negative size, or an offset that points back, would make tarfile read the same entries again.
-            if entry.size < 0 or archive.offset < entry.offset_data or len(archive.pax_headers) > _TAR_GLOBAL_FIELDS:
+            goes_back = entry.size < 0 or archive.offset < entry.offset_data
+            if goes_back or len(archive.pax_headers) > _TAR_GLOBAL_FIELDS:
                 raise tarfile.ReadError
             entries += 1
             content_bytes += entry.size
             header_bytes += limited.header_bytes
             _check_entries(entries, content_bytes)
-            budget.check_expansion(header_bytes)
-            # Members that are skipped count here too, because they must be decompressed to reach the next one.
+            budget.check_expansion(header_bytes)  # headers, too, can be a decompression bomb
+            # Members that are skipped count here too, because they must be decompressed to reach the next one. The
+            # offset includes the earlier members, so `alone` keeps the budget from adding them again.
             budget.check_size(entry.offset_data + entry.size, alone=True)
             if entry.isfile():
                 limited.header_limit = None
@@ -114,7 +117,8 @@ def tar_members(file: IO[bytes], budget: Budget) -> Iterator[Member]:
             limited.header_limit = _HEADER
             limited.header_bytes = 0
         # tarfile takes a missing or damaged header for the end of the archive.
-        if file.tell() < archive.offset + tarfile.BLOCKSIZE or file.read(tarfile.BLOCKSIZE).strip(b"\0"):
+        is_cut_short = file.tell() < archive.offset + tarfile.BLOCKSIZE
+        if is_cut_short or file.read(tarfile.BLOCKSIZE).strip(b"\0"):  # only zeros follow a real end
             raise EOFError
 
 
@@ -123,7 +127,7 @@ def zip_members(file: IO[bytes]) -> Iterator[Member]:
     limited = _Limited(file, _ZIP_INDEX)
 
     def opened(entry: zipfile.ZipInfo) -> IO[bytes]:
-        limited.step = None
+        limited.step = None  # the entry's own header must be read whole
         try:
             member = archive.open(entry)
         except RuntimeError:

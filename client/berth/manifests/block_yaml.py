@@ -43,7 +43,9 @@ class UnusualError(Exception):
 @lru_cache(maxsize=2**14)
 def _parsed(line: str) -> _Line:
     """Split one line into its parts. Raises UnusualError, also for a key that is not a string, such as `1` or `on`."""
-    match = _LINE.match(line) if (whole := _LINE.fullmatch(line)) is None else whole
+    whole = _LINE.fullmatch(line)
+    # If only the start of the line matches, the dash and the key are still known, and the value is complex.
+    match = whole or _LINE.match(line)
     assert match is not None
     spaces, dash, key = match.groups()[:3]
     if not (key or dash) or len(spaces) > _MOST_INDENT:
@@ -63,7 +65,8 @@ def _value_of(line: re.Match[str]) -> Any:
     if empty is not None:
         return dict if empty == "{}" else list
     if other is not None:
-        return _COMPLEX if other or key is None else _NESTED
+        is_bare_key = key is not None and not other  # such as `metadata:`
+        return _NESTED if is_bare_key else _COMPLEX
     return single if double is None else double
 
 
@@ -108,7 +111,9 @@ def _read(lines: list[str], aliases: Aliases | None, *, ends_line: bool) -> Any:
         if pending is not None and line_level > level:
             stack.append((level, into))
             level = line_level
-            into = pending[0][pending[1]] = [] if has_dash else {}  # type: ignore[assignment]
+            parent, parent_key = pending
+            into = [] if has_dash else {}  # type: ignore[assignment]
+            parent[parent_key] = into
         if line_level != level:
             level, into = _closed_up_to(line_level, level, stack)
         pending = None
@@ -121,16 +126,17 @@ def _read(lines: list[str], aliases: Aliases | None, *, ends_line: bool) -> Any:
         if value is _NESTED:
             value = None
             pending = (into, key)
-        elif type(value) is type:  # the lines are cached, so each `{}` and `[]` needs a new container
+        elif type(value) is type:  # `dict` or `list`: the lines are cached, so each `{}` and `[]` needs a new container
             value = value()
-        # The second test finds a value that may continue: the next line is empty, or is indented deeper.
+        # The second test finds a value that may continue: the next line is empty, or is indented deeper than
+        # `level // 2`, which is the column of the open container.
         elif value is _COMPLEX or lines[number][: level // 2 + 1] in (" " * (level // 2 + 1), ""):
             number = _end_of_value(lines, number, level)
             is_ended = ends_line or number < count
             value = _complex(lines[start:number], aliases, ends_line=is_ended, is_keyed=key is not None)
         if key is None:
             into.append(value)  # type: ignore[attr-defined]
-        elif key in into:
+        elif key in into:  # the full parser reports a duplicate key with both its lines
             raise UnusualError
         else:
             into[key] = value

@@ -59,7 +59,7 @@ def documents(
         unique_keys: Report a duplicate key in JSON as a Fault. Otherwise the last one wins. In YAML it is always one.
         aliases: The limit on what YAML aliases may expand to, if this file shares it with others.
     """
-    if isinstance(data, bytes) and is_dense(data):
+    if isinstance(data, bytes) and is_dense(data):  # such as `[0,0,0,...]`, which would take too much memory to parse
         yield Fault(shown(source), 0, TOO_DENSE)
         return
     try:
@@ -94,7 +94,8 @@ def _documents(
                     yield Document(shown(source), number, line + start, value, own_text)
         except UnreadableError as error:
             number += 1
-            yield Fault(shown(source), line + max(error.line, 1) - 1, shown(error.problem), chunk)
+            lines_into_chunk = max(error.line, 1) - 1  # `error.line` starts at 1, and is 0 if unknown
+            yield Fault(shown(source), line + lines_into_chunk, shown(error.problem), chunk)
 
 
 def decoded(data: bytes) -> str:
@@ -140,16 +141,18 @@ def _values(chunk: str, aliases: Aliases, *, json_only: bool, unique_keys: bool)
             yaml_value(chunk.replace("\t", " "))  # the YAML parser reads JSON too, and reports both lines
             raise
         else:
+            # The text of each value ends where the next value starts.
             ends = [*(start for start, _ in values[1:]), len(chunk)]
-            line = last = 0
+            line = 0
+            previous_start = 0
             for (start, value), end in zip(values, ends, strict=True):
-                line += chunk.count("\n", last, start)
-                last = start
+                line += chunk.count("\n", previous_start, start)
+                previous_start = start
                 yield line, value, chunk[start:end]
             return
     value = yaml_value(chunk, aliases)
     if "\\u" in chunk or "\\U" in chunk:  # only needed without libyaml, which rejects lone surrogates
-        half = half_of_a_pair(value)
-        if half is not None:
-            raise UnreadableError(1, f"{half}: a lone surrogate is not a valid character")
+        surrogate_path = half_of_a_pair(value)
+        if surrogate_path is not None:
+            raise UnreadableError(1, f"{surrogate_path}: a lone surrogate is not a valid character")
     yield 0, value, chunk

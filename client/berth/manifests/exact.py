@@ -41,7 +41,8 @@ def half_of_a_pair(value: Any) -> str | None:
             case dict():
                 for key, member in node.items():
                     if isinstance(key, str) and _HALF.search(key):
-                        return f"{path}[{ascii(key)[1:-1]}]"
+                        escaped_key = ascii(key)[1:-1]  # without the quotes
+                        return f"{path}[{escaped_key}]"
                     pending.append((f"{path}.{key}" if path else str(key), member))
             case list() | tuple():
                 pending += ((f"{path}[{index}]", member) for index, member in enumerate(node))
@@ -95,7 +96,7 @@ def _number(value: float, path: str) -> float:
         raise InexactError(f"{_at(path)}JSON has no {value}")
     if not value.is_integer():
         return value
-    if abs(value) >= EXACT:
+    if abs(value) >= EXACT:  # 2^53
         raise InexactError(f"{_at(path)}{value:g} may have lost digits as a number, write it as a string")
     return int(value)
 

@@ -39,4 +39,5 @@ def shown(text: str) -> str:
     """Escape control characters, newlines and lone surrogates, so that the text prints safely on one line."""
     if text.isprintable():
         return text
+    # `ascii` gives the escape in quotes, which the slice removes.
     return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)

@@ -22,7 +22,10 @@ LINKS: Final = {
     "pod-group.scheduling.sigs.k8s.io": OLD_COSCHEDULING,
     LABEL: LABEL,
 }
-"""The keys of the labels and annotations that name a Pod's group, in order of precedence -> `GangLink.source`."""
+"""The keys of the labels and annotations that name a Pod's group, in order of precedence.
+
+Each value is the API group of the PodGroup that the key refers to, or LABEL for Berth's own label, which needs none.
+"""
 _EXCLUSIVE: Final = ("alpha.jobset.sigs.k8s.io/exclusive-topology", "leaderworkerset.sigs.k8s.io/exclusive-topology")
 _BY_NODE_SELECTOR: Final = "alpha.jobset.sigs.k8s.io/node-selector"
 """With this annotation, JobSet uses labels of Nodes for its exclusive placement, and creates all Pods at once."""

@@ -38,10 +38,10 @@ def json_values(text: str, *, unique_keys: bool = True) -> list[tuple[int, Any]]
         except _ConstantError as error:
             raise NotJsonError(_line(text, position), str(error)) from None
         except RecursionError:
-            raise too_deep(0) from None
+            raise too_deep(line=0) from None  # 0: the line is not known
         if is_deeper(value, MAX_DEPTH):
-            raise too_deep(0)
-        if text.find("\\u", position, end) >= 0:
+            raise too_deep(line=0)
+        if text.find("\\u", position, end) >= 0:  # only an escape can give a lone surrogate
             _check_halves(value, text, position)
         values.append((position, value))
         position = _after_space(text, end)
@@ -74,8 +74,10 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     mapping = dict(pairs)
     if len(mapping) != len(pairs):
         seen: set[str] = set()
-        twice = next(key for key, _ in pairs if key in seen or seen.add(key))  # type: ignore[func-returns-value]
-        raise _TwiceError(f"duplicate key {shortened(twice)!r}")
+        for key, _ in pairs:
+            if key in seen:
+                raise _TwiceError(f"duplicate key {shortened(key)!r}")
+            seen.add(key)
     return mapping
 
 
@@ -83,7 +85,7 @@ def _float(text: str) -> int | float:
     number = float(text)
     if abs(number) == float("inf"):
         raise _RefusedError(f"the number {shortened(text)} is too large")
-    return whole(number)
+    return whole(number)  # 4.0 becomes 4, as in kubectl
 
 
 def _int(text: str) -> int:

@@ -91,13 +91,15 @@ class Budget:
     def check_size(self, size: int, *, alone: bool = False) -> None:
         """Raise TooLargeError if `size` more bytes are too many. `alone` disregards the content read so far."""
         if size > self._limit - (0 if alone else self._used):
-            limit = f"{self._limit >> 30} GiB" if self._limit >> 30 else f"{self._limit >> 20} MiB"
+            gibibytes = self._limit >> 30
+            limit = f"{gibibytes} GiB" if gibibytes else f"{self._limit >> 20} MiB"
             others = "" if size > self._limit else ", with the files before it"
             raise TooLargeError(f"is larger than the limit of {limit}{others}; {self._fix}")
 
     def check_expansion(self, size: int) -> None:
         """Raise TooLargeError if `size` more bytes are too many for the stored bytes that were read so far."""
         assert self._file is not None
+        # The position can move back, as when a file is read twice, so the furthest position counts.
         self._stored = max(self._stored, self._stored_before + self._file.tell())
         _check_ratio(self._used + size, self._stored)
 
@@ -142,7 +144,8 @@ def is_dense(data: bytes) -> bool:
             values = 0
             continue
         piece = data[start : start + PIECE]
-        values += len(piece) - len(piece.translate(None, _PUNCTUATION))
+        without_punctuation = piece.translate(None, _PUNCTUATION)
+        values += len(piece) - len(without_punctuation)
         if values > _MOST_VALUES:
             return True
     return False

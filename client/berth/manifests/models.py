@@ -37,9 +37,9 @@ def as_json(manifest: Mapping[str, Any] | Model) -> dict[str, Any]:
     if isinstance(manifest, Mapping):
         plain: dict[str, Any] = _plain(manifest)
         return _camel(plain) if is_snake_case(manifest) else plain
-    if not hasattr(manifest, "attribute_map"):
+    if not hasattr(manifest, "attribute_map"):  # a model's table from its attributes to the API's field names
         raise TypeError(f"a manifest must be a mapping or a Kubernetes model, not {type(manifest).__name__}")
-    # Models that a program built, and the items of a list, have no kind.
+    # Models that a program built, and the items of a list, have no kind. The class name gives it: Job for V1Job.
     kind = re.sub(r"^V\d+(?:(?:alpha|beta)\d+)?", "", type(manifest).__name__)
     implied = {"apiVersion": _API_VERSIONS[kind]} if kind in _API_VERSIONS else {}
     return {**implied, "kind": kind, **_plain(manifest)}
@@ -88,6 +88,6 @@ def _has_free_keys(field: str, value: Any) -> bool:
 
 def field_name(attribute: str) -> str:
     """Return the API's name for an attribute of a model: `hostIP` for `host_ip`."""
-    first, *others = attribute.lstrip("_").split("_")
+    first, *others = attribute.lstrip("_").split("_")  # a Python keyword has a leading underscore, as in `_from`
     rest = "".join(word[:1].upper() + word[1:] for word in others)
     return first + _ACRONYMS.sub(lambda word: word[0].upper(), rest)

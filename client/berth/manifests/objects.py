@@ -43,6 +43,7 @@ class Object(Struct, frozen=True):
     @property
     def label(self) -> str:
         """A label for messages: `Kind/name`. An object without a name is identified by its position in the source."""
+        # Such as `#2[0]`, for the first item of the list in the second document.
         place = f"#{self.document.number}" + "".join(f"[{step}]" for step in self.path if isinstance(step, int))
         return shown(f"{self.kind}/{self.name or place}") if self.kind else place
 
@@ -67,7 +68,8 @@ def objects(document: Document) -> Iterator[Object]:
         implied = _implied(current)
         # The stack reverses them again, so they come out in the file's order.
         for index, item in reversed(list(enumerate(items))):
-            body = {**implied, **item} if isinstance(item, dict) and not item.keys() & {"apiVersion", "kind"} else item
+            inherits_kind = isinstance(item, dict) and not item.keys() & {"apiVersion", "kind"}
+            body = {**implied, **item} if inherits_kind else item
             pending.append(Object(document, (*current.path, "items", index), body, current.lists + 1))
 
 

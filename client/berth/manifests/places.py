@@ -22,6 +22,7 @@ from berth.manifests.parser import Parser
 Path = tuple[str | int, ...]
 """The keys and list indexes that lead to a field, such as `("spec", "containers", 0, "name")`."""
 _NO_KEY: Final[Any] = object()
+"""In `_Open.position`: the mapping's next event is a key, and not a value."""
 _STARTS: Final = (MappingStartEvent, SequenceStartEvent)
 _ENDS: Final = (MappingEndEvent, SequenceEndEvent)
 
@@ -90,13 +91,13 @@ def _fields(text: str) -> Iterator[tuple[Path, int]]:
         else:
             is_key = bool(stack) and stack[-1].position is _NO_KEY
             yield from _entered(event, stack, path)
-            if is_key and kind is ScalarEvent:
+            if is_key and kind is ScalarEvent:  # the key's value comes next
                 continue
             if kind in _STARTS:
                 is_mapping = kind is MappingStartEvent
                 stack.append(_Open(is_mapping, _NO_KEY if is_mapping else 0))
                 continue
-        if not stack:
+        if not stack:  # the outermost value has ended, and with it the document
             return
         # A value has ended, so the enclosing mapping expects a key next.
         if path:

@@ -63,8 +63,9 @@ def tagged(tag: str, text: str) -> Any:
     if name not in _OF_TAG:
         return text
     value = resolve(text)
-    if name == "float" and isinstance(value, int) and not isinstance(value, bool):
+    if name == "float" and isinstance(value, int) and not isinstance(value, bool):  # `!!float 4.0` resolves to 4
         return value
+    # `!!int 4.0` is refused, although it resolves to an int too.
     if type(value) is not _OF_TAG[name] or (name == "int" and not _is_integer(text)):
         raise UnreadableError(0, f"{shortened(text)!r} is not of type !!{name}")
     return value
@@ -89,12 +90,13 @@ def _number(plain: str) -> int | float | None:
     if based:
         sign, *digits = based.groups()
         base, written = next((base, text) for base, text in zip((16, 8, 2, 8), digits, strict=True) if text)
-        value = int(written, base) if len(written) <= _MOST_DIGITS else 2**64
+        value = int(written, base) if len(written) <= _MOST_DIGITS else 2**64  # too long to fit, so not parsed
         # As in Go, a number in another base must fit in an int64 or a uint64.
         if value < (2**63 + 1 if sign == "-" else 2**64):
             return -value if sign == "-" else value
     if _INTEGER.fullmatch(plain) and len(plain.lstrip("+-0")) <= _MOST_DIGITS:
-        return int(plain[:1].replace("+", "") + (plain[1:].lstrip("0") or "0")) if plain[:1] in "+-" else _digits(plain)
+        magnitude = _digits(plain.lstrip("+-"))
+        return -magnitude if plain.startswith("-") else magnitude
     if _FLOAT.fullmatch(plain):
         number = float(plain)
         return whole(number) if abs(number) != float("inf") else None

@@ -70,12 +70,14 @@ class _SchemaReader:
             if not isinstance(data, dict) or not all(isinstance(key, str) for key in data):
                 return self._fault(path, "must be an object with names as keys")
             if origin is Mapping:
-                return {key: self.value(entry, arguments[1], _below(path, key)) for key, entry in data.items()}
+                _key_type, value_type = arguments
+                return {key: self.value(entry, value_type, _below(path, key)) for key, entry in data.items()}
             return self._record(data, schema, path, other_keys)
         if origin is tuple:
             if not isinstance(data, list):
                 return self._fault(path, "must be a list")
-            return tuple(self.value(entry, arguments[0], f"{path}[{index}]") for index, entry in enumerate(data))
+            entry_type = arguments[0]
+            return tuple(self.value(entry, entry_type, f"{path}[{index}]") for index, entry in enumerate(data))
         return self._leaf(data, schema, path)
 
     def _record(self, data: dict[str, Any], schema: Any, path: str, other_keys: Sequence[str]) -> Any:
@@ -105,6 +107,7 @@ class _SchemaReader:
 
 
 def _meta(schema: Any) -> Meta:
+    """Return the Meta of `Annotated[T, Meta(...)]`, or an empty Meta for any other type."""
     return get_args(schema)[1] if get_origin(schema) is Annotated else Meta()
 
 

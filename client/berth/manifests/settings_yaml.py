@@ -26,7 +26,8 @@ class Loader(Parser):
         try:
             return super().construct_object(node, deep)
         except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError):
-            problem = f"is not a valid {node.tag.rpartition(':')[2]}"
+            _, _, type_name = node.tag.rpartition(":")  # `int` for `tag:yaml.org,2002:int`
+            problem = f"is not a valid {type_name}"
             raise yaml.constructor.ConstructorError(problem=problem, problem_mark=node.start_mark) from None
 
 
@@ -45,7 +46,7 @@ def check_size(data: bytes | str, parser: Any = Parser) -> None:
     open_collections: list[tuple[str | None, int, int]] = []
     for event in _events(data, parser):
         if isinstance(event, ScalarEvent):
-            size = 1 + len(event.value) // CHARACTERS_PER_VALUE
+            size = 1 + len(event.value) // CHARACTERS_PER_VALUE  # a long string counts as several values
             anchored[event.anchor] = size, 0
             values += size
         elif isinstance(event, CollectionStartEvent):
@@ -55,10 +56,11 @@ def check_size(data: bytes | str, parser: Any = Parser) -> None:
             deepest = len(open_collections)
         elif isinstance(event, CollectionEndEvent):
             anchor, values_before, deepest_before = open_collections.pop()
-            anchored[anchor] = values - values_before, deepest - len(open_collections)
+            levels = deepest - len(open_collections)
+            anchored[anchor] = values - values_before, levels
             deepest = max(deepest, deepest_before)
         elif isinstance(event, AliasEvent):
-            size, levels = anchored.get(event.anchor, (0, 0))
+            size, levels = anchored.get(event.anchor, (0, 0))  # the loader reports an undefined alias
             values += size
             deepest = max(deepest, len(open_collections) + levels)
         if values > _MOST_VALUES:

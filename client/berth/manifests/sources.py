@@ -26,6 +26,8 @@ STDIN: Final = "-"
 _GAP: Final = 64 * 2**20
 """The longest text without the word `name`, which every object contains. etcd limits an object to 1.5 MiB."""
 _NAME: Final = (b"name", "name".encode("utf-16-le"))
+_TAR_MAGIC: Final = slice(257, 263)
+"""Where the header of a tar archive has the word `ustar`."""
 _HEAD: Final = 512
 """The bytes at the start of a file that show its format."""
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
@@ -123,7 +125,7 @@ class _Reader:
                 return
             self._budget.check_size(os.fstat(file.fileno()).st_size)
             self._budget.begin(file)
-            yield from self._member(name, file, file) if is_member else self._unpacked(name, file)
+            yield from self._member(name, file, packed=file) if is_member else self._unpacked(name, file)
 
     def stream(self, name: str, stream: IO[bytes] | None) -> Iterator[File | Fault]:
         if stream is None:
@@ -189,7 +191,7 @@ class _Reader:
             for piece in self._pieces(stream, packed):
                 spool.write(piece)
             spool.seek(0)
-            stack.pop_all()
+            stack.pop_all()  # the copy is complete, so it stays open for the caller
             return spool
 
     def _wanted(self, name: str, inner: str) -> bool:
@@ -210,12 +212,15 @@ class _Reader:
 
     def _pieces(self, stream: IO[bytes], packed: IO[bytes] | None) -> Iterator[bytes]:
         """Like `Budget.pieces`. It also refuses text without objects, long before that reaches the size limit."""
-        gap = 0
+        gap = 0  # the bytes since the last piece with the word `name`
         is_text = True
         for number, piece in enumerate(self._budget.pieces(stream, packed)):
             if number == 0:
                 is_text = not _packing(piece)
-            gap = gap + len(piece) if is_text and not any(word in piece for word in _NAME) else 0
+            if is_text and not any(word in piece for word in _NAME):
+                gap += len(piece)
+            else:
+                gap = 0
             if gap > _GAP:
                 raise TooLargeError(
                     f"has no Kubernetes object in more than {_GAP >> 20} MiB; check that it is the right file"
@@ -234,7 +239,9 @@ def _packing(head: bytes) -> str:
     for magic, name in {b"\x1f\x8b": "gzip", b"PK\x03\x04": "zip", **_UNSUPPORTED}.items():
         if head.startswith(magic):
             return name
-    return "tar" if head[257:263] in (b"ustar\0", b"ustar ") and b"\0" in head[:257] else ""
+    # Text may have that word there by chance, but only a real header has NUL bytes before it.
+    is_tar = head[_TAR_MAGIC] in (b"ustar\0", b"ustar ") and b"\0" in head[: _TAR_MAGIC.start]
+    return "tar" if is_tar else ""
 
 
 def _fault(name: str, error: BaseException) -> Fault:

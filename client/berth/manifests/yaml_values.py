@@ -123,6 +123,7 @@ class _Reading:
             event: Any = next_event()
             kind = type(event)
             if kind is ScalarEvent:
+                # An unquoted `<<` as a key merges mappings. `implicit[0]` is true for a plain scalar without a tag.
                 if event.value == "<<" and event.implicit[0] and _expects_key(stack):
                     self.read += 1
                     stack[-1].key = _MERGE
@@ -166,7 +167,9 @@ class _Reading:
     def _close(self, stack: list[_Open]) -> Any:
         done = stack.pop()
         if done.anchor:
-            self.anchors[done.anchor] = done.value, self.read - done.size + 1, self.deepest - len(stack)
+            size = self.read - done.size + 1  # its contents, and the mapping or list itself
+            levels = self.deepest - len(stack)
+            self.anchors[done.anchor] = done.value, size, levels
         self.deepest = max(self.deepest, done.deepest)
         return done.value
 
@@ -218,7 +221,7 @@ def _expects_key(stack: list[_Open]) -> bool:
 
 
 def _key(value: Any, event: Any) -> str:
-    """Return a key as kubectl sends it."""
+    """Return a boolean or a number as the key that kubectl sends. Raises UnreadableError for any other value."""
     match value:
         case bool():
             return "true" if value else "false"
@@ -227,12 +230,15 @@ def _key(value: Any, event: Any) -> str:
         case float():
             return f"{value:g}"
         case None:
-            kind = "null"
+            raise _not_a_key("null", event)
         case list():
-            kind = "a list"
+            raise _not_a_key("a list", event)
         case _:
-            kind = "a mapping"
-    raise UnreadableError(event.start_mark.line + 1, f"{kind} cannot be a key, write it in quotes")
+            raise _not_a_key("a mapping", event)
+
+
+def _not_a_key(kind: str, event: Any) -> UnreadableError:
+    return UnreadableError(event.start_mark.line + 1, f"{kind} cannot be a key, write it in quotes")
 
 
 def _with_line(read: Any, event: Any, *arguments: str) -> Any:

@@ -49,7 +49,7 @@ class Cluster:
             empty.write_text(json.dumps(_EMPTY), encoding="utf-8")
             config = self._config
             if isinstance(config, Mapping):
-                content = json.dumps(config, default=dict)
+                content = json.dumps(config, default=dict)  # `default` converts mappings that are no dicts
                 config = Path(folder) / "config.json"
                 config.write_text(content, encoding="utf-8")
             self._loop = LoopThread("berth server")
@@ -60,7 +60,7 @@ class Cluster:
             self._server = self._loop.run(serving.enter_async_context(server))
             self.target = self._server.target
             self.client = stack.enter_context(SyncClient(self.target))
-            self._stack = stack.pop_all()
+            self._stack = stack.pop_all()  # the start has succeeded, so the clean-up is left to `__exit__`
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -90,6 +90,7 @@ class Cluster:
         """Create a ready Runtime Pod with a fresh heartbeat. It can hold two Runs unless `capacity` sets `runs`."""
         annotations = {f"kruntimes.io/capacity.{key}": str(value) for key, value in (capacity or {}).items()}
         metadata = {"name": name, "namespace": namespace, "labels": {"runtime": runtime}, "annotations": annotations}
+        # The cluster's clock is stopped at `as_of`, so a heartbeat of that time stays fresh.
         now = self.client.server_info().as_of.ToJsonString()
         heartbeat = {"type": "kruntimes.io/RuntimedReady", "status": "True", "lastProbeTime": now}
         status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}, heartbeat]}

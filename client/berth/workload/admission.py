@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from berth.workload.gates import Gate
 from berth.workload.models import AnyObject, CompositePodGroup, ObjectMeta, Pod, PodGroup, PriorityClass
 from berth.workload.releases import Release
+from berth.workload.validation.formats import MAX_LONG_NAME
 from berth.workload.validation.priority import PREEMPT_LOWER_PRIORITY
 
 ResolvedT = TypeVar("ResolvedT", PodGroup, CompositePodGroup)
@@ -43,7 +44,7 @@ class PriorityClasses:
         self._by_name = _SYSTEM_CLASSES_BY_NAME
         self.default = _NO_CLASS
         given = tuple(classes)
-        if not given:
+        if not given:  # the usual case shares the table of system classes, without a copy
             return
         self._by_name = _SYSTEM_CLASSES_BY_NAME | {item.name: item for item in given}
         defaults = [item for item in self._by_name.values() if item.global_default]
@@ -62,7 +63,7 @@ class PriorityClasses:
         if not name:
             return self.default
         if name not in self._by_name:
-            raise Forbidden(f"no PriorityClass with name {name[:253]} was found")
+            raise Forbidden(f"no PriorityClass with name {name[:MAX_LONG_NAME]} was found")
         return self._by_name[name]
 
 
@@ -80,7 +81,7 @@ def admit(new: AnyObject, classes: PriorityClasses, release: Release, gates: fro
             return _with_finalizer(resolved, COMPOSITE_FINALIZER) if release.protects_composites else resolved
         case Pod():
             return _resolved_pod(new, classes)
-    return new
+    return new  # admission fills in nothing for a Workload or a PriorityClass
 
 
 def admit_update(new: AnyObject, old: AnyObject) -> AnyObject:
@@ -121,7 +122,8 @@ def admit_class(new: PriorityClass, classes: PriorityClasses) -> None:
     Raises:
         Forbidden: another class is already the default.
     """
-    if new.global_default and classes.default.name not in ("", new.name):
+    another_is_default = classes.default.name not in (_NO_CLASS.name, new.name)
+    if new.global_default and another_is_default:
         raise Forbidden(f"PriorityClass {classes.default.name} is already marked as default")
 
 

@@ -7,6 +7,7 @@ from typing import Any
 from berth.workload.codec import DecodeError, encode
 from berth.workload.errors import FieldError
 from berth.workload.models import AnyObject
+from berth.workload.validation.formats import MAX_LONG_NAME
 
 # The metav1.StatusReason of each possible error code.
 REASONS = {
@@ -60,6 +61,7 @@ class Answer:
 
         It is built on each access, because most callers never need it. The caller may modify the result.
         """
+        # `served` adds the nulls and empty objects that an API server writes for unset fields.
         return None if self.stored is None else {**self.stored.head, **encode(self.stored.model, served=True)}
 
     @property
@@ -109,4 +111,4 @@ def invalid_object(kind: str, name: str, causes: tuple[FieldError, ...]) -> Refu
     shown = [str(cause) for cause in causes[:_SHOWN]]
     if len(causes) > _SHOWN:
         shown.append(f"and {len(causes) - _SHOWN} more")
-    return Refusal(422, f'{kind} "{name[:253]}" is invalid: {"; ".join(shown)}', causes=causes)
+    return Refusal(422, f'{kind} "{name[:MAX_LONG_NAME]}" is invalid: {"; ".join(shown)}', causes=causes)

@@ -90,6 +90,7 @@ def decode(model: type[ModelT], data: object, reading: Reading, path: str = "") 
     for name, value in data.items():
         field = fields.get(name)
         if field is None:
+            # A partial model, such as Pod, declares only some fields. The others are kept, and are not unknown.
             if not model.partial:
                 reading.unknown.append(_child(path, name))
             if model.partial or reading.keep:
@@ -130,7 +131,7 @@ def wrong_type(value: object, kind: Any, path: str) -> DecodeError | None:
     if origin is tuple:
         if not isinstance(value, tuple | list):
             return DecodeError(path, f"expected a tuple, not {describe(value)}")
-        inner = typing.get_args(kind)[0]
+        inner = typing.get_args(kind)[0]  # `str` for `tuple[str, ...]`
         elements = ((item, inner, f"{path}[{index}]") for index, item in enumerate(value))
         return next(filter(None, (wrong_type(*arguments) for arguments in elements)), None)
     if isinstance(kind, type) and issubclass(kind, Model):
@@ -145,16 +146,14 @@ def wrong_type(value: object, kind: Any, path: str) -> DecodeError | None:
             if item is not None or _without_none(info.type) == info.type
         )
         return next(filter(None, (wrong_type(*arguments) for arguments in to_check)), None)
-    expected: type = object
+    expected: type = object  # strings, numbers and booleans are not checked
     if origin is Mapping:
         expected = Mapping
     elif kind is datetime:
         expected = datetime
-    return (
-        None
-        if isinstance(value, expected)
-        else DecodeError(path, f"expected {expected.__name__}, not {describe(value)}")
-    )
+    if isinstance(value, expected):
+        return None
+    return DecodeError(path, f"expected {expected.__name__}, not {describe(value)}")
 
 
 def _encode(model: Model, *, served: bool) -> dict[str, Any]:
@@ -163,9 +162,9 @@ def _encode(model: Model, *, served: bool) -> dict[str, Any]:
         value = getattr(model, field.attribute)
         if value is not field.default and value != field.default:
             out[field.name] = field.write(value, served)
-        elif served and field.attribute in model.served:
+        elif served and field.attribute in model.served:  # an API server writes this field even when it is unset
             out[field.name] = None if value is None or value == () else field.write(value, served)
-    if model.extra:
+    if model.extra:  # the unknown fields that `decode` kept
         out.update(model.extra)
     return out
 
@@ -203,7 +202,7 @@ def _reader(kind: Any) -> _Reader:
         return _list_reader(typing.get_args(kind)[0])
     if origin is Mapping:
         return _read_map
-    if origin is typing.Annotated:
+    if origin is typing.Annotated:  # Int32 or Int64
         _, bounds = typing.get_args(kind)
         return _int_reader(bounds.ge, bounds.le)
     if isinstance(kind, type) and issubclass(kind, Model):
@@ -235,6 +234,7 @@ def _without_none(kind: Any) -> Any:
 
 def _list_reader(item: Any) -> _Reader:
     read = _reader(item)
+    # A `null` in a list becomes the empty value of the item's type, such as "" for `str`.
     empty: Callable[[], Any] = item if item is not Any else lambda: None
 
     def read_list(value: Any, path: str, reading: Reading) -> tuple[Any, ...]:

@@ -40,6 +40,7 @@ def default(new: AnyObject, release: Release, gates: frozenset[Gate]) -> AnyObje
 
 
 def _with_spec(group: PodGroup | CompositePodGroup, filled: dict[str, object]) -> PodGroup | CompositePodGroup:
+    # The two branches are alike. They are separate so that mypy knows which type of spec goes with which group.
     if isinstance(group, PodGroup):
         return replace(group, spec=replace(group.spec, **filled))
     return replace(group, spec=replace(group.spec, **filled))

@@ -103,6 +103,9 @@ def _drop(new: ModelT, old: ModelT | None, names: Sequence[str], gates: Gates) -
     cleared: dict[str, Any] = {}
     for name in names:
         unset = () if isinstance(getattr(new, name), tuple) else None
-        if _GATED[name] not in gates and (old is None or getattr(old, name) == unset):
+        if _GATED[name] in gates:
+            continue
+        is_used_by_stored = old is not None and getattr(old, name) != unset
+        if not is_used_by_stored:
             cleared[name] = unset
     return replace(new, **cleared) if cleared else new

@@ -51,6 +51,7 @@ class Release:
     @property
     def all_gates(self) -> frozenset[Gate]:
         """The gates that enable every group feature."""
+        # Eviction requests are no feature of groups. That gate only enables a Pod field that rules a group out.
         return self.gates - {Gate.EVICTION_REQUESTS}
 
 
@@ -110,7 +111,10 @@ def open_gates(names: Collection[str] | None, release: Release = NEWEST) -> froz
     Raises:
         ValueError: the release has no gate of that name, or a gate depends on one that is disabled.
     """
-    return _enabled_gates(None if names is None or names is ALL else frozenset(names), release)
+    # ALL has the newest release's gates, which another release may lack, so ALL is recognized by identity.
+    if names is None or names is ALL:
+        return _enabled_gates(None, release)
+    return _enabled_gates(frozenset(names), release)
 
 
 @lru_cache(maxsize=64)

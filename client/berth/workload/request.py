@@ -21,6 +21,8 @@ from berth.workload.resources import RESOURCES, Resource
 from berth.workload.rules import Rules
 
 FieldValidation: TypeAlias = Literal["Ignore", "Warn", "Strict"]
+# A message quotes at most this many characters of a kind.
+_SHOWN = 63
 
 
 class Request(Struct, frozen=True):
@@ -63,7 +65,7 @@ def read_new(
     expected = resource.api_version_in(request.version)
     if body.pop("apiVersion", None) not in (None, expected):
         raise Refusal(400, f"the API version in the data does not match the expected API version ({expected})")
-    reading = Reading()
+    reading = Reading()  # collects the paths of unknown fields
     try:
         new = decode(resource.model, body, reading)
     except DecodeError as error:
@@ -94,14 +96,16 @@ def read_stored(stored: object, resource: Resource, request: Request, under: Sto
         return None
     kind, body = _kind_of(_as_json(stored))
     if kind != resource.kind:
-        raise Refusal(400, f"the stored object is a {kind[:63]}, not a {resource.kind}")
+        raise Refusal(400, f"the stored object is a {kind[:_SHOWN]}, not a {resource.kind}")
     body.pop("apiVersion", None)
     try:
         old = decode(resource.model, body, Reading())
     except DecodeError as error:
         raise Refusal(400, f"cannot decode the stored object: {error}") from None
-    if under.hides and not old.metadata.resource_version:
-        old = drop_hidden(old, None, under.gates)
+    is_manifest = not old.metadata.resource_version
+    if under.hides and is_manifest:
+        old = drop_hidden(old, None, under.gates)  # None: as on a create, which has no stored object
+    # Admission gives every stored group a priority. This group has none, so it gets what a create would have added.
     if isinstance(old, PodGroup | CompositePodGroup) and old.spec.priority is None:
         old = default(old, under.release, under.gates)
         with suppress(Forbidden):
@@ -153,6 +157,6 @@ def _served(kind: str, request: Request) -> Resource:
 
 def _where(kind: str, resource: Resource | None, request: Request) -> str:
     """Name the requested kind and version for a 404, and the versions that do serve the kind, if any."""
-    asked = f"{kind[:63]} in {request.version}"
+    asked = f"{kind[:_SHOWN]} in {request.version}"
     served_in = resource.versions(request.release, request.gates) if resource else ()
     return f"{asked}; Kubernetes {request.release.name} serves it in {' and '.join(served_in)}" if served_in else asked

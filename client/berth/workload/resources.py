@@ -48,6 +48,7 @@ class Resource:
 
     def served(self, version: str, release: Release, gates: frozenset[Gate]) -> bool:
         """Return whether an API server with these gates serves the kind in this version."""
+        # A kind with a fixed `api_version`, such as Pod, is served whichever version the request names.
         return self.api_version is not None or version in self.versions(release, gates)
 
 
@@ -107,7 +108,7 @@ def with_stored_rest(new: AnyObject, old: AnyObject, gates: frozenset[Gate]) -> 
         return drop_hidden_status(replace(new, spec=old.spec, metadata=meta), gates)
     if isinstance(new, CompositePodGroup) and isinstance(old, CompositePodGroup):
         return replace(new, spec=old.spec, metadata=meta)
-    raise TypeError(type(new).__name__)
+    raise TypeError(type(new).__name__)  # only groups have a status
 
 
 def with_stored_metadata(new: AnyObject, old: AnyObject) -> AnyObject:
@@ -133,15 +134,18 @@ def validation_errors(new: AnyObject, old: AnyObject | None, case: Case, *, stat
         case Workload():
             return objects.workload(new, old if isinstance(old, Workload) else None, case)
         case PodGroup():
-            was = old if isinstance(old, PodGroup) else None
-            return objects.pod_group_status(new, was) if status and was else objects.pod_group(new, was, case)
+            old_group = old if isinstance(old, PodGroup) else None
+            if status and old_group:
+                return objects.pod_group_status(new, old_group)
+            return objects.pod_group(new, old_group, case)
         case CompositePodGroup():
-            before = old if isinstance(old, CompositePodGroup) else None
-            if status and before:
-                return objects.composite_pod_group_status(new, before)
-            return objects.composite_pod_group(new, before, case)
+            old_composite = old if isinstance(old, CompositePodGroup) else None
+            if status and old_composite:
+                return objects.composite_pod_group_status(new, old_composite)
+            return objects.composite_pod_group(new, old_composite, case)
         case PriorityClass():
             return priority_class(new, old if isinstance(old, PriorityClass) else None, case)
         case Pod():
+            # Of a Pod, only the metadata and the reference to its group are validated.
             return pod_link(new, old if isinstance(old, Pod) else None)
     assert_never(new)

@@ -36,6 +36,7 @@ from berth.workload.resources import (
 from berth.workload.rules import Rules, rules_of
 from berth.workload.validation.case import Case
 from berth.workload.validation.consistency import stuck, unknown_classes
+from berth.workload.validation.formats import MAX_LONG_NAME
 
 Operation: TypeAlias = Literal["create", "update", "status"]
 
@@ -102,10 +103,10 @@ def review(
     under = StoredUnder(
         release=stored_by,
         gates=open_gates(gates if old_gates is None else old_gates, stored_by),
-        hides=old_gates is not None,
+        hides=old_gates is not None,  # whether `old` loses the fields of the gates that were disabled then
     )
     if subresource not in (None, "", "status"):
-        return Refusal(404, f"the server could not find the requested resource: {subresource}").answer(())
+        return Refusal(404, f"the server could not find the requested resource: {subresource}").answer(warnings=())
     warnings: list[str] = []
     unknown: list[str] = []
     try:
@@ -132,6 +133,7 @@ def _upgrade(new: AnyObject, release: Release) -> Iterator[str]:
     following = successor(release)
     if isinstance(new, Workload) and following is not None:
         case = Case(update=True, gates=following.all_gates, rules=following.rules, release=following)
+        # `stuck` returns the first error that even an unchanged spec would get.
         if reason := stuck(new.spec, case):
             yield f"Kubernetes {following.name} will refuse every update of this Workload, even of its labels: {reason}"
 
@@ -141,6 +143,7 @@ def _create(new: AnyObject, old: AnyObject | None, kind: str, request: Request) 
         new = admit(new, request.classes, request.release, request.gates)
     except Forbidden as refused:
         raise Refusal(403, f"{kind} is forbidden: {refused}") from None
+    # `drop_hidden` drops the fields of disabled feature gates. None: there is no stored object.
     new = drop_hidden(without_status(without_system_fields(new)), None, request.gates)
     _validate(new, None, kind, request)
     if new.metadata.resource_version not in ("", "0"):
@@ -152,17 +155,17 @@ def _create(new: AnyObject, old: AnyObject | None, kind: str, request: Request) 
 
 def _update(new: AnyObject, old: AnyObject | None, resource: Resource, request: Request) -> AnyObject:
     if old is None:
-        raise Refusal(404, f'{resource.kind} "{new.metadata.name[:253]}" not found')
+        raise Refusal(404, f'{resource.kind} "{new.metadata.name[:MAX_LONG_NAME]}" not found')
     if new.metadata.name != old.metadata.name:
         raise Refusal(400, "the name of the object does not match the name of the stored object")
     # The namespace and the UID are compared only if both objects have them. `old` may be a manifest without either.
-    if new.metadata.namespace not in ("", old.metadata.namespace or new.metadata.namespace):
+    if _both_set_and_different(new.metadata.namespace, old.metadata.namespace):
         raise Refusal(400, "the namespace of the object does not match the namespace of the stored object")
-    if new.metadata.uid not in ("", old.metadata.uid or new.metadata.uid):
+    if _both_set_and_different(new.metadata.uid, old.metadata.uid):
         raise Refusal(409, "the object has another uid than the stored object")
     _check_resource_version(new, old, resource)
     if request.status:
-        new = with_stored_rest(new, old, request.gates)
+        new = with_stored_rest(new, old, request.gates)  # all but the status stays as it is stored
     else:
         new = drop_hidden(with_stored_status(admit_update(new, old), old), old, request.gates)
         new = with_stored_metadata(new, old)
@@ -170,11 +173,17 @@ def _update(new: AnyObject, old: AnyObject | None, resource: Resource, request: 
     return new
 
 
+def _both_set_and_different(sent: str, stored: str) -> bool:
+    return bool(sent and stored) and sent != stored
+
+
 def _check_resource_version(new: AnyObject, old: AnyObject, resource: Resource) -> None:
     """Raise Refusal if an update's resourceVersion is missing or stale. Groups allow no unconditional updates."""
     sent = new.metadata.resource_version
     stored = old.metadata.resource_version
-    if not stored or (resource.unconditional and not sent):
+    if not stored:  # `old` is a manifest, so there is no version to compare with
+        return
+    if resource.unconditional and not sent:  # a Pod or a PriorityClass may be updated without a version
         return
     if sent in ("", "0"):
         missing = invalid("metadata.resourceVersion", 0, "must be specified for an update")

@@ -111,6 +111,7 @@ class PodGroupV1alpha2(Model, frozen=True):
     spec: PodGroupSpecV1alpha2 = PodGroupSpecV1alpha2()
     status: PodGroupStatus = PodGroupStatus()
 
+    # The fields that an API server writes even when they are unset.
     served: ClassVar[frozenset[str]] = frozenset({"spec", "status"})
 
 
@@ -137,6 +138,7 @@ def pod_group_from_v1alpha2(old: PodGroupV1alpha2) -> PodGroup:
     ref = None
     if old.spec.pod_group_template_ref is not None:
         workload = old.spec.pod_group_template_ref.workload
+        # `extra` has the unknown fields. Later versions have no place for those of this wrapper.
         if workload is None or old.spec.pod_group_template_ref.extra:
             raise DecodeError("spec.podGroupTemplateRef", "must have `workload` and nothing else")
         where = "spec.podGroupTemplateRef.workload"
@@ -174,8 +176,8 @@ def pod_group_to_v1alpha2(new: PodGroup) -> PodGroupV1alpha2:
     _refuse_set(new.spec.parent_composite_pod_group_name, "spec.parentCompositePodGroupName")
     _refuse_set(new.spec.preemption_policy, "spec.preemptionPolicy")
     ref = None
-    if (old := new.spec.workload_ref) is not None:
-        target = _like(TemplateOfWorkload, old, "spec.workloadRef", pod_group_template_name=old.template_name)
+    if (source := new.spec.workload_ref) is not None:
+        target = _like(TemplateOfWorkload, source, "spec.workloadRef", pod_group_template_name=source.template_name)
         ref = TemplateRef(workload=target)
     mode = _mode_to(new.spec.disruption_mode, "spec.disruptionMode")
     spec = _like(PodGroupSpecV1alpha2, new.spec, "spec", pod_group_template_ref=ref, disruption_mode=mode)
@@ -189,7 +191,10 @@ def pod_group_to_v1alpha2(new: PodGroup) -> PodGroupV1alpha2:
 
 
 def _like(model: type[ModelT], source: Model, path: str, **changed: Any) -> ModelT:
-    """Build a `model` from `changed` and the fields that it shares with `source`. Unknown fields are kept."""
+    """Build a `model` from `changed` and the fields that it shares with `source`. Unknown fields are kept.
+
+    `path` is the field path of `source` for errors, and is "" for a whole object.
+    """
     _refuse_known(source.extra, model, path)
     shared = {name for name in model.__struct_fields__ if name in source.__struct_fields__ and name not in changed}
     return model(**{name: getattr(source, name) for name in shared}, **changed)

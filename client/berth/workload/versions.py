@@ -91,7 +91,7 @@ def write(obj: GroupObject, version: str | None = None) -> dict[str, Any]:
     """
     kind = type(obj).__name__
     if not any(isinstance(obj, model) for model in _GROUPS.values()):
-        raise DecodeError("", f"expected {' or '.join(VERSIONS['v1alpha3'])}, not {describe(obj)}")
+        raise DecodeError("", f"expected {' or '.join(_GROUPS)}, not {describe(obj)}")
     version = version or stored_version(kind)
     if version not in VERSIONS:
         raise ValueError(f"no version {version!r}; there are {', '.join(VERSIONS)}")
@@ -112,7 +112,7 @@ def stored_version(kind: str, kubernetes: str | Release = NEWEST) -> str:
     versions = release_of(kubernetes).versions
     if kind not in versions:
         raise ValueError(f"no kind {kind!r}; there are {', '.join(versions)}")
-    return versions[kind][0]
+    return versions[kind][0]  # a release lists the storage version first
 
 
 def read_part(model: type[ModelT], data: object, *, unknown: Unknown = "refuse") -> ModelT:

@@ -66,11 +66,9 @@ class Result(Frozen, gc=False):
     def size(self) -> int:
         """The number of items that the result lists."""
         preemption = self.preemption
-        return (
-            len(self.placements)
-            if preemption is None
-            else len(preemption.nominations) + len(preemption.victims) + len(preemption.ignored)
-        )
+        if preemption is None:
+            return len(self.placements)
+        return len(preemption.nominations) + len(preemption.victims) + len(preemption.ignored)
 
     def __str__(self) -> str:
         diagnosis = self.diagnosis
@@ -82,7 +80,7 @@ class Result(Frozen, gc=False):
             return f"preempts {len(self.preemption.victims)} victims for {nominated}"
         if not placements:
             return f"unschedulable: {diagnosis.message}"
-        if not diagnosis.considered:
+        if not diagnosis.considered:  # a group, whose diagnosis has no counts
             return ", ".join(f"{placement.name} on {placement.candidate}" for placement in placements)
         rejected = "".join(f", {reason.count} {reason.reason}" for reason in diagnosis.reasons)
         return f"on {placements[0].candidate} ({diagnosis.feasible}/{diagnosis.considered} feasible{rejected})"

@@ -39,7 +39,7 @@ class ExplainRequest(Frozen):
 
 
 class ReportMeaning(Enum):
-    """What a report means for the wait. `inspection_service.proto` describes each."""
+    """What a `Report` means for the wait. `inspection_service.proto` describes each."""
 
     WARNING = "Warning"
     PROGRESS = "Progress"
@@ -117,6 +117,7 @@ class ExplainResult(Frozen):
     message: str
     """The verdict as one sentence. It names only the item and the item's own candidate or group."""
     plan: PlanResult
+    """The result of a dry run for the item."""
     now: datetime
     phase: str = ""
     """The item's phase. It and `created_at` are set only for an item that exists in the cluster."""
@@ -187,7 +188,7 @@ class Stalled(Frozen):
 
     @property
     def verdict(self) -> Verdict:
-        """The verdict on a workload."""
+        """The verdict on a workload: REFUSED if the API server refuses its Pods, and otherwise INELIGIBLE."""
         code = VerdictCode.REFUSED if self.cause.reason == REFUSED else VerdictCode.INELIGIBLE
         subject = f"{self.kind} {self.namespace}/{self.name}"
         return Verdict(code, self.cause.reason, f"{subject} lacks Pods: {self.cause.message}")
@@ -217,8 +218,9 @@ class ExplainPendingResult(Frozen):
     incomplete: bool = False
     """Whether `pending` may be too low, as when Pods were not looked at. `notes` gives the reason."""
     stalled: Sequence[Stalled] = ()
+    """The workloads that lack Pods, and the Pods that wait for a resize. The list may be cut short."""
     stalled_count: int = 0
-    """Includes the entries that `stalled` leaves out."""
+    """The number of such workloads and Pods, including those that `stalled` leaves out."""
     unready_causes: Sequence[PendingCause] = ()
     """The causes of the Pods that are not Pending, but are not ready, have failed or are terminating."""
     unready: int = 0

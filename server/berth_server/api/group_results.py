@@ -22,12 +22,19 @@ class GroupOutcome(Enum):
 
     FITS = "Fits"
     UNSCHEDULABLE = "Unschedulable"
+    """Too few members fit for the group to reach its minimum."""
     UNRESOLVABLE = "Unresolvable"
+    """The group has too few schedulable members or children, so more capacity would not help."""
     SCHEDULER_ERROR = "SchedulerError"
+    """Members that are already placed violate the topology constraint, or a plugin failed."""
     POD_GROUP_ERROR = "PodGroupError"
+    """The groups do not form a valid tree."""
     HELD = "Held"
+    """The tree is not evaluated yet: a group or members are missing, or a member has scheduling gates."""
     NOT_TRIED = "NotTried"
+    """The group was not evaluated, because its parent cannot be placed in any case."""
     SCHEDULED = "Scheduled"
+    """The group has its minimum, and every member is already assigned or reserved."""
 
     @property
     def is_success(self) -> bool:
@@ -98,8 +105,10 @@ class Counts(Frozen):
     minimum: int
     """minCount or minGroupCount, or 1 for the basic policy."""
     scheduled: int
+    """The members that are already assigned or reserved."""
     pending: int
     placed: int
+    """The pending members for which this evaluation found a candidate."""
 
 
 class GroupResult(Frozen):
@@ -173,15 +182,18 @@ class BindGroupResult(Frozen):
 
 
 class GroupState(Enum):
-    """The state of a group. See the enum of the same name in the proto files."""
+    """The state of a group in a list of groups."""
 
     INCOMPLETE = "Incomplete"
+    """The group's parent is missing, or fewer members or children exist than its minimum."""
     PENDING = "Pending"
     UNSCHEDULABLE = "Unschedulable"
     RESERVED = "Reserved"
     PARTIALLY_BOUND = "PartiallyBound"
+    """Some members are assigned, but the group has never had its minimum."""
     SCHEDULED = "Scheduled"
     DEGRADED = "Degraded"
+    """The group had its minimum, and now runs below it."""
     FINISHED = "Finished"
     INVALID = "Invalid"
 

@@ -44,12 +44,15 @@ class ListQuery(Frozen, kw_only=True):
 
     def selects(self, namespace: str, name: str, labels: Mapping[str, str] | None) -> bool:
         """Whether an object has the namespace, one of the names and the labels that are asked for."""
-        if self.namespace not in ("", namespace) or (self.names and name not in self.names):
+        if self.namespace and namespace != self.namespace:
+            return False
+        if self.names and name not in self.names:
             return False
         return self.selector.matches(labels or {})
 
     def scope(self, listing: str) -> str:
         """Return the scope of this query's page tokens in the named list."""
+        # These fields can be long, so the token has only their hash.
         chosen = "/".join([*sorted(self.phases), self.group, self.candidate, *sorted(self.names)])
         return f"{listing}/{self.kind}/{self.namespace}/{self.pool}/{sha256(chosen.encode()).hexdigest()[:16]}"
 
@@ -116,12 +119,18 @@ async def smallest(
         if not wants(thing):
             continue
         name = key(thing)
-        if name > after and (len(best) <= size or name < best[-1][0]):
+        if name <= after:  # on an earlier page
+            continue
+        # `best` has (key, thing) sorted by key, so `best[-1][0]` is the largest key that is kept.
+        if len(best) <= size or name < best[-1][0]:
             insort(best, (name, thing), key=itemgetter(0))
             del best[size + 1 :]
     page_rows = best[:size]
-    rest = best[size:]
-    return [thing for _, thing in page_rows], encode(scope, page_rows[-1][0]) if rest else ""
+    rows = [thing for _, thing in page_rows]
+    if len(best) <= size:
+        return rows, ""
+    last_key, _ = page_rows[-1]
+    return rows, encode(scope, after=last_key)
 
 
 def page(keys: Sequence[str], size: int, token: str, scope: str) -> tuple[range, str]:

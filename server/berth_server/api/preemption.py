@@ -26,14 +26,17 @@ class PreviewRequest(Frozen):
 
 
 class PreviewOutcome(Enum):
-    """Whether the preemptor gets its capacity, and how. See PreemptionOutcome in the proto."""
+    """Whether the preemptor gets its capacity, and how."""
 
     FITS = "Fits"
     EVICTS = "Evicts"
     WAITS = "Waits"
+    """The preemptor fits once items that are terminating already are gone, so nothing is evicted."""
     UNSCHEDULABLE = "Unschedulable"
     NOT_EVALUATED = "NotEvaluated"
+    """For example, the preemptor has ended, or its group lacks members."""
     SCHEDULED = "Scheduled"
+    """The preemptor is assigned or reserved already."""
 
 
 class Victim(Frozen, order=True):

@@ -63,7 +63,7 @@ class HypotheticalItem:
     source: str = ""
     """The `Kind/name` of the manifest's Pod or controller, or "" if no Pods of that object can exist already."""
     created: tuple[Admitted, ...] = ()
-    """The admission of the claims that a simulation has created for this copy."""
+    """For each claim that a simulation has created for this copy, the result of the API server's admission."""
 
 
 ItemRef = ExistingItem | HypotheticalItem
@@ -93,6 +93,7 @@ class FilterRequest(Frozen):
     item: ItemRef
     read: ReadOptions = _DEFAULT_READ
     all_plugins: bool = False
+    """Whether a rejected candidate lists every filter that rejects it, and not only the first."""
     page_size: int = 10
     page_token: str = ""
 
@@ -260,7 +261,7 @@ class TransferRequest(Frozen):
 
 
 class ReleaseRequest(Frozen):
-    """Asks to release a HELD reservation. With `of_others`, it may belong to any owner."""
+    """Asks to release a reservation in the state HELD. With `of_others`, it may belong to any owner."""
 
     reservation_id: str
     owner: str

@@ -32,6 +32,7 @@ class SnapshotInfo(Frozen):
     view_age: float
     leader: bool = True
     reservations_included: bool = True
+    """Whether the result accounts for reservations, which only the leader knows."""
 
 
 class Rejection(Frozen):
@@ -134,11 +135,17 @@ class ReservationState(Enum):
     """The state of a reservation. Only a HELD reservation expires."""
 
     HELD = "HELD"
+    """The capacity is reserved, and no write has been sent."""
     PRE_BINDING = "PRE_BINDING"
+    """Bind was called. The server writes the item's claims and waits for them."""
     BINDING = "BINDING"
+    """The write of the assignment is in flight."""
     UNCONFIRMED = "UNCONFIRMED"
+    """The outcome of that write is unknown, and the server is resolving it."""
     BOUND = "BOUND"
+    """The write succeeded, and the watch has not shown it yet."""
     STANDING = "STANDING"
+    """A standing reservation, for an item or group that has waited long."""
 
 
 class ReservationInfo(Frozen):

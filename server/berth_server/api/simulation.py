@@ -147,7 +147,9 @@ class SimulateRequest(Frozen):
     @property
     def rounds(self) -> int:
         """How many times the steps are placed if they fit, or 0 with `fill`."""
-        return 0 if self.fill else self.copies or 1
+        if self.fill:
+            return 0
+        return self.copies or 1
 
 
 class StepName(NamedTuple):
@@ -252,7 +254,9 @@ class StepResult(Frozen):
                 return Verdict(VerdictCode.NOT_JUDGED, "Depends", f"it depends on {self.forecast.depends_on}")
         if self.fits and self.rollout is not None and not self.rollout.completes:
             return self.rollout.verdict  # the Pods would fit in the end, but the rollout did not complete
-        return FITS if self.fits and self.last.is_negative else self.last
+        if self.fits and self.last.is_negative:  # the copy that ended a `fill` step is no failure
+            return FITS
+        return self.last
 
     @property
     def obstacle(self) -> Verdict:

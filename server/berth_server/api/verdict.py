@@ -8,17 +8,23 @@ from berth_server.objects.frozen import Frozen
 
 
 class VerdictCode(Enum):
-    """The possible answers. `resources.proto` describes each."""
+    """The possible answers."""
 
     FITS = "Fits"
     PLACED = "Placed"
+    """The item or group is assigned or reserved already."""
     NOT_JUDGED = "NotJudged"
+    """The item passes the filters, but has a constraint that Berth does not evaluate."""
     UNSCHEDULABLE = "Unschedulable"
     REFUSED = "Refused"
+    """The API server would refuse the manifest, because of admission or a ResourceQuota."""
     INVALID = "Invalid"
     INELIGIBLE = "Ineligible"
+    """The item has ended, is terminating or is cancelled, or the group lacks members."""
     FAILED = "Failed"
+    """The evaluation did not finish, because a plugin failed or a limit was reached."""
     WITH_GROUP = "WithGroup"
+    """The item is placed only with its group, so the group has the verdict."""
 
 
 class InvalidField(Frozen):

@@ -46,10 +46,11 @@ class Authenticator:
         self._users: ReviewCache[bytes, User | None] = ReviewCache(TOKEN_SECONDS, clock, log)
 
     async def authenticate(self, peer: str, token: str, *, is_renewal: bool = False) -> Caller:
-        """Identify the caller and set `calling` for the rest of the call. Raises PlacementError.
+        """Identify the caller and store it in the context variable `calling`. Raises PlacementError.
 
         `peer` is the identity of the connection. `token` is the bearer token, or empty.
         """
+        # How old an expired review may be if the API server is unavailable. With 0, no expired review is accepted.
         stale = STALE_SECONDS if is_renewal else 0.0
         caller = Caller(UNIX_IDENTITY) if peer == UNIX_IDENTITY else await self._remote_caller(peer, token, stale)
         calling.set(caller)
@@ -77,7 +78,9 @@ class Authorizer:
     async def check(self, right: Right, *, is_renewal: bool = False) -> None:
         """Raise PlacementError PERMISSION_DENIED unless the caller has the right."""
         user = _current_user()
-        if user is not None and not await self.allows(right, is_renewal=is_renewal):
+        if user is None:  # a trusted caller
+            return
+        if not await self.allows(right, is_renewal=is_renewal):
             raise PlacementError(
                 Reason.PERMISSION_DENIED,
                 f'{right.resource}.{API_GROUP} is forbidden: User "{user.name}" cannot {right}',

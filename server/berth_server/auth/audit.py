@@ -124,9 +124,8 @@ class AuditedService(Service):
         """Logs one line when the wait ends."""
         about = _name_fields(request.what)
         answer = await self._logging_failure("wait", request.owner, self._service.wait_for_reservation(request), about)
-        self._audit(
-            "wait", request.owner, answer.reason or "Reserved", {**about, "members": str(len(answer.reservations))}
-        )
+        outcome = answer.reason or "Reserved"  # `reason` is set only if the wait has led to no reservation
+        self._audit("wait", request.owner, outcome, {**about, "members": str(len(answer.reservations))})
         return answer
 
     @override
@@ -147,7 +146,7 @@ class AuditedService(Service):
 
     @override
     async def bind(self, request: requests.BindRequest) -> results.BindResult:
-        if isinstance(request.what, str):
+        if isinstance(request.what, str):  # a reservation ID
             about = self._reservation_fields(request.what)
         else:
             item, candidate = request.what
@@ -200,7 +199,7 @@ class AuditedService(Service):
         if isinstance(result, results.Failure):
             self._audit("plan", request.owner, result.reason.value, about)
             return
-        decided = result.result
+        decided = result.result  # the name of its class is the outcome, such as Reserved or Unschedulable
         if isinstance(decided, (results.Reserved, results.AlreadyReserved)):
             about |= {"candidate": decided.reservation.candidate.name, **_id_fields(decided.reservation)}
         self._audit("plan", request.owner, type(decided).__name__, about)

@@ -20,15 +20,15 @@ from berth_server.api.server_info import ServerInfo
 from berth_server.auth import rights
 from berth_server.auth.access import Authorizer
 from berth_server.auth.redaction import (
-    awaiting,
-    cause,
-    counts,
-    decided,
-    explained,
-    mentioning,
     namespaces_of,
-    previewed,
-    simulated,
+    redact_awaited,
+    redact_diagnosis,
+    redact_evictions,
+    redact_explanation,
+    redact_group_plan,
+    redact_mentions,
+    redact_pending_cause,
+    redact_step_result,
 )
 from berth_server.objects.access import Right
 from berth_server.objects.advice import Cause, Remedy
@@ -89,7 +89,7 @@ class AuthorizingService(Service):
         answer = await self._service.plan_group(request)
         for pool in answer.pools:
             if not await self._may_list_candidates(pool):
-                return decided(answer)
+                return redact_group_plan(answer)
         return answer
 
     @override
@@ -99,7 +99,7 @@ class AuthorizingService(Service):
         answer = await self._service.reserve_group(request)
         for pool in answer.plan.pools:
             if not await self._may_list_candidates(pool):
-                return replace(answer, plan=decided(answer.plan))
+                return replace(answer, plan=redact_group_plan(answer.plan))
         return answer
 
     @override
@@ -111,7 +111,7 @@ class AuthorizingService(Service):
     async def release_group(self, request: requests.ReleaseGroupRequest) -> int:
         """Even the owner needs a right: a group's name can be guessed, unlike a reservation ID."""
         await self._check(rights.RESERVE, request.what.namespace)
-        if request.only_own:
+        if request.only_own:  # the caller wants the reservations of others left alone, even if it may release them
             return await self._service.release_group(request)
         of_others = await self._authorizer.allows(rights.DELETE.within(request.what.namespace))
         return await self._service.release_group(replace(request, of_others=of_others))
@@ -146,7 +146,7 @@ class AuthorizingService(Service):
     @override
     async def release(self, request: requests.ReleaseRequest) -> bool:
         """The owner needs no right; any other caller needs the right to delete reservations."""
-        if request.item is not None:
+        if request.item is not None:  # as in `release_group`, an item's name can be guessed, so a right is needed
             return await self._service.release(replace(request, authorize=partial(self._check, rights.RESERVE)))
         held = self._service.reservation(request.reservation_id)
         if held is None or held.owner == request.owner:
@@ -161,7 +161,8 @@ class AuthorizingService(Service):
             held = self._service.reservation(request.what)
             namespace = None if held is None else held.namespace
         else:
-            namespace = request.what[0].namespace
+            item, _candidate = request.what
+            namespace = item.namespace
         if namespace is not None:
             await self._check(rights.BIND, namespace)
         return await self._service.bind(request)
@@ -197,7 +198,7 @@ class AuthorizingService(Service):
         """Remove the candidates that were not chosen, unless the caller may list candidates."""
         if await self._may_list_candidates(answer.pool):
             return answer
-        return replace(answer, diagnosis=counts(answer.diagnosis), best=())
+        return replace(answer, diagnosis=redact_diagnosis(answer.diagnosis), best=())
 
     async def _may_list_candidates(self, pool: PoolKey) -> bool:
         return await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace))
@@ -215,11 +216,9 @@ class AuthorizingInspection(Inspection):
         """A caller who may not list candidates gets only the reason and counts."""
         await self._authorizer.check(rights.READ.within(request.item.namespace))
         answer = await self._inspection.explain(replace(request, may_list=self._may_list_in_kubernetes))
-        return (
-            await self._redact_other_items(answer)
-            if await self._may_list_candidates(answer.plan.pool)
-            else explained(answer)
-        )
+        if await self._may_list_candidates(answer.plan.pool):
+            return await self._redact_other_items(answer)
+        return redact_explanation(answer)
 
     @override
     async def explain_pending(self, request: explanation.ExplainPendingRequest) -> explanation.ExplainPendingResult:
@@ -251,7 +250,7 @@ class AuthorizingInspection(Inspection):
             may_list_pools = [
                 await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace)) for pool in result.pools
             ]
-            outcomes.append(await self._redact_step(result if all(may_list_pools) else simulated(result)))
+            outcomes.append(await self._redact_step(result if all(may_list_pools) else redact_step_result(result)))
             # The remedies are for the whole simulation, so one hidden pool withholds them all.
             remedies = remedies if all(may_list_pools) else []
         evicted = [await self._redact_step(step) for step in answer.evicted]
@@ -272,19 +271,19 @@ class AuthorizingInspection(Inspection):
 
     async def _redact_step(self, step: simulation.StepResult) -> simulation.StepResult:
         step = replace(step, cause=await self._redact_cause(step.cause))
-        return (
-            step if step.preemption is None else replace(step, preemption=await self._redact_preview(step.preemption))
-        )
+        if step.preemption is None:
+            return step
+        return replace(step, preemption=await self._redact_preview(step.preemption))
 
     async def _redact_preview(self, answer: preemption.PreviewResult) -> preemption.PreviewResult:
         named = namespaces_of(answer)
         visible = await self._listable(named)
-        return answer if visible == named else previewed(answer, visible)
+        return answer if visible == named else redact_evictions(answer, visible)
 
     async def _redact_pending(self, pending: explanation.PendingCause) -> explanation.PendingCause:
         if await self._may_list_candidates(pending.example.plan.pool):
             return replace(pending, example=await self._redact_other_items(pending.example))
-        return cause(pending)
+        return redact_pending_cause(pending)
 
     async def _redact_other_items(self, answer: explanation.ExplainResult) -> explanation.ExplainResult:
         """Hide the items that the cause and the remedies name in namespaces where the caller may not list items."""
@@ -292,17 +291,19 @@ class AuthorizingInspection(Inspection):
         return replace(answer, remedies=await self._redact_remedies(answer.remedies)) if answer.remedies else answer
 
     async def _redact_cause(self, item_cause: Cause | None) -> Cause | None:
-        return item_cause and mentioning(
-            item_cause, await self._listable({mention.namespace for mention in item_cause.mentions})
-        )
+        if item_cause is None:
+            return None
+        named = {mention.namespace for mention in item_cause.mentions}  # of the other items that the cause names
+        return redact_mentions(item_cause, await self._listable(named))
 
     async def _redact_remedies(self, remedies: Sequence[Remedy]) -> list[Remedy]:
+        # A remedy's `awaited` are the terminating items whose end it waits for.
         named = {item.namespace for remedy in remedies for item in remedy.awaited}
-        return awaiting(remedies, await self._listable(named))
+        return redact_awaited(remedies, await self._listable(named))
 
     async def _listable(self, namespaces: set[str]) -> set[str]:
         """Return the namespaces in which the caller may list items."""
-        if not namespaces or await self._authorizer.allows(rights.ITEMS):
+        if not namespaces or await self._authorizer.allows(rights.ITEMS):  # a right without a namespace is cluster-wide
             return namespaces
         return {name for name in namespaces if await self._authorizer.allows(rights.ITEMS.within(name))}
 
@@ -364,7 +365,7 @@ class AuthorizingInspection(Inspection):
 def _without_rows(answer: Rows) -> Rows:
     """Remove the rows, and name the right that shows them. Otherwise the answer would look like "nothing fits"."""
     right = rights.CANDIDATES.within(answer.pool.namespace)
-    diagnosis = counts(answer.diagnosis)
+    diagnosis = redact_diagnosis(answer.diagnosis)
     if diagnosis.feasible:
         message = f"it fits on {diagnosis.feasible} of {diagnosis.considered}, but the caller cannot {right}"
         diagnosis = replace(diagnosis, message=message)

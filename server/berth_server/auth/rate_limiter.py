@@ -35,7 +35,7 @@ class RateLimiter:
 
     def take(self, identity: str) -> None:
         """Take one token, or raise PlacementError OVER_LIMIT. A rejected call takes no token."""
-        wait = self.wait(identity, 1.0)
+        wait = self.wait(identity, count=1.0)
         if wait > 0:
             raise PlacementError(
                 Reason.OVER_LIMIT,

@@ -44,6 +44,7 @@ class ReviewCache(Generic[Key, Value]):
         self._logged_error = ""
         self._known: OrderedDict[Key, Known[Value]] = OrderedDict()
         self._pending: dict[Key, asyncio.Task[Value]] = {}
+        """The requests that are in flight or wait for a slot."""
         self._request_slots = asyncio.Semaphore(MAX_IN_FLIGHT)
         self._failure: tuple[float, KubeError] | None = None
         """The last failed request: the monotonic time until which no new request is sent, and the error."""

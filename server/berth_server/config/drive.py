@@ -37,6 +37,7 @@ def _file(raw: str) -> Path:
 class DriveSettings:
     """The server that a driver connects to, and the driver's credentials."""
 
+    # `option` takes the default, the parser, the value's name in `--help`, and the help text.
     target: str = option(
         "127.0.0.1:50051", _target, "ADDRESS", "The server's host:port or unix:///path (default 127.0.0.1:50051)."
     )
@@ -54,8 +55,9 @@ class DriveSettings:
 def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> DriveSettings:
     """Return the settings; an empty flag selects the default. Raises ConfigError with all errors."""
     faults: list[str] = []
+    # By field name: each value that a flag or a variable gives. `raw` is its text before parsing.
     given = {name: value for name, value in given_values(DriveSettings, flags, environ).items() if value.raw}
-    values = parse_values(DriveSettings, given, faults)
+    values = parse_values(DriveSettings, given, faults)  # appends to `faults`
     if ("tls_cert_file" in given) != ("tls_key_file" in given):
         faults.append("--tls-cert-file and --tls-key-file: set both or neither")
     if "tls_ca_file" not in given and given.keys() & {"tls_cert_file", "tls_key_file", "token_file"}:

@@ -179,6 +179,7 @@ def parse_config(text: str, imported: SchedulerImport | None = None) -> Config:
         raise ConfigError([str(error)]) from error
     warnings = _rename_deprecated(data) if isinstance(data, dict) else []
     try:
+        # FILE_SETTINGS has the keys that give defaults for flags. They are allowed here, and validated with the flags.
         sections = convert(data, Sections, other_keys=tuple(FILE_SETTINGS))
     except SchemaError as error:
         raise ConfigError(error.faults) from None
@@ -186,7 +187,8 @@ def parse_config(text: str, imported: SchedulerImport | None = None) -> Config:
         raise ConfigError(faults)
     profiles = [_profile(entry, f"profiles[{index}]") for index, entry in enumerate(sections.profiles)]
     if all(profile.name != DEFAULT_PROFILE for profile in profiles):
-        warnings += [_NO_DEFAULT] if profiles else []
+        if profiles:
+            warnings.append(_NO_DEFAULT)
         profiles.insert(0, ProfileConfig(DEFAULT_PROFILE))
     config = Config(
         profiles=tuple(profiles),
@@ -207,12 +209,13 @@ def parse_config(text: str, imported: SchedulerImport | None = None) -> Config:
         case {"kinds": {"pod": {"schedulerNames": list()}}}:
             return _with_imported(config, imported, config.pods.scheduler_names)
         case _:
-            return _with_imported(config, imported, ())  # the default name may belong to another Berth
+            return _with_imported(config, imported, own_names=())  # the default name may belong to another Berth
 
 
 def _with_imported(config: Config, imported: SchedulerImport, own_names: tuple[str, ...]) -> Config:
     """Add kube-scheduler's profiles. In mode `schedule`, Berth schedules their names and `own_names`."""
     names = [name for profile in imported.profiles for name in profile.scheduler_names]
+    # An imported profile is named like its scheduler name, so it can collide with either.
     taken = {own.name for own in config.profiles} - {DEFAULT_PROFILE}
     taken.update(name for own in config.profiles for name in own.scheduler_names)
     faults = [
@@ -257,8 +260,9 @@ def _contradictions(sections: Sections) -> Iterator[str]:
     index_of: dict[str, int] = {}
     for index, profile in enumerate(sections.profiles):
         for name in profile.scheduler_names:
-            if index_of.setdefault(name, index) != index:
-                yield f"profiles[{index}].schedulerNames: {name!r} already belongs to profiles[{index_of[name]}]"
+            first_index = index_of.setdefault(name, index)
+            if first_index != index:
+                yield f"profiles[{index}].schedulerNames: {name!r} already belongs to profiles[{first_index}]"
     pods = sections.kinds.pod
     groups = sections.groups
     if both := set(pods.scheduler_names) & set(pods.extended_schedulers):
@@ -272,7 +276,13 @@ def _contradictions(sections: Sections) -> Iterator[str]:
 def _profile(entry: _ProfileEntry, path: str) -> ProfileConfig:
     plugins = (
         PluginConfig(
-            name, plugin.enabled, plugin.weight, plugin.arguments, f"{path}.plugins.{name}", plugin.filter, plugin.score
+            name,
+            enabled=plugin.enabled,
+            weight=plugin.weight,
+            arguments=plugin.arguments,
+            path=f"{path}.plugins.{name}",
+            filter=plugin.filter,
+            score=plugin.score,
         )
         for name, plugin in entry.plugins.items()
     )

@@ -17,6 +17,7 @@ def load_config(path: str | Path | None, scheduler_path: str | Path | None = Non
     text = _read(path) if path else ""
     config = _parse(path, text)
     scheduler_path = scheduler_path or config.settings.get("schedulerConfig")
+    # A value that is no path is reported later, when the settings are parsed.
     if not isinstance(scheduler_path, (str, Path)) or not scheduler_path:
         return config
     imported = parse_scheduler_config(_read(scheduler_path), str(scheduler_path))

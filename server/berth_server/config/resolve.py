@@ -19,10 +19,11 @@ def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> tuple[Setti
     except ConfigError as error:
         config = Config()
         faults = list(error.faults)
-    # The file's values come first, so that flags and variables override them.
+    # The file's values come first, so that flags and variables override them. FILE_SETTINGS gives the field for a key,
+    # and `Given` pairs a raw value with its origin, for errors.
     given = {FILE_SETTINGS[key]: Given(f"{path}: {key}", raw) for key, raw in config.settings.items()}
     given |= given_values(Settings, {**flags, "config": str(path) if path else None}, environ)
-    values = parse_values(Settings, given, faults)
+    values = parse_values(Settings, given, faults)  # appends to `faults`
     faults.extend(_contradictions(values))
     if not faults:
         settings = Settings(**values)
@@ -37,7 +38,7 @@ def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> tuple[Setti
 
 
 def _lease_faults(settings: Settings) -> Iterator[str]:
-    if not settings.elects:
+    if not settings.elects:  # no leader election
         return
     remedy = "set --lease-duration, --renew-deadline or --retry-period"
     if settings.scheduler_config is not None:
@@ -99,12 +100,12 @@ def _extender_faults(settings: Settings, config: Config) -> Iterator[str]:
                 "--extender-listen: without client certificates only loopback addresses are allowed, such as"
                 f" 127.0.0.1:{address.port}; for {address}, use TLS with --extender-client-ca-file"
             )
-        elif settings.reviews_callers:
+        elif settings.reviews_callers:  # callers are checked with RBAC, so each needs a token or a certificate
             yield "--extender-listen: kube-scheduler sends no token: set --extender-client-ca-file, or --auth none"
     if settings.role == "reader":
         yield "--extender-listen: a reader knows no reservations and cannot bind: leave out one of it and --role"
     if config.pods.mode == "off":
         yield "--extender-listen: the extender needs Pods: set kinds.pod.mode to read or schedule"
     names = [profile.name for profile in config.profiles]
-    if settings.extender_profile not in ("", *names):
+    if settings.extender_profile not in ("", *names):  # "" selects the first profile
         yield f"--extender-profile: no profile {settings.extender_profile!r}; known profiles: {', '.join(names)}"

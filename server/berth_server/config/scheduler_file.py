@@ -89,7 +89,7 @@ class _Configuration(Frozen):
 def is_scheduler_config(text: str) -> bool:
     """Whether `text` has a KubeSchedulerConfiguration, valid or not."""
     try:
-        return _KIND in text and bool(_configurations("", text))
+        return _KIND in text and bool(_configurations(source="", text=text))
     except ConfigError:
         return False
 
@@ -129,10 +129,11 @@ def _translated(file: _Configuration, where: str) -> SchedulerImport:
         path = f"{where}: profiles[{index}]"
         if entry.scheduler_name is None:
             faults.append(f"{path}.schedulerName: must be set when there are several profiles")
-        elif names.index(entry.scheduler_name) < index:
+        elif entry.scheduler_name in names[:index]:
             faults.append(f"{path}.schedulerName: {entry.scheduler_name!r} already has a profile; rename one")
         translator = ProfileTranslator(entry, path)
         profile = translator.profile(ignored)
+        # Berth calls no extender, so each extender counts as an unsupported part of every profile.
         profiles.append(replace(profile, unsupported=profile.unsupported + extenders))
         faults += translator.faults
         warnings += translator.warnings

@@ -47,6 +47,7 @@ _VOLUME_CHECKS: Final = ("VolumeRestrictions", "NodeVolumeLimits", "VolumeBindin
 """Berth's NodeVolumes combines these filters."""
 _PREEMPTION: Final = "DefaultPreemption"
 _RESIZES: Final = "DeferredPodScheduling"
+"""The plugin that lets a running Pod preempt when its resize is deferred."""
 _ALWAYS_ON: Final = (
     *("SchedulingGates", "PrioritySort", "DefaultBinder"),
     *("GangScheduling", "TopologyPlacementGenerator", "PodGroupPodsCount"),
@@ -63,6 +64,11 @@ _SKIPPED_ARGUMENTS: Final = {
     "DynamicResources": ("filterTimeout",),
 }
 """By plugin, the arguments that are accepted and ignored."""
+
+
+def _lacks_point(name: str, point: str) -> bool:
+    """Whether a plugin is known not to have an extension point. Only the points of `_SAME_NAME` are known."""
+    return name in _SAME_NAME and point not in _SAME_NAME[name]
 
 
 class _Plugin(Frozen):
@@ -157,7 +163,7 @@ class ProfileTranslator:
         if entry is None:
             return None
         if name not in _SAME_NAME:
-            return entry.weight or None
+            return entry.weight or None  # 0 means that the file gives no weight
         if "score" not in _SAME_NAME[name]:
             return None
         # A plugin that is listed without a weight gets 1 in kube-scheduler, and not its default weight.
@@ -169,6 +175,7 @@ class ProfileTranslator:
             # Its PreFilter alone still keeps the Pod of a DaemonSet on the Node that it names.
             filters = True
             arguments = arguments | {"onlyNodeNames": True}
+        # Where the plugin's arguments are, for messages. Without an entry there are no arguments, so any index serves.
         indexes = (index for index, config in enumerate(self._entry.plugin_config) if config.name == name)
         return PluginConfig(
             name,
@@ -203,7 +210,7 @@ class ProfileTranslator:
             for index, plugin in enumerate(plugins.enabled):
                 if plugin.name in seen:
                     self.faults.append(f"{path}.enabled[{index}]: names {plugin.name} again; remove one")
-                elif point in ("filter", "score") and point not in _SAME_NAME.get(plugin.name, (point,)):
+                elif point in ("filter", "score") and _lacks_point(plugin.name, point):
                     self.faults.append(f"{path}.enabled[{index}]: {plugin.name} has no {point}; remove it here")
                 seen.add(plugin.name)
 

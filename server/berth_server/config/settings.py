@@ -35,7 +35,9 @@ def _truth(raw: Any) -> bool:
 
 def _switch(raw: Any) -> bool:
     """Accept `on` and `off`, and the booleans that YAML reads them as."""
-    return raw == "on" if raw in ("on", _OFF) else _truth(raw)
+    if raw in ("on", _OFF):
+        return bool(raw == "on")
+    return _truth(raw)
 
 
 def _listen(raw: Any) -> tuple[ListenAddress, ...]:
@@ -124,6 +126,8 @@ class TlsFiles(Frozen):
 class Settings:
     """How the server runs. The fields are in the order of `--help`."""
 
+    # `option` takes the default, the parser, the value's name in `--help`, and the help text. `in_file=False` keeps a
+    # setting out of the configuration file, and other keywords go to click.
     cluster: str = option(
         KUBERNETES, parse_text, "kubernetes|FILE|DIR|-", "A live cluster (default), or one file or folder; - is stdin."
     )
@@ -240,7 +244,9 @@ class Settings:
     def extender_tls(self) -> TlsFiles | None:
         """The TLS files of the extender's port, or None without TLS."""
         tls = self.tls
-        return tls and TlsFiles(tls.certificate, tls.key, self.extender_client_ca_file or tls.client_ca)
+        if tls is None:
+            return None
+        return TlsFiles(tls.certificate, tls.key, self.extender_client_ca_file or tls.client_ca)
 
 
 FILE_SETTINGS: Final = {camel_case(name): name for name, setting in options_of(Settings).items() if setting.in_file}

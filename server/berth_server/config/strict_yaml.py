@@ -25,6 +25,7 @@ def _is_resolved(tag: str, first: str) -> bool:
 class _Loader(settings_yaml.Loader):
     """The safe loader with the booleans of YAML 1.2 and without timestamps."""
 
+    # PyYAML's table of which plain scalars get which tag, by their first character, with some entries left out.
     yaml_implicit_resolvers = {  # noqa: RUF012 - as the base class has it
         first: [(tag, pattern) for tag, pattern in resolvers if _is_resolved(tag, first)]
         for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
@@ -33,7 +34,7 @@ class _Loader(settings_yaml.Loader):
     def construct_document(self, node: yaml.Node) -> Any:
         """Construct the document, unless it has a key twice."""
         # The first duplicate ends the loop.
-        for path, line in _duplicates(node, "", set()):
+        for path, line in _duplicates(node, path="", seen=set()):
             raise yaml.YAMLError(f"{path}: is given twice, again in line {line}")
         return super().construct_document(node)
 
@@ -58,7 +59,8 @@ def _worded_errors(text: str) -> Iterator[None]:
         try:
             yield
         except (yaml.scanner.ScannerError, yaml.parser.ParserError):
-            # PyYAML's own parser is much slower than libyaml, but its errors say what it found.
+            # PyYAML's own parser is much slower than libyaml, but its errors say what it found. So parse again
+            # with that parser, to raise its error instead.
             settings_yaml.check_size(text, yaml.SafeLoader)
             raise
     except yaml.MarkedYAMLError as error:

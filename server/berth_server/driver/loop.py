@@ -121,8 +121,10 @@ class Driver:
         while True:
             await self.step(wait=WAIT_SECONDS)
             # Stop popping at the limit. Further binds would only wait for the writer while keeping their attempts open.
+            # The first test only spares the count of stalled binds.
             while len(self._placing) >= MAX_BINDS and len(self._placing) - self._stalled() >= MAX_BINDS:
                 self._ended.clear()
+                # A bind stalls without any event, so wake up a few times in each STALL_SECONDS to count again.
                 with suppress(TimeoutError):
                     async with asyncio.timeout(STALL_SECONDS / 4):
                         await self._ended.wait()
@@ -144,7 +146,7 @@ class Driver:
             self._turn_ends = self._monotonic() + TURN_SECONDS
             for item in popped:
                 self._placing.add(asyncio.create_task(self._place(item), name=f"drive {item.item.name}"))
-            await asyncio.sleep(0)
+            await asyncio.sleep(0)  # let the new tasks start
         return len(popped)
 
     async def settle(self) -> None:
@@ -158,6 +160,7 @@ class Driver:
             await self._done(popped)
 
     async def _place_item(self, popped: PoppedItem) -> None:
+        # An item is independent if its placement stays valid wherever later items are placed.
         async with self._order.turn(overlapping=self._pipelined and popped.is_independent):
             await self._share_loop()
             reservation_id = await self._plan(popped)
@@ -175,7 +178,7 @@ class Driver:
                 await self._share_loop()
                 request = ReserveGroupRequest(group, self._owner, attempt_id=popped.attempt_id)
                 decided = await self._service.reserve_group(request)
-            if decided.held:
+            if decided.held:  # the number of reserved members, which is 0 unless the tree fits
                 self._binding[popped.attempt_id] = self._monotonic()
                 await self._service.bind_group(BindGroupRequest(group, self._owner, popped.attempt_id))
         except PlacementError as error:
@@ -224,7 +227,7 @@ class Driver:
 
     def _log_error(self, popped: PoppedItem, error: PlacementError) -> None:
         if error.metadata.get("state") == ReservationState.PRE_BINDING.value:
-            return  # the bind continues on the server
+            return  # the item still waits for its claims, and the bind continues on the server
         # Do not log expected errors: the item is reserved by another owner, is a group member, was deleted, or must
         # wait for a higher priority. The server has already recorded them on the attempt.
         expected = error.reason in {Reason.MEMBER_OF_GROUP, Reason.RESERVED_BY_OTHER, Reason.UNKNOWN_ITEM}

@@ -71,6 +71,7 @@ class Handler:
     _clock: Clock
     _log: Log
     _quiet_until: float = 0.0
+    """The monotonic time before which no further failed request is logged."""
 
     async def __call__(self, request: web.BaseRequest) -> web.Response:
         """Return the response. Every failure becomes a JSON object with the key `Error`."""
@@ -110,6 +111,8 @@ class Handler:
         await self._authenticate(request)
         with self._limits.admission:
             # kube-scheduler would back off for a second after an error, so a call above the rate limit waits instead.
+            # `known_caller` is empty for a trusted caller, who has no limit. `rate.wait` takes a token and returns 0,
+            # or returns the seconds until there is one.
             while (caller := known_caller()) and (wait := self._limits.rate.wait(caller, 1.0)):
                 await sleep(self._clock, wait)
             answer = await self._verbs.by_name[verb](await _body(request))
@@ -121,7 +124,7 @@ class Handler:
             calling.set(Caller(peer))
             return
         try:
-            await self._authenticator.authenticate(peer, "")
+            await self._authenticator.authenticate(peer, token="")
         except PlacementError:
             message = f"{peer} is not a known user: add its name to certificateUsers in the configuration."
             raise PlacementError(Reason.UNAUTHENTICATED, message) from None
@@ -134,12 +137,14 @@ class Handler:
         if error.reason not in _REFUSALS:
             self._warn(verb, message)
         if (status := _STATUS.get(error.reason)) is not None:
-            return "invalid" if status is HTTPStatus.BAD_REQUEST else "denied", _error(status, message)
+            result = "invalid" if status is HTTPStatus.BAD_REQUEST else "denied"
+            return result, _error(status, message)
         status = HTTPStatus.INTERNAL_SERVER_ERROR if error.reason is Reason.INTERNAL else HTTPStatus.SERVICE_UNAVAILABLE
         response = _error(HTTPStatus.OK if verb in _HAS_ERROR_FIELD else status, message)
         if error.reason is Reason.SHUTTING_DOWN:
             response.force_close()
-        return "refused" if error.reason in _REFUSALS else "error", response
+        result = "refused" if error.reason in _REFUSALS else "error"
+        return result, response
 
     def _warn(self, verb: str, message: str) -> None:
         if (now := self._clock.monotonic()) >= self._quiet_until:

@@ -24,7 +24,7 @@ class ExtenderError(Exception):
 
 
 class ExtenderServer:
-    """Serves `handler` on one address. Needs a running event loop."""
+    """Serves `handler` on one address. `tls` has the PEM files, or is None for HTTP. Needs a running event loop."""
 
     def __init__(self, handler: Handler, address: TcpAddress, tls: Pair | None) -> None:
         """Bind the address. Raises ExtenderError."""
@@ -42,9 +42,11 @@ class ExtenderServer:
         try:
             self._socket = _bound(address)
         except OSError as error:
+            # `create_server` appends " (while attempting to bind on address ...)", which the message says already.
             reason = (error.strerror or str(error)).partition(" (")[0].lower()
             raise ExtenderError(f"cannot serve the extender on {address}: {reason}") from None
-        self.address = TcpAddress(address.host, self._socket.getsockname()[1])
+        bound_port = self._socket.getsockname()[1]  # differs from `address.port` if that is 0
+        self.address = TcpAddress(address.host, bound_port)
 
     async def start(self) -> None:
         """Accept connections."""
@@ -75,7 +77,8 @@ class _Reloading:
     def __init__(self, files: Pair) -> None:
         self._files = files
         self._stamps = self._stamp()
-        self.context = self._newest = files.context()
+        self.context = files.context()
+        self._newest = self.context
         self.context.sni_callback = self._choose
 
     def _choose(self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:

@@ -35,20 +35,22 @@ class Verbs:
         await self._check(rights.READ, rights.CANDIDATES)
         offer = wire.decode(body, wire.Offer)
         names = offer.names()
-        return offer.filtered(names, self._extender.filter(bytes(offer.pod), names))
+        rejected = self._extender.filter(bytes(offer.pod), names)  # the reason for each rejected Node
+        return offer.filtered(names, rejected)
 
     async def _prioritize(self, body: bytes) -> object:
         await self._check(rights.READ, rights.CANDIDATES)
         offer = wire.decode(body, wire.Offer)
         names = offer.names()
-        return list(map(wire.HostPriority, names, self._extender.prioritize(bytes(offer.pod), names)))
+        scores = self._extender.prioritize(bytes(offer.pod), names)
+        return list(map(wire.HostPriority, names, scores))
 
     async def _preempt(self, body: bytes) -> object:
         await self._check(rights.READ, rights.CANDIDATES)
         request = wire.decode(body, wire.PreemptionArgs)
-        victims = request.victims()
+        victims = request.victims()  # by Node name: the Pods that kube-scheduler would evict there
         uids = {name: [pod.uid for pod in offered.pods or ()] for name, offered in victims.items()}
-        kept = self._extender.preempt(bytes(request.pod), uids)
+        kept = self._extender.preempt(bytes(request.pod), uids)  # the Nodes that Berth accepts without their victims
         return {"NodeNameToMetaVictims": {name: victims[name] for name in kept}}
 
     async def _bind(self, body: bytes) -> object:
@@ -71,7 +73,7 @@ class Verbs:
                 run_uid=request.uid,
                 candidate=request.node,
             )
-        return {"Error": ""}
+        return {"Error": ""}  # an empty error means success
 
     async def _check(self, *needed: Right) -> None:
         if self._authorizer is not None:

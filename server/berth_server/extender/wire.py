@@ -54,6 +54,7 @@ class Offer(Struct):
         Every rejection is unresolvable: kube-scheduler's preemption does not call filter, so it cannot tell which
         evictions would help.
         """
+        # `names()` has refused a request with neither form, so the second test is only for mypy.
         if self.node_names is not None or self.nodes is None:
             passed: dict[str, Any] = {
                 "NodeNames": [name for name in names if name not in rejected] if rejected else names

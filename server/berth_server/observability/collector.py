@@ -58,6 +58,7 @@ class Collector:
         self._thaw_at = monotonic() + THAW_SECONDS
         self._trim_at = monotonic() + TRIM_SECONDS
         self._blocks = sys.getallocatedblocks()
+        """The size of the heap, in allocated blocks, after the last thaw or at the start."""
 
     async def run(self) -> None:
         """Collect until cancelled."""
@@ -77,7 +78,7 @@ class Collector:
                 self._thaw()
         if _MALLOC_TRIM is not None and self._monotonic() >= self._trim_at:
             self._trim_at = self._monotonic() + TRIM_SECONDS
-            _MALLOC_TRIM(ctypes.c_size_t(0))
+            _MALLOC_TRIM(ctypes.c_size_t(0))  # 0: keep no spare bytes at the top of the heap
 
     def _thaw(self) -> None:
         """Run a full collection, which is the only way to free reference cycles among frozen objects."""

@@ -168,6 +168,7 @@ class _Connections:
                 socket.socket.shutdown(self._open.pop(0), socket.SHUT_RDWR)
 
     def closing(self, connection: socket.socket) -> None:
+        # A connection that was shut down at the limit has left the list already.
         with self._lock, suppress(ValueError):
             self._open.remove(connection)
 

@@ -71,7 +71,7 @@ def configure_logging(
     root.handlers[:] = [handler]
     # The info logs of libraries are of no use to operators.
     root.setLevel(max(threshold, logging.WARNING))
-    IO_LOG.setLevel(threshold)
+    IO_LOG.setLevel(threshold)  # Berth's own log of its I/O, such as the files that it reads, is exempt from that
 
 
 def _is_about_the_server(record: logging.LogRecord) -> bool:
@@ -116,6 +116,7 @@ class _JsonLines:
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream
         self._unfinished = ""
+        """The text after the last newline, which waits for the rest of its line."""
 
     def write(self, text: str) -> int:
         *lines, self._unfinished = (self._unfinished + text).split("\n")
@@ -137,7 +138,8 @@ def log_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> 
     uvloop reports that as a fatal error of TLS. The request on that connection fails, and its caller handles that.
     """
     # Match the text, because `is_closing` is false for the closed transport of a cancelled connection attempt.
-    if not ("transport" in context and str(context.get("exception")).endswith("the handler is closed")):
+    is_closed_write = "transport" in context and str(context.get("exception")).endswith("the handler is closed")
+    if not is_closed_write:
         loop.default_exception_handler(context)
 
 
@@ -145,7 +147,7 @@ def _as_json(logger: WrappedLogger, method: str, event: EventDict) -> str:
     """Render a JSON line. One processor replaces five of structlog's for speed: every external Plan call is logged."""
     if "exc_info" in event:
         event = structlog.processors.format_exc_info(logger, method, event)
-    now = msgspec.to_builtins(datetime.now(UTC))
+    now = msgspec.to_builtins(datetime.now(UTC))  # a string in RFC 3339
     line = {"ts": now, "level": "error" if method == "exception" else method, "msg": event.pop("event"), **event}
     # Use the faster msgspec only if all values are ASCII strings. It escapes fewer characters than `json`, and it would
     # print the fields that an object's repr hides.

@@ -84,6 +84,7 @@ class _NoMetric:
     def __call__(self, *_values: object, **_options: object) -> Self:
         return self
 
+    # Every method of a metric does the same: nothing.
     labels = inc = dec = set = set_function = observe = __call__
 
 

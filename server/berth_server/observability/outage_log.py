@@ -23,7 +23,9 @@ class OutageLog(Log):
         self._log = log
         self._monotonic = monotonic
         self._unanswered: set[str] = set()
-        self._began = self._logged_at = 0.0
+        """The kinds of the witnesses that get no answer."""
+        self._began = 0.0
+        self._logged_at = 0.0
 
     @classmethod
     def of(cls, log: Log) -> "OutageLog":

@@ -88,6 +88,7 @@ class OtelTracer(Tracer):
     @contextmanager
     @override
     def span(self, name: str, *, default_parent: Any = None, **attributes: str) -> Iterator[object]:
+        # Inside a trace, None makes the current span the parent.
         parent = None if self.trace_id() else default_parent
         with self._tracer.start_as_current_span(
             name, context=parent, attributes=attributes, record_exception=False, set_status_on_exception=False

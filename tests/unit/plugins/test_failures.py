@@ -12,8 +12,7 @@ from berth_server.api.errors import Reason
 from berth_server.api.explanation import ExplainPendingRequest
 from berth_server.api.requests import ExistingItem, PlanRequest
 from berth_server.api.results import Fits
-from berth_server.auth.redaction import cause as redacted
-from berth_server.auth.redaction import simulated
+from berth_server.auth.redaction import redact_pending_cause, redact_step_result
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.rpc.codec.simulation import simulate_question
 from testkit.builders import as_submitted
@@ -45,7 +44,7 @@ async def test_explain_pending_has_a_cause_for_the_failure(harness):
         "large": ("InsufficientCPU",),
     }
     assert (causes["bad"].summary, causes["bad"].example.reason) == (WANT, "SchedulerError")
-    assert "n2" not in repr(redacted(causes["bad"]))
+    assert "n2" not in repr(redact_pending_cause(causes["bad"]))
 
 
 @pytest.mark.parametrize("dry_run", [True, False], ids=["dry run", "reserving"])
@@ -76,7 +75,7 @@ async def test_a_redacted_simulation_does_not_name_the_node(is_gang):
     (result,) = (await harness.inspector.simulate(question)).results
     assert WANT in result.verdict.message
     assert result.pools
-    assert "n2" not in repr(simulated(result))
+    assert "n2" not in repr(redact_step_result(result))
 
 
 async def test_a_failure_on_several_nodes_together_names_none():

@@ -116,6 +116,7 @@ class Builder:
     def _build(self, root: WorkloadItem) -> Workload:
         check_tree(root)
         for item, _, level in walk_items(root):
+            # `limits` yields the API server's limits that the item exceeds. The first such error ends the build.
             for error in limits(item, level, resolve(item)):
                 raise BuilderError(error.message, error.field)
         spec = compile_tree(root, self._options.priority_classes)
@@ -130,6 +131,7 @@ class Builder:
 def _with_controller(spec: WorkloadSpec, owner: OwnerReference) -> WorkloadSpec:
     """Return the spec with a `controllerRef` to the owner. Raises BuilderError for an invalid apiVersion."""
     group, _, _ = owner.api_version.rpartition("/")
+    # At most one slash is valid, as in `batch/v1`.
     if "/" in group:
         raise BuilderError(f"the owner's apiVersion {owner.api_version!r} is not valid")
     reference = TypedLocalObjectReference(api_group=group, kind=owner.kind, name=owner.name)

@@ -82,6 +82,7 @@ def _leaf_policy(item: WorkloadItem, policy: PodGroupSchedulingPolicy | None) ->
     if policy is None or policy.gang is None:
         return basic()
     if policy.gang.min_count is None:
+        # `item.at` gives the path at which the user wrote the policy, such as `spec.scheduling.policy`.
         raise BuilderError(f"the gang of {item.name!r} has no minCount after all callbacks", item.at(item.input.policy))
     return gang(policy.gang.min_count)
 
@@ -92,6 +93,7 @@ def _composite_policy(item: WorkloadItem, policy: PodGroupSchedulingPolicy | Non
     if policy.gang.min_count is None:
         problem = f"the gang of {item.name!r} has no minGroupCount after all callbacks"
         raise BuilderError(problem, item.at(item.input.policy))
+    # A resolved config keeps a composite's minGroupCount in `min_count`.
     return composite_gang(policy.gang.min_count)
 
 
@@ -104,4 +106,4 @@ def _mode(mode: DisruptionMode | None) -> DisruptionMode | None:
     """Return a mode with exactly one member, or None for an empty mode. If both members are set, `all` wins."""
     if mode is None or (mode.single is None and mode.all is None):
         return None
-    return single() if mode.all is None else whole()
+    return single() if mode.all is None else whole()  # `whole()` is the mode `all`

@@ -19,7 +19,7 @@ def changed(new: WorkloadItem, old: WorkloadItem) -> frozenset[Frozen]:
 def _changed(new: SchedulingConfig, old: SchedulingConfig, *, composite: bool) -> Iterator[Frozen]:
     if _variant(new.policy) != _variant(old.policy):
         yield Frozen.POLICY_VARIANT
-    elif composite and new.policy != old.policy:
+    elif composite and new.policy != old.policy:  # only the count differs; a leaf's count may always change
         yield Frozen.MIN_GROUP_COUNT
     if new.constraints != old.constraints:
         yield Frozen.CONSTRAINTS

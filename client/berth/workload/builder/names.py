@@ -21,6 +21,7 @@ def generate_workload_name(owner_name: str, owner_uid: str) -> str:
         owner_name: the readable prefix, truncated if it is too long. May be empty.
         owner_uid: part of the hash.
     """
+    # Go's library hashes a debug dump of the UID, which starts with the name of the type.
     return _joined(_hash(f"(types.UID){owner_uid}"), owner_name)
 
 
@@ -39,9 +40,11 @@ def _joined(digest: str, *names: str) -> str:
     """Join the non-empty names and the hash with dashes, truncating the names to fit 253 characters."""
     kept = [name for name in names if name]
     max_length = MAX_LONG_NAME - len(digest) - len(kept)  # a dash follows each name
-    if sum(map(len, kept)) > max_length and len(kept) == 1:
+    is_too_long = sum(map(len, kept)) > max_length
+    if is_too_long and len(kept) == 1:
         kept = [kept[0][:max_length]]
-    elif sum(map(len, kept)) > max_length:
+    elif is_too_long:
+        # A name that fits in its half stays whole, and the other name gets the rest. Otherwise each gets a half.
         first, second = kept
         half = max_length // 2
         if len(first) <= half:

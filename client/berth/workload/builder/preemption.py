@@ -32,4 +32,5 @@ def agreed_policy(class_name: str, policy: str | None, classes: PriorityClasses 
     if policy not in (None, wanted):
         named = f"of PriorityClass {resolved.name!r}" if resolved.name else "where there is no PriorityClass"
         raise BuilderError(f"preemptionPolicy {policy!r} contradicts {wanted!r}, the policy {named}")
+    # Without a name, `resolved` only stands in for "no class at all", so there is no policy to copy from it.
     return wanted if resolved.name else policy

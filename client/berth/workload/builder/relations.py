@@ -40,6 +40,7 @@ def parents_of(root: WorkloadItem, above: Above | None = None) -> Mapping[str, A
 
 def unlike_parents(item: WorkloadItem, config: SchedulingConfig, above: Above) -> Iterator[FieldError]:
     """Yield an error for a policy or mode that an ancestor forbids. This applies on both create and update."""
+    # `item.at` gives the path at which the user wrote a setting. The None means that the error quotes no value.
     if above.gang and (config.policy is None or config.policy.gang is None):
         yield invalid(
             item.at(item.input.policy), None, f"must be `gang`, because its ancestor {above.gang!r} is a gang"
@@ -55,9 +56,10 @@ def unlike_parents(item: WorkloadItem, config: SchedulingConfig, above: Above) -
 def unlike_classes(root: WorkloadItem, options: BuildOptions) -> Iterator[FieldError]:
     """Yield an error if the items differ in class or preemption policy. Unset counts as a distinct value."""
     priorities = {_priority(place.item, resolve(place.item), options) for place in walk_items(root)}
-    if len({name for name, _ in priorities}) > 1:
+    class_names = {class_name for class_name, _policy in priorities}
+    if len(class_names) > 1:
         yield invalid(root.path, None, "the priority class must be the same in all items")
-    elif len(priorities) > 1:
+    elif len(priorities) > 1:  # the class is the same, so the policies differ
         yield invalid(root.path, None, "the preemption policy must be the same in all items, or in none")
 
 

@@ -65,7 +65,7 @@ def policy_of(data: PolicyData | None) -> PodGroupSchedulingPolicy | None:
     """
     if data is None or (data.basic is None and data.gang is None):
         return None
-    if data.basic is not None or data.gang is None:
+    if data.basic is not None or data.gang is None:  # the second test only tells mypy that `gang` is set below
         return basic()
     if isinstance(data, CompositePodGroupSchedulingPolicy):
         return gang(data.gang.min_group_count)
@@ -82,7 +82,7 @@ def _mode(data: DisruptionMode | None) -> DisruptionMode | None:
     """Normalise a disruption mode block. If both `single` and `all` are set, `single` wins."""
     if data is None or (data.single is None and data.all is None):
         return None
-    return whole() if data.single is None else single()
+    return whole() if data.single is None else single()  # `whole()` is the mode `all`
 
 
 def _claim(data: PodGroupResourceClaim) -> PodGroupResourceClaim:

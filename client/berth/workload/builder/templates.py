@@ -74,6 +74,9 @@ def pod_group(
 ) -> PodGroup:
     """Build a PodGroup from a leaf template.
 
+    `parent` is the name of its CompositePodGroup, if any. If the template has no preemption policy, the group gets that
+    of its PriorityClass in `classes`, which is None if the cluster's classes are not known.
+
     Raises:
         BuilderError: the template conflicts with its PriorityClass.
     """
@@ -98,7 +101,7 @@ def composite_pod_group(
     parent: str | None,
     classes: PriorityClasses | None,
 ) -> CompositePodGroup:
-    """Build a CompositePodGroup from a composite template.
+    """Build a CompositePodGroup from a composite template. The arguments are as in `pod_group`.
 
     Raises:
         BuilderError: the template conflicts with its PriorityClass.

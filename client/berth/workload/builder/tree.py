@@ -41,7 +41,7 @@ def check_tree(root: WorkloadItem) -> None:
     Raises:
         BuilderError: an item is None, has no name or a duplicate name, or mixes up leaf and composite blocks.
     """
-    for problem in _faults(root, set()):
+    for problem in _faults(root, names=set()):  # the first problem ends the loop
         raise BuilderError(problem, root.path if root is not None else "")
 
 
@@ -76,17 +76,18 @@ def _mixed_blocks(item: WorkloadItem) -> Iterator[str]:
 
 def limits(item: WorkloadItem, level: int, config: SchedulingConfig) -> Iterator[FieldError]:
     """Yield the errors that the API server would report for the template's name, children, depth and claims."""
-    yield from (
-        invalid(item.path, item.name, f"as the name of a template, {problem}") for problem in short_name(item.name)
-    )
+    for problem in short_name(item.name):  # each way in which the name is not a DNS label
+        yield invalid(item.path, item.name, f"as the name of a template, {problem}")
     yield from _children(item, [child for child in item.children if not child.is_composite], "leaves")
     yield from _children(item, [child for child in item.children if child.is_composite], "composites")
+    # A composite at the deepest allowed level has no level left for its children.
     if item.is_composite and level == NEWEST.max_tree_depth:
         yield invalid(item.path, item.name, too_deep(NEWEST.max_tree_depth))
     yield from _claims(item, config)
 
 
 def _children(item: WorkloadItem, children: Sequence[WorkloadItem], sort: str) -> Iterator[FieldError]:
+    """Yield an error if there are too many children of one `sort`, which is "leaves" or "composites"."""
     if len(children) > MAX_TEMPLATES:
         detail = f"{item.name!r} must have at most {MAX_TEMPLATES} children that are {sort}"
         yield FieldError(CauseType.TOO_MANY, item.path, detail, str(len(children)))

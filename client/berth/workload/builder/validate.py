@@ -47,7 +47,7 @@ def tree_errors(root: WorkloadItem, old_root: WorkloadItem | None, options: Buil
     Raises:
         BuilderError: a callback did not return a config.
     """
-    above = parents_of(root)
+    above = parents_of(root)  # by item name: the nearest ancestors that are a gang or have the mode `all`
     errors = [
         error
         for place in walk_items(root, old_root)
@@ -56,7 +56,8 @@ def tree_errors(root: WorkloadItem, old_root: WorkloadItem | None, options: Buil
             *unlike_parents(place.item, resolve(place.item), above[place.item.name]),
         )
     ]
-    errors += unlike_classes(root, options)
+    errors += unlike_classes(root, options)  # all items must have the same PriorityClass and preemption policy
+    # Last, a new tree that has passed so far gets the API server's checks, unless the controller has turned those off.
     if not errors and old_root is None and options.declarative_validation:
         errors += server_errors(root, options.priority_classes)
     for error in errors:
@@ -66,10 +67,11 @@ def tree_errors(root: WorkloadItem, old_root: WorkloadItem | None, options: Buil
 def _item_errors(place: ItemAt, options: BuildOptions) -> Errors:
     item = place.item
     config = resolve(place.item)
+    # `place.old` is the item's stored version, or None if the item is new.
     changes = changed(item, place.old) if place.old is not None else frozenset()
     frozen_changes = frozenset(options.frozen) & changes
     yield from _frozen(item, frozen_changes)
-    if options.declarative_validation:
+    if options.declarative_validation:  # false if the controller's own API already checks the structure
         yield from _structure(item, place.old.input if place.old is not None else WorkloadInput(), frozen_changes)
     yield from limits(item, place.level, config)
     yield from _not_allowed(item, config, options)
@@ -124,6 +126,7 @@ def _claims(item: WorkloadItem, old: Sequence[PodGroupResourceClaim]) -> Errors:
     for index, claim in enumerate(block.data or ()):
         path = f"{item.at(block)}[{index}]"
         former = stored.get(claim.name)
+        # CREATION checks a claim in full, as if it were new.
         before = resource_claim(former, path, CREATION) if former is not None else []
         yield from _new_errors(resource_claim(claim, path, CREATION), before)
 

@@ -15,6 +15,7 @@ from berth.workload.errors import CauseType, FieldError
 from berth.workload.models import ObjectMeta, Workload
 from berth.workload.review import review
 
+# Any valid name serves, because only the templates are checked.
 _NAME = ObjectMeta(name="workload")
 
 
@@ -54,7 +55,7 @@ def _user_path(field: str, items: dict[str, WorkloadItem], root: WorkloadItem) -
     while template and template not in items:
         template, _, last = template.rpartition(".")
         rest = f"{last}.{rest}" if rest else last
-    item = items.get(template, root)
+    item = items.get(template, root)  # `template` is empty if the field is outside all templates
     blocks = {
         "schedulingPolicy": item.input.policy,
         "schedulingConstraints": item.input.constraints,
@@ -63,5 +64,6 @@ def _user_path(field: str, items: dict[str, WorkloadItem], root: WorkloadItem) -
     }
     for name, block in blocks.items():
         if template and rest.startswith(name):
+            # `item.at` gives the path at which the user wrote the block.
             return item.at(block) + rest.removeprefix(name)
     return item.path

@@ -49,6 +49,7 @@ class PodGroup(Model, frozen=True):
     spec: PodGroupSpec = PodGroupSpec()
     status: PodGroupStatus = PodGroupStatus()
 
+    # The fields that an API server writes even when they are unset.
     served: ClassVar[frozenset[str]] = frozenset({"spec", "status"})
 
 
@@ -81,4 +82,5 @@ class CompositePodGroup(Model, frozen=True):
     spec: CompositePodGroupSpec = CompositePodGroupSpec()
     status: CompositePodGroupStatus = CompositePodGroupStatus()
 
+    # The fields that an API server writes even when they are unset.
     served: ClassVar[frozenset[str]] = frozenset({"spec", "status"})

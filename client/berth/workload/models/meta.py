@@ -47,4 +47,5 @@ class Condition(Model, frozen=True):
     reason: str = ""
     message: str = ""
 
+    # The fields that an API server writes even when they are unset.
     served: ClassVar[frozenset[str]] = frozenset({"type", "status", "last_transition_time", "reason", "message"})

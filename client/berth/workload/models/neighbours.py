@@ -20,6 +20,7 @@ class PriorityClass(Model, frozen=True):
     description: str = ""
     preemption_policy: str | None = None
 
+    # The fields that an API server writes even when they are unset.
     served: ClassVar[frozenset[str]] = frozenset({"value"})
 
     @property
@@ -43,7 +44,7 @@ class PodSpec(Model, frozen=True):
     preemption_policy: str | None = None
     eviction_responders: tuple[Any, ...] = ()
 
-    partial: ClassVar[bool] = True
+    partial: ClassVar[bool] = True  # the fields that are not declared here are kept
 
 
 class Pod(Model, frozen=True):
@@ -52,7 +53,7 @@ class Pod(Model, frozen=True):
     metadata: ObjectMeta = ObjectMeta()
     spec: PodSpec = PodSpec()
 
-    partial: ClassVar[bool] = True
+    partial: ClassVar[bool] = True  # the fields that are not declared here are kept
 
 
 AnyObject: TypeAlias = Workload | PodGroup | CompositePodGroup | Pod | PriorityClass

@@ -76,6 +76,7 @@ class WorkloadReference(Model, frozen=True):
     template_name: str = ""
 
 
+# The names of these types as building blocks in Kubernetes' Go API.
 WorkloadPodGroupSchedulingPolicy = PodGroupSchedulingPolicy
 WorkloadPodGroupSchedulingConstraints = SchedulingConstraints
 WorkloadPodGroupDisruptionMode = DisruptionMode

@@ -60,6 +60,7 @@ def claim(name: str, *, claim_name: str | None = None, template_name: str | None
     Raises:
         ValueError: neither or both are given.
     """
-    if (claim_name is None) == (template_name is None):
+    sources = [source for source in (claim_name, template_name) if source is not None]
+    if len(sources) != 1:
         raise ValueError(f"claim {name!r} needs exactly one of claim_name and template_name")
     return PodGroupResourceClaim(name=name, resource_claim_name=claim_name, resource_claim_template_name=template_name)

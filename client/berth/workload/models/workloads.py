@@ -26,6 +26,7 @@ class PodGroupTemplate(Model, frozen=True):
     priority: Int32 | None = None
     preemption_policy: str | None = None
 
+    # The fields that an API server writes even when they are unset.
     served: ClassVar[frozenset[str]] = frozenset({"scheduling_constraints"})
 
 
@@ -50,6 +51,7 @@ class WorkloadSpec(Model, frozen=True):
     pod_group_templates: tuple[PodGroupTemplate, ...] = ()
     composite_pod_group_templates: tuple[CompositePodGroupTemplate, ...] = ()
 
+    # The fields that an API server writes even when they are unset.
     served: ClassVar[frozenset[str]] = frozenset({"pod_group_templates"})
 
 
@@ -59,4 +61,5 @@ class Workload(Model, frozen=True):
     metadata: ObjectMeta = ObjectMeta()
     spec: WorkloadSpec = WorkloadSpec()
 
+    # The fields that an API server writes even when they are unset.
     served: ClassVar[frozenset[str]] = frozenset({"spec"})

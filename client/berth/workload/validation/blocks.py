@@ -1,7 +1,8 @@
 """Validates building blocks: the `Workload*` types of scheduling.k8s.io that other APIs embed in their specs.
 
 Each block is validated in isolation. The embedding API decides which fields may change, how many claims are allowed,
-and what an omitted count means.
+and what an omitted count means. The rules are those of whole objects, called as for a create (`CREATION`), and so with
+None for the stored value.
 """
 
 from collections.abc import Sequence
@@ -41,6 +42,6 @@ def validate_claim_blocks(claims: Sequence[PodGroupResourceClaim], path: str) ->
 def _policy(policy: Policy, path: str) -> Errors:
     members = {"basic": policy.basic is not None, "gang": policy.gang is not None}
     yield from exactly_one(members, None, path, CREATION)
-    name, count = min_count(policy)
+    name, count = min_count(policy)  # `name` is minCount or minGroupCount
     if count is not None and count < 1:
         yield invalid(f"{path}.gang.{name}", count, "must be greater than or equal to 1")

@@ -31,6 +31,7 @@ class Case(Struct, frozen=True):
         return self.update and new == old
 
 
+# A graduated gate was removed because its feature is always on, so it counts as enabled.
 CREATION = Case(update=False, gates=NEWEST.all_gates | NEWEST.graduated, rules=NEWEST.rules, release=NEWEST)
 """The context of a create in the newest release, with every gate enabled."""
 

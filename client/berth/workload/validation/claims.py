@@ -19,7 +19,7 @@ def resource_claims(new: Claims, old: Claims, path: str, case: Case) -> Errors:
 
     Several entries may refer to the same ResourceClaim or ResourceClaimTemplate.
     """
-    if case.same(new, old):
+    if case.same(new, old):  # an update that leaves the value unchanged
         return
     if case.update:
         yield frozen(path)
@@ -40,7 +40,8 @@ def resource_claim(new: PodGroupResourceClaim, path: str, case: Case) -> Errors:
         "resourceClaimName": new.resource_claim_name,
         "resourceClaimTemplateName": new.resource_claim_template_name,
     }
-    yield from exactly_one({name: value is not None for name, value in sources.items()}, None, path, case)
+    is_set = {name: value is not None for name, value in sources.items()}
+    yield from exactly_one(is_set, old=None, path=path, case=case)
     yield from required_name(new.name, f"{path}.name", short_name)
     for name, value in sources.items():
         if value is not None:
@@ -49,6 +50,7 @@ def resource_claim(new: PodGroupResourceClaim, path: str, case: Case) -> Errors:
 
 def claim_statuses(new: Statuses, old: Statuses, claims: Claims, path: str) -> Errors:
     """Validate `status.resourceClaimStatuses`: at most 4, with unique names that are in `spec.resourceClaims`."""
+    # As in the API server, only what an update has changed is checked for its length and format.
     if new != old and len(new) > MAX_CLAIMS:
         yield too_many(path, len(new), MAX_CLAIMS)
     elif new != old:

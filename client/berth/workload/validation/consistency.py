@@ -12,6 +12,7 @@ from berth.workload.errors import FieldError, invalid
 from berth.workload.models import CompositePodGroupTemplate, DisruptionMode, PodGroupTemplate, WorkloadSpec
 from berth.workload.releases import RELEASES
 from berth.workload.validation.case import Case, Errors
+from berth.workload.validation.formats import MAX_LONG_NAME
 from berth.workload.validation.policy import Policy
 from berth.workload.validation.tree import priorities
 
@@ -68,8 +69,9 @@ def one_priority(spec: WorkloadSpec, path: str, case: Case) -> Errors:
 
     A template that leaves one of these fields unset differs from a template that sets it.
     """
-    distinct = set(priorities(spec))
-    if len({(name, number) for name, number, _ in distinct}) > 1:
+    distinct = set(priorities(spec))  # each is (class name, priority, preemption policy)
+    without_policy = {(class_name, priority) for class_name, priority, _policy in distinct}
+    if len(without_policy) > 1:
         yield invalid(path, None, "priority and priorityClassName must be the same in all templates")
     elif case.rules.one_preemption_policy and not case.update and len(distinct) > 1:
         problem = "preemptionPolicy must be the same in all templates, or in none"
@@ -80,7 +82,7 @@ def unknown_classes(spec: WorkloadSpec, known: Container[str]) -> Iterator[str]:
     """Yield a warning for each unknown PriorityClass that a template names. Admission would reject its groups."""
     for name in dict.fromkeys(name for name, _, _ in priorities(spec)):
         if name and name not in known:
-            yield f'spec: a template names the PriorityClass "{name[:253]}", which does not exist'
+            yield f'spec: a template names the PriorityClass "{name[:MAX_LONG_NAME]}", which does not exist'
 
 
 def is_all(mode: DisruptionMode | None) -> bool:
@@ -106,7 +108,10 @@ def _descendants(item: WorkloadSpec | CompositePodGroupTemplate, path: str) -> I
 
 
 def _refused(rule: str, field: str, value: str | None, problem: str, case: Case) -> FieldError:
-    """Return the rule's error. If the selected release does not enforce it, the message names the first that does."""
+    """Return the rule's error. If the selected release does not enforce it, the message names the first that does.
+
+    `rule` is the name of a switch in `Rules`. `value` is the value that the error quotes, or None.
+    """
     if getattr(case.release.rules, rule):
         return invalid(field, value, problem)
     since = next(release.name for release in RELEASES.values() if getattr(release.rules, rule))

@@ -91,7 +91,7 @@ def _owners(owners: Sequence[OwnerReference], path: str) -> Errors:
         parts = owner.api_version.split("/")
         if not owner.api_version:
             yield required(f"{where}.apiVersion")
-        elif len(parts) > 2 or not parts[-1]:
+        elif len(parts) > 2 or not parts[-1]:  # more than one slash, or no version after the slash
             yield invalid(f"{where}.apiVersion", owner.api_version, "must be <group>/<version> or <version>")
         for name, value in (("kind", owner.kind), ("name", owner.name), ("uid", owner.uid)):
             if not value:

@@ -38,6 +38,7 @@ def priority_class(new: PriorityClass, old: PriorityClass | None, case: Case) ->
     if old is not None:
         yield from changed_metadata(new.metadata, old.metadata)
         if new.value != old.value:
+            # The cause is Forbidden in v1.37, and Invalid in later releases.
             yield FieldError(case.release.class_value_changed, "value", "may not be changed in an update")
         if new.preemption_policy != old.preemption_policy:
             yield frozen("preemptionPolicy")

@@ -32,7 +32,7 @@ def workload(new: Workload, old: Workload | None, case: Case) -> Errors:
     """Validate a Workload's fields and its tree of templates. The tree is checked again on every update."""
     yield from _metadata(new.metadata, old.metadata if old else None)
     stored = old.spec if old else WorkloadSpec()
-    if not case.same(new.spec, stored):
+    if not case.same(new.spec, stored):  # an update that leaves the spec unchanged skips the rules for single fields
         yield from _workload_spec(new.spec, stored, case)
     yield from template_tree(new.spec, "spec", case.release.max_tree_depth)
     yield from one_priority(new.spec, "spec", case)
@@ -49,7 +49,7 @@ def _workload_spec(new: WorkloadSpec, old: WorkloadSpec, case: Case) -> Errors:
         old.composite_pod_group_templates,
         "spec.compositePodGroupTemplates",
         case,
-        gated=True,
+        gated=True,  # may not be set while the feature gate CompositePodGroup is disabled
     )
 
 
@@ -72,7 +72,7 @@ def pod_group(new: PodGroup, old: PodGroup | None, case: Case) -> Errors:
         stored.parent_composite_pod_group_name,
         "spec.parentCompositePodGroupName",
         case,
-        gated=True,
+        gated=True,  # forbidden while the feature gate CompositePodGroup is disabled
     )
     yield from workload_ref(spec.workload_ref, stored.workload_ref, "spec.workloadRef", case)
     stored_policy = old.spec.scheduling_policy if old else None
@@ -111,7 +111,7 @@ def composite_pod_group(new: CompositePodGroup, old: CompositePodGroup | None, c
         stored.parent_composite_pod_group_name,
         "spec.parentCompositePodGroupName",
         case,
-        gated=False,
+        gated=False,  # without its feature gate, the whole kind is not served
     )
     yield from required_workload_ref(spec.workload_ref, stored.workload_ref, "spec.workloadRef", case)
     stored_policy = old.spec.scheduling_policy if old else None

@@ -2,7 +2,7 @@
 
 Each function yields the errors for one field. `old` is the stored value, and `case` says whether the request is an
 update. Templates and groups have separate rules, because the API server treats a disabled feature gate differently for
-each.
+each. `case.same` is true for an update that leaves the value unchanged, and `frozen` is the error "field is immutable".
 """
 
 from berth.workload.errors import FieldError, forbidden, frozen, too_many
@@ -66,7 +66,8 @@ def disruption_mode(new: DisruptionMode | None, old: DisruptionMode | None, path
     if case.update:
         yield frozen(path)
     elif new is not None:
-        yield from exactly_one({"single": new.single is not None, "all": new.all is not None}, None, path, case)
+        is_set = {"single": new.single is not None, "all": new.all is not None}
+        yield from exactly_one(is_set, old=None, path=path, case=case)
 
 
 def _forbidden_without_gate(new: object, path: str, case: Case) -> list[FieldError]:

@@ -1,6 +1,9 @@
 """Validates the `schedulingPolicy` of leaves and composites.
 
 The choice between `basic` and `gang` is immutable; only the count inside `gang` may change.
+
+`old` is the stored policy, or None on create. `case.same` is true for an update that leaves a value unchanged, and
+`frozen` is the error "field is immutable".
 """
 
 from berth.workload.errors import frozen, invalid, required
@@ -21,7 +24,7 @@ def scheduling_policy(new: Policy, old: Policy | None, path: str, case: Case) ->
     yield from exactly_one(_members(new), _members(old) if old else None, path, case)
     if case.update and old is not None and new.basic != old.basic:
         yield frozen(f"{path}.basic")
-    if case.update and old is not None and (new.gang is None) != (old.gang is None):
+    if case.update and old is not None and _members(new)["gang"] != _members(old)["gang"]:
         yield frozen(f"{path}.gang")
     elif new.gang is not None:
         yield from _count(new, old, path, case)
@@ -38,9 +41,11 @@ def composite_group_policy(new: Policy, old: Policy | None, path: str, case: Cas
 def _count(new: Policy, old: Policy | None, path: str, case: Case) -> Errors:
     """Require a `minCount` or `minGroupCount` of at least 1. A count of 0 is reported as missing."""
     name, count = min_count(new)
-    _, stored = min_count(old) if old else (name, None)
+    stored = None
+    if old:
+        _, stored = min_count(old)
     field = f"{path}.gang.{name}"
-    if case.same(count or 0, stored or 0):
+    if case.same(count or 0, stored or 0):  # an unset count equals 0, as in Go
         return
     if not count:
         yield required(field)
@@ -56,4 +61,5 @@ def min_count(policy: Policy) -> tuple[str, int | None]:
 
 
 def _members(policy: Policy) -> dict[str, bool]:
+    """Return whether each of the two choices is set."""
     return {"basic": policy.basic is not None, "gang": policy.gang is not None}

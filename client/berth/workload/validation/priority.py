@@ -1,6 +1,9 @@
 """Validates `priorityClassName`, `priority` and `preemptionPolicy`, which are immutable in templates and groups.
 
 Admission checks that the class exists and matches the priority, and does so only for groups.
+
+`old` is the stored value. `case.same` is true for an update that leaves the value unchanged, and `frozen` is the error
+"field is immutable".
 """
 
 from berth.workload.errors import forbidden, frozen, invalid, not_supported

@@ -1,4 +1,8 @@
-"""Validates references: `controllerRef`, `workloadRef` and the parent. The referenced objects are not looked up."""
+"""Validates references: `controllerRef`, `workloadRef` and the parent. The referenced objects are not looked up.
+
+`old` is the stored value. `case.same` is true for an update that leaves the value unchanged, and `frozen` is the error
+"field is immutable".
+"""
 
 from berth.workload.errors import forbidden, frozen, required
 from berth.workload.gates import Gate

@@ -1,6 +1,8 @@
 """Validates the templates of a Workload and the lists that hold them.
 
 A template list is keyed by name. An update may reorder its items, but may not add or remove any, at any level.
+
+`old` is the stored value. `case.same` is true for an update that leaves a value unchanged.
 """
 
 from collections.abc import Callable, Sequence
@@ -11,7 +13,7 @@ from berth.workload.gates import Gate
 from berth.workload.models import CompositePodGroupTemplate, PodGroupTemplate
 from berth.workload.validation.case import Case, Errors, required_name
 from berth.workload.validation.claims import resource_claims
-from berth.workload.validation.formats import short_name
+from berth.workload.validation.formats import MAX_LABEL, short_name
 from berth.workload.validation.placement import composite_constraints, disruption_mode, leaf_template_constraints
 from berth.workload.validation.policy import scheduling_policy
 from berth.workload.validation.priority import preemption_policy, priority, priority_class_name
@@ -82,7 +84,7 @@ def _fixed_names(new: Sequence[TemplateT], stored: dict[str, TemplateT], path: s
     names = {item.name for item in new}
     for name in stored:
         if name not in names:
-            yield forbidden(path, f'item "{name[:63]}" may not be removed')
+            yield forbidden(path, f'item "{name[:MAX_LABEL]}" may not be removed')
 
 
 def _leaf(new: PodGroupTemplate, old: PodGroupTemplate | None, path: str, case: Case) -> Errors:
@@ -113,7 +115,7 @@ def _composite(new: CompositePodGroupTemplate, old: CompositePodGroupTemplate | 
 
 def _common(new: TemplateT, old: TemplateT | None, stored: TemplateT, path: str, case: Case) -> Errors:
     """Validate the fields that leaves and composites share. `stored` is `old`, or an empty template if that is None."""
-    if old is None:
+    if old is None:  # a stored template was matched by its name, so that name has not changed
         yield from required_name(new.name, f"{path}.name", short_name)
     stored_policy = old.scheduling_policy if old else None
     yield from scheduling_policy(new.scheduling_policy, stored_policy, f"{path}.schedulingPolicy", case)

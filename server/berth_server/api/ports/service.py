@@ -83,7 +83,7 @@ class Service(Protocol):
         ...
 
     async def release(self, request: "requests.ReleaseRequest") -> bool:
-        """Release a HELD reservation. Return False if it does not exist."""
+        """Release a reservation in the state HELD. Return False if it does not exist."""
         ...
 
     async def bind(self, request: "requests.BindRequest") -> "results.BindResult":
