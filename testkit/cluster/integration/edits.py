@@ -46,6 +46,7 @@ EDITS: Final = (
         r"go func\(\) \{(\s+)(sched|testCtx\.Scheduler)\.Run\(([\w.]+)\)",
         r"swap.Start(\2, \3); go func() {\1<-\3.Done()",
     ),
+    Edit("scheduler/preemption/preemption_test.go", r"\.ScheduleOne\(testCtx\)", r"\g<0>; swap.AfterCycle()"),
     Edit("*", r"(testCtx\.Scheduler)\.ScheduleOne\(", r"swap.Cycle(\1, "),
     # A watch replaces the bind plugin that records nominations.
     Edit(_GROUP_PREEMPTION, r"(bindPlugin\.nnnInfo)\.Load\(", r"swap.Nominations(testCtx.Scheduler, &\1).Load("),

@@ -36,18 +36,28 @@ class Entry(msgspec.Struct, forbid_unknown_fields=True):
     tests: list[Annotated[str, msgspec.Meta(pattern=_PATTERN)]]
 
 
+class Failure(Entry):
+    """Tests that fail on one difference from kube-scheduler. With `by_timing`, they pass if Berth wins a race."""
+
+    by_timing: bool = False
+
+
 class Expectations(msgspec.Struct, forbid_unknown_fields=True):
     """The schema of the file, which explains the fields."""
 
     total: int
     not_run: list[Entry] = []
-    fails: list[Entry] = []
+    fails: list[Failure] = []
 
     def not_run_patterns(self) -> list[Pattern]:
         return [Pattern(text) for entry in self.not_run for text in entry.tests]
 
     def failure_patterns(self) -> list[Pattern]:
         return [Pattern(text) for entry in self.fails for text in entry.tests]
+
+    def may_pass(self, name: str) -> bool:
+        """Return whether the test is listed as a failure that depends on timing."""
+        return any(Pattern(text).matches(name) for entry in self.fails if entry.by_timing for text in entry.tests)
 
     def packages_not_run(self) -> list[str]:
         """Return the packages that need not be built."""

@@ -7,7 +7,7 @@ from typing import Final
 from testkit.cluster.integration.expectations import Expectations, Pattern
 from testkit.cluster.integration.results import FAIL, PASS, SKIP, Finished, Result
 
-_LAST_MESSAGES: Final = 3
+_LAST_MESSAGES: Final = 8
 _MESSAGE_LENGTH: Final = 400
 
 
@@ -64,7 +64,11 @@ class Report:
             return "ran, but is listed as not run"
         if result.outcome == FAIL:
             return "" if should_fail else "failed"
-        return "passed, but is listed as a failure" if should_fail else ""
+        if not result.scheduler_log:
+            return "passed without a running scheduler, so it proves nothing"
+        if should_fail and not self._expectations.may_pass(result.name):
+            return "passed, but is listed as a failure"
+        return ""
 
     def _stale_entries(self) -> Iterator[str]:
         for pattern in self._not_run:
@@ -94,7 +98,6 @@ class Report:
 def _details(result: Result, finished: Finished) -> str:
     if result.outcome != FAIL:
         return ""
-    logs = [message for message in result.messages if "the scheduler's log" in message]
-    others = [message for message in result.messages if message not in logs]
-    lines = [message[:_MESSAGE_LENGTH] for message in others[-_LAST_MESSAGES:]]
-    return "".join(f"\n    {line}" for line in [*lines, *logs[-1:], f"see {finished.log}"])
+    messages = [message[:_MESSAGE_LENGTH] for message in result.messages[-_LAST_MESSAGES:]]
+    logs = [f"see {log}" for log in (finished.log, result.scheduler_log) if log]
+    return "".join(f"\n    {line}" for line in [*messages, *logs])

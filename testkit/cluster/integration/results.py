@@ -15,15 +15,18 @@ _MESSAGE: Final = re.compile(r" {4}\S+\.go:\d+: .*(?:\n {8}.*)*")
 """What a test has logged. Go indents the further lines of a message."""
 _NOISE: Final = re.compile(r" +\S+ [IEW]\d{4} ")
 """The API server and the controllers also log through the test, with the header of klog."""
+_SCHEDULER_LOG: Final = re.compile(r" {4}process\.go:.* the scheduler's log: (.*)")
+"""`go/swap` logs this when it starts a scheduler."""
 _ENTRY: Final = re.compile(f"^(?:{_MESSAGE.pattern}|.*)", re.MULTILINE)
 
 
 class Result(NamedTuple):
-    """The outcome of a test, and what it has logged."""
+    """The outcome of a test, and what it has logged. `scheduler_log` is empty if no scheduler was started for it."""
 
     name: str
     outcome: str
     messages: tuple[str, ...] = ()
+    scheduler_log: str = ""
 
 
 class Finished(NamedTuple):
@@ -48,15 +51,25 @@ def parse(test: str, output: str, exit_code: int | None, subtests: str = "") -> 
     package = test.partition(":")[0]
     messages: dict[str, list[str]] = defaultdict(list)
     outcomes: dict[str, str] = {}
+    logs: dict[str, str] = {}
+    logs_at_last_message: dict[str, str] = {}
     current = test
     for entry in _ENTRY.findall(output):
         if found := _SWITCH.match(entry):
             current = f"{package}:{found[1]}"
         elif found := _OUTCOME.match(entry):
             outcomes[f"{package}:{found[2]}"] = found[1]
+        elif found := _SCHEDULER_LOG.match(entry):
+            logs[current] = found[1]
         elif _MESSAGE.match(entry) and not _NOISE.match(entry):
             messages[current].append(" ".join(entry.split()))
-    results = [Result(name, outcomes[name], tuple(messages[name])) for name in outcomes if _counts(name, outcomes)]
+            # The tests of devices share a scheduler, which their parent restarts. A failure belongs to the current one.
+            logs_at_last_message[current] = _log_of(current, logs)
+    results = [
+        Result(name, outcome, tuple(messages[name]), logs_at_last_message.get(name) or _log_of(name, logs))
+        for name, outcome in outcomes.items()
+        if _counts(name, outcomes)
+    ]
     crash = _crash(outcomes.get(test), output, exit_code)
     if subtests:
         # A test passes without having checked anything if the pattern selects none of its subtests.
@@ -64,6 +77,13 @@ def parse(test: str, output: str, exit_code: int | None, subtests: str = "") -> 
         if not results and not crash:
             crash = f"no subtest matches {subtests}"
     return Finished(test, results, crash, is_whole=not subtests)
+
+
+def _log_of(name: str, logs: dict[str, str]) -> str:
+    """Return the log of the test's own scheduler, or else of the one that a test above it has started."""
+    while name and name not in logs:
+        name = name.rpartition("/")[0]
+    return logs.get(name, "")
 
 
 def _depth(name: str) -> int:

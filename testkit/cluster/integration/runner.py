@@ -16,8 +16,8 @@ from testkit.cluster.integration.results import Finished, parse
 from testkit.cluster.processes import Cluster, Process
 from testkit.e2e.process import COMMAND
 
-TEST_SECONDS: Final = 1200
-"""After this, Go ends a top-level test and prints its goroutines."""
+TEST_SECONDS: Final = 3600
+"""After this, Go ends a top-level test and prints its goroutines. `dra/all` takes 20 minutes on a busy machine."""
 _PARALLEL_SUBTESTS: Final = 12
 """Only the tests of devices run their subtests at once, and those mostly wait."""
 

@@ -135,6 +135,13 @@ func (q observedQueue) IncompletePodGroupPodsPods() []*v1.Pod {
 	return q.berth.observer.unboundFor(parkedAfter)
 }
 
+func (q observedQueue) PodsInActiveQ() []*v1.Pod {
+	if !q.berth.started {
+		return q.SchedulingQueue.PodsInActiveQ()
+	}
+	return nil // the idle Go scheduler would have every unbound Pod here
+}
+
 func (q observedQueue) PendingPods() ([]*v1.Pod, string) {
 	if !q.berth.started {
 		return q.SchedulingQueue.PendingPods()

@@ -126,10 +126,9 @@ func Cycle(sched *scheduler.Scheduler, ctx context.Context) {
 	if !IsBerth() {
 		sched.ScheduleOne(ctx)
 	}
-	AfterCycle()
 }
 
-// AfterCycle replaces a look at the Go scheduler's own state that would show the end of a cycle. It is true for Berth.
+// AfterCycle gives Berth the time of a cycle, before a test checks that something has not happened. It is true for Berth.
 func AfterCycle() bool {
 	if IsBerth() {
 		time.Sleep(cycleTime)
