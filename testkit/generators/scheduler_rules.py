@@ -26,8 +26,7 @@ This page lists every default plugin of kube-scheduler 1.38, and the fields of a
 ResourceClaim. A test compares the lists with the real programs, so a new Kubernetes release cannot add a plugin or
 such a field unnoticed. The stage of a field, and whether it is on by default, come from Kubernetes' sources.
 
-- **evaluated**: Berth follows the rule. [Pods on Nodes](../concepts/pods.md#differences-from-kube-scheduler) lists the
-  small differences.
+- **evaluated**: Berth follows the rule, apart from the [listed differences](../reference/differences.md).
 - **caveat**: Berth does not follow all of the rule. An answer that it could change has a
   [caveat](../concepts/pods.md#unsupported-constraints).
 - **irrelevant**: the rule does not change where a Pod is placed.
