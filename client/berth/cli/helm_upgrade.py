@@ -48,7 +48,12 @@ def read(session: Session, files: Sequence[str], kinds_file: str, *, force: bool
     cluster = session.kubernetes
     if cluster is None or len(files) != 1:
         raise click.UsageError(f"--helm needs one -f, and --cluster {KUBERNETES}")
-    cluster_names: list[str] = []  # `try_release` appends the one name, once it has connected
+    cluster_name = ""
+
+    def remember_cluster(name: str) -> None:
+        nonlocal cluster_name
+        cluster_name = name
+
     try:
         release = helm.read_release(files[0], getattr(sys.stdin, "buffer", None))
         tried = asyncio.run(
@@ -59,7 +64,7 @@ def read(session: Session, files: Sequence[str], kinds_file: str, *, force: bool
                 as_user=cluster.as_user,
                 as_groups=cluster.as_groups,
                 force=force,
-                connected=cluster_names.append,
+                connected=remember_cluster,
             )
         )
         application = helm.of_upgrade(tried, release.namespace, kinds_file or inputs.default_kinds(os.environ))
@@ -69,29 +74,42 @@ def read(session: Session, files: Sequence[str], kinds_file: str, *, force: bool
     is_upgrade = release.version > 1
     if is_upgrade and not release.is_server_side:
         click.echo("note: the answer is for an upgrade without --force-replace (--force in Helm 3)", err=True)
-    _print_notes(tried)
-    inputs.print_remarks(application)
+    _print_unvalidated(tried)
+    _print_api_warnings(tried)
+    _print_caveats(tried)
+    inputs.print_remarks(application)  # the warnings about the manifests, and the count of skipped objects
+    # The simulation still counts the workloads, ResourceQuotas and LimitRanges that the upgrade deletes.
+    deleted_titles = helm.dropped_obstacles(tried)
     return TriedUpgrade(
         application=inputs.with_requested_tolerations(application),
         refused=[_refused(resource) for resource in tried if resource.refusal],
-        dropped=helm.dropped_obstacles(tried),
-        cluster="".join(cluster_names),
+        dropped=deleted_titles,
+        cluster=cluster_name,
     )
 
 
-def _print_notes(tried: Sequence[helm.TriedObject]) -> None:
-    """Print what the dry runs have shown besides refusals. Objects with the same note share a line."""
-    # `note` says why a dry run could not validate the object.
-    for note in dict.fromkeys(resource.note for resource in tried if resource.note):
-        titles = ", ".join(resource.title for resource in tried if resource.note == note)
-        click.echo(printable(f"note: could not validate {titles}: {note}"), err=True)
+def _print_unvalidated(tried: Sequence[helm.TriedObject]) -> None:
+    """Print why a dry run could not validate an object (its `note`). Objects with the same reason share a line."""
+    for reason in dict.fromkeys(resource.note for resource in tried if resource.note):
+        titles = ", ".join(resource.title for resource in tried if resource.note == reason)
+        click.echo(printable(f"note: could not validate {titles}: {reason}"), err=True)
+
+
+def _print_api_warnings(tried: Sequence[helm.TriedObject]) -> None:
+    """Print the API server's warnings about each object (its `remarks`), such as one about a deprecated field."""
     for resource in tried:
-        for remark in resource.remarks:
-            click.echo(printable(f"note: {resource.title}: the API server warns: {remark}"), err=True)
-    # `notes` are further things that the user should know, although nothing suggests that the upgrade fails.
-    for note in dict.fromkeys(note for resource in tried for note in resource.notes):
-        titles = ", ".join(resource.title for resource in tried if note in resource.notes)
-        click.echo(printable(f"note: {titles}: {note}"), err=True)
+        for warning in resource.remarks:
+            click.echo(printable(f"note: {resource.title}: the API server warns: {warning}"), err=True)
+
+
+def _print_caveats(tried: Sequence[helm.TriedObject]) -> None:
+    """Print what else the user should know about an object (its `notes`), although it predicts no failure.
+
+    Objects with the same caveat share a line.
+    """
+    for caveat in dict.fromkeys(caveat for resource in tried for caveat in resource.notes):
+        titles = ", ".join(resource.title for resource in tried if caveat in resource.notes)
+        click.echo(printable(f"note: {titles}: {caveat}"), err=True)
 
 
 def _refused(tried: helm.TriedObject) -> SimulationResult:

@@ -164,13 +164,25 @@ def _with_session(command: F, *, is_read: bool) -> F:
             flag = next(flag for flag, value in reading_flags.items() if value)
             raise click.UsageError(f"{invoked.info_name} needs a Berth server, and {flag} only reads: use --server")
         is_version = invoked.info_name == "version"
-        # If `kubectl berth` finds no server, a read-only verb reads the cluster instead. The exception is `dump`, which
-        # is about a server's own state. It is the only such verb besides `version` that has no -n.
-        may_fall_back = is_read and ("namespace" in kwargs or is_version)
+        has_namespace_option = "namespace" in kwargs
+        # If `kubectl berth` finds no server, a read-only verb reads the cluster instead. That serves `version`, and the
+        # verbs with -n, which are about the cluster's objects. It cannot serve `dump`, which is about a server's state.
+        may_fall_back = is_read and (has_namespace_option or is_version)
         namespace = kwargs.pop("namespace", None)
         everywhere = kwargs.get("everywhere", False)
-        first = cluster[0] if cluster else ""
-        target = Target(first, kubeconfig, server, context, namespace, as_user, as_groups, is_version)
+        # The first --cluster selects the target. Any further ones are files, which the session merges with the first.
+        first_cluster = cluster[0] if cluster else ""
+        more_clusters = cluster[1:]
+        target = Target(
+            cluster=first_cluster,
+            kubeconfig=kubeconfig,
+            server=server,
+            context=context,
+            namespace=namespace,
+            as_user=as_user,
+            as_groups=as_groups,
+            is_version=is_version,
+        )
         session = target.session(
             os.environ, timeout, is_plugin=is_plugin(invoked), may_fall_back=may_fall_back, everywhere=everywhere
         )
@@ -178,7 +190,7 @@ def _with_session(command: F, *, is_read: bool) -> F:
             flag = "--config" if config else "--scheduler-config"
             raise click.UsageError(f"{flag} goes with --cluster: a server uses its own configuration")
         return command(
-            replace(session, more_clusters=cluster[1:], config=config, scheduler_config=scheduler_config), **kwargs
+            replace(session, more_clusters=more_clusters, config=config, scheduler_config=scheduler_config), **kwargs
         )
 
     return wrapped  # type: ignore[return-value]  # click's decorators keep no signature

@@ -112,13 +112,14 @@ class Candidacy:
         """Release the Lease for a fast handover. If a write may still be applied, let the Lease expire instead."""
         if self._elector.election.state is not LeaderState.LEADING:
             return
-        # Count the binds that are in flight or have an unknown outcome, and then such writes to claims and of
-        # preemptions.
-        open_writes = sum(
+        # A write is open while it is in flight, or its outcome is unknown.
+        open_binds = sum(
             reservation.state in {State.BINDING, State.UNCONFIRMED} for reservation in service.reservations
         )
-        open_writes += len(service.binding.claim_writer.unsettled)
-        open_writes += 0 if service.preemption.post_filter is None else service.preemption.post_filter.open_writes
+        open_claim_writes = len(service.binding.claim_writer.unsettled)
+        preemption = service.preemption.post_filter
+        open_preemption_writes = 0 if preemption is None else preemption.open_writes
+        open_writes = open_binds + open_claim_writes + open_preemption_writes
         if open_writes:
             self._log.warning("not releasing the lease: writes are still in flight", writes=open_writes)
             return
@@ -136,8 +137,9 @@ class Candidacy:
             for kind, followed in service.kinds.followed.items():
                 if followed.role is not Role.RELATED:  # items, candidates and groups
                     required.append(self._catch_up(service, kind))
-                elif followed.writes and not service.ingest.views[kind].listed_absent:
-                    # The previous leader may also have written claims, if it could list them.
+                elif followed.writes:  # a related kind that Berth writes before a bind, such as claims
+                    if service.ingest.views[kind].listed_absent:
+                        continue  # the last list found the kind unavailable, so there is no watch to wait for
                     optional[kind] = asyncio.create_task(self._catch_up(service, kind), name=f"catch up {kind}")
             await asyncio.gather(*required, service.ingest.wait_for_optional(optional))
         if not self._replica.has_lease():
@@ -151,14 +153,17 @@ class Candidacy:
 
     async def _catch_up(self, service: PlacementService, kind: str) -> None:
         """Wait until the view of a kind has all changes up to now. If its watch is too slow, list the kind again."""
-        # A quiet watch never shows that it is up to date, so wait no longer than a new list would take.
         view = service.ingest.views[kind]
         version = await self._version_of(kind)
-        list_seconds = _LEAST_PATIENCE_SECONDS + len(view.held) / _LISTED_PER_SECOND  # `held` has the kind's objects
-        # The current version also counts writes to other kinds. If a new list is slow, first ask when this kind last
-        # changed: the watch may have reached that version already.
-        if list_seconds > _PROBE_SECONDS and view.version < version and self._last_change is not None:
+        object_count = len(view.held)
+        list_seconds = _LEAST_PATIENCE_SECONDS + object_count / _LISTED_PER_SECOND  # about how long a new list takes
+        # The current version also counts writes to other kinds, so a watch can seem behind although it misses nothing.
+        # The version of this kind's last change is a lower target, but asking for it takes time too.
+        seems_behind = view.version < version
+        is_asking_faster = list_seconds > _PROBE_SECONDS
+        if seems_behind and is_asking_faster and self._last_change is not None:
             version = await self._last_change(kind, view.version, version)
+        # A quiet watch never shows that it is up to date, so wait no longer than a new list would take.
         await service.ingest.catch_up(kind, version, min(PATIENCE_SECONDS, list_seconds))
 
     async def _version_of(self, kind: str) -> int:

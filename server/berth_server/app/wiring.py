@@ -141,8 +141,12 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
     pods = config.pods
     # The extender needs the Pods, and so does a profile that serves scheduler names.
     needs_pods = settings.extender_listen is not None or any(profile.scheduler_names for profile in config.profiles)
-    default_on_real_cluster = "read" if needs_pods else "off"
-    mode = pods.mode or (default_on_real_cluster if settings.cluster == KUBERNETES else "schedule")
+    if pods.mode:
+        mode = pods.mode
+    elif settings.cluster != KUBERNETES:
+        mode = "schedule"  # the default for a cluster from files
+    else:
+        mode = "read" if needs_pods else "off"  # on a real cluster, Pods are scheduled only if the file says so
     if mode != "off":
         schedulers = frozenset(pods.scheduler_names if mode == "schedule" else ())
         # Only on a real cluster does the allocation of devices have to be turned on.
@@ -184,9 +188,10 @@ def preemption_of(settings: Settings, config: Config) -> PreemptionConfig:
 def groups_of(settings: Settings, config: Config) -> tuple[Followed, ...]:
     """Return the group resources (PodGroup, CompositePodGroup) that the configuration enables."""
     # Each setting is an API version, OFF, or unset.
-    default = OFF if settings.cluster == KUBERNETES else NEWEST
+    default = OFF if settings.cluster == KUBERNETES else NEWEST  # on a real cluster, groups must be turned on
     pod_group = config.groups.pod_group or default
-    composite = config.groups.composite_pod_group or (OFF if pod_group == OFF else default)
+    composite_default = OFF if pod_group == OFF else default  # a composite is of no use without PodGroups
+    composite = config.groups.composite_pod_group or composite_default
     # `follows` takes "" for a resource that is not to be watched.
     pod_group, composite = ("" if version == OFF else version for version in (pod_group, composite))
     return follows(pod_group=pod_group, composite_pod_group=composite)
@@ -233,7 +238,8 @@ def build_parts(
 ) -> Parts:
     """Build everything but the gRPC server. Raises StartError, or ManifestError for unreadable manifests.
 
-    If `cluster` is given, it replaces the cluster in the settings. Without `may_evict`, only forecasts preempt.
+    If `cluster` is given, it replaces the cluster in the settings. Without `may_evict`, the service runs with
+    preemption turned off, so it evicts nothing. A forecast can still show a preemption.
     """
     tracer = _tracer(settings)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
@@ -392,11 +398,14 @@ def _kubernetes(
     trace_headers = dict if tracer is None else tracer.headers  # `dict()` gives no headers
     connection = Connection(source, user_agent(), trace_headers, may_write=may_write)
 
+    elector: Elector | None = None
+
+    # The write timeout and the elector need each other. The timeout is built first, with this function, which looks up
+    # `elector` only when it is called.
     def renew_lease() -> None:
         assert elector is not None
         elector.renew_now()
 
-    elector: Elector | None = None
     timeout = None
     if replica.elects:
         lease = LeaseClient(connection, lease_namespace(settings, source), settings.lease_name)

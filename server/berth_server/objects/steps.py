@@ -25,7 +25,8 @@ async def _next_iteration() -> None:
 NEXT_STEP: Final[ContextVar[Callable[[], Awaitable[None]]]] = ContextVar("next step", default=_next_iteration)
 """How the current task waits between two steps. By default it waits for the next iteration of the event loop.
 
-`rpc.read_throttle` replaces it, so that read calls take turns: many short steps would make one long iteration.
+`rpc.read_throttle` sets another function for read calls, which makes them take turns. Otherwise a hundred reads would
+each run a step of 10 ms in the same iteration, and that iteration would take a second.
 """
 
 
@@ -46,16 +47,17 @@ class ShortSteps:
         """Yield to the event loop if the current step is used up. Return whether it yielded."""
         if not self.is_used_up():
             return False
+        # Tasks can share an instance, and then they share each step. Wait until this task gets a step with time left.
         while True:
             previous_end = self._step_end
             wait_for_next_step = NEXT_STEP.get()
             await wait_for_next_step()
-            # Tasks can share an instance. The first to wake begins the next step, and the others get what it leaves.
-            if self._step_end == previous_end:
+            is_first_to_wake = self._step_end == previous_end  # no other task has begun a step meanwhile
+            if is_first_to_wake:
                 self._step_end = self._clock.monotonic() + STEP_SECONDS
                 return True
             if not self.is_used_up():
-                return True
+                return True  # use the rest of the step that another task has begun
             # Another task has begun the step and used it up, so wait again.
 
     async def each(self, values: Iterable[T]) -> AsyncIterator[T]:

@@ -2,9 +2,9 @@
 
 A unary call passes these steps, from the outside in:
 
-1. `_observed` records the call's metrics, and read_throttle an exception into a gRPC status.
+1. `_observed` records the call's metrics, and turns an exception into a gRPC status.
 2. `_in_time` applies the default deadline.
-3. `_admit` authenticates the caller, and applies the caller's rate limit.
+3. `_check_caller` authenticates the caller, and applies the caller's rate limit.
 4. The call takes a slot of its concurrency limit (`_gate`), and a read waits for the `ReadThrottle`.
 5. The request is decoded, and the servicer runs. After NOT_LEADER, a standby tries to forward the call.
 
@@ -89,6 +89,7 @@ class CallGuard:
         """`authenticator` checks every call, except calls to the services in `open_to_all`."""
         self._server = server
         self.admission = admission
+        """The general concurrency limit of unary calls. `_gate` says which calls count against another."""
         self._metrics = metrics
         self._deadlines = deadlines
         self._tracer = tracer
@@ -100,7 +101,7 @@ class CallGuard:
         self.read_throttle = ReadThrottle(deadlines.clock)
         """The throttle for reads, shared with the reads inside streams."""
         self._now = deadlines.clock.monotonic
-        self._streams: set[asyncio.Timeout] = set()
+        self._stream_timeouts: set[asyncio.Timeout] = set()
         """A timeout around each open stream and each WaitForReservation. `drain` ends them by setting these timeouts.
         """
         self._open_streams = CallLimiter(MAX_STREAMS, "streams")
@@ -127,8 +128,8 @@ class CallGuard:
         self.admission.close()
         self._keeping_calls.close()
         end = asyncio.get_running_loop().time() + _DRAIN_SECONDS
-        for stream in self._streams:
-            stream.reschedule(end)
+        for timeout in self._stream_timeouts:
+            timeout.reschedule(end)
 
     def _wrap(self, method: str, handler: Handler) -> Handler:
         """Return the handler of `method` with all the middleware around it. It takes the request as bytes."""
@@ -137,15 +138,15 @@ class CallGuard:
         authenticator = None if service in self._open_to_all else self._authenticator
         observe = self._metrics.call_observer(service, name)
         with_middleware = self._streaming if handler.response_streaming else self._unary
-        work = with_middleware(method, handler, authenticator)
+        guarded = with_middleware(method, handler, authenticator)
 
         # grpc.aio requires a coroutine function here, so this cannot be a partial or a callable object.
-        async def answer(request: Any, context: Context) -> Any:
-            return await self._observed(method, observe, context, work(request, context))
+        async def observed(request: Any, context: Context) -> Any:
+            return await self._observed(method, observe, context, guarded(request, context))
 
-        behaviour: Behaviour = answer
+        outermost: Behaviour = observed
         if self._tracer is not None and method.startswith(_BERTH_PREFIX):
-            behaviour = _joining(self._tracer, answer)
+            outermost = _joining(self._tracer, observed)
         # The key says whether the request and the response are streams.
         make = {
             (False, False): grpc.unary_unary_rpc_method_handler,
@@ -157,7 +158,7 @@ class CallGuard:
         if serialize is not None and self._forwarder is not None:
             serialize = partial(_encoded, serialize)
         # gRPC gets no deserializer, so the request stays bytes until `_decoded`, and can be forwarded as it is.
-        wrapped: Handler = make(behaviour, None, serialize)
+        wrapped: Handler = make(outermost, None, serialize)
         return wrapped
 
     def _gate(self, method: str) -> AbstractContextManager[Any]:
@@ -169,20 +170,21 @@ class CallGuard:
         return self._keeping_calls if method.rpartition("/")[2] in _KEEPING_CALLS else self.admission
 
     def _unary(self, method: str, handler: Handler, authenticator: Authenticator | None) -> Behaviour:
+        """Return the handler of a call with one response, inside steps 2 to 5 of the module's list."""
         gate = self._gate(method)
-        behaviour: Behaviour = handler.unary_unary or handler.stream_unary  # type: ignore[assignment]
+        servicer: Behaviour = handler.unary_unary or handler.stream_unary  # type: ignore[assignment]
         name = method.rpartition("/")[2]
         if name in LONG_CALLS:
-            behaviour = one_at_a_time(behaviour)
+            servicer = one_at_a_time(servicer)
 
-        async def admitted(request: Any, context: Context) -> Any:
+        async def admit_and_serve(request: Any, context: Context) -> Any:
             # Authenticate first, so that an unauthenticated call is never decoded and takes no admission slot.
             if authenticator is not None:
-                await self._admit(authenticator, context, request, is_renewal=name in _RENEWALS)
+                await self._check_caller(authenticator, context, request, is_renewal=name in _RENEWALS)
             with gate:
                 await self._wait_for_turn(method)
                 try:
-                    return await behaviour(_decoded(handler, request), context)
+                    return await servicer(_decoded(handler, request), context)
                 except PlacementError as error:
                     if error.reason is not Reason.NOT_LEADER or self._forwarder is None:
                         raise
@@ -190,12 +192,12 @@ class CallGuard:
                         raise
                     return response
 
-        async def work(request: Any, context: Context) -> Any:
+        async def with_time_limit(request: Any, context: Context) -> Any:
             if method == _WAIT:
-                return await self._until_drained(admitted(request, context))
-            return await self._in_time(admitted, request, context)
+                return await self._until_drained(admit_and_serve(request, context))
+            return await self._in_time(admit_and_serve, request, context)
 
-        return work
+        return with_time_limit
 
     async def _wait_for_turn(self, method: str) -> None:
         """Throttle a read. GetServerInfo may have to wait, but is never rejected. Other calls pass at once."""
@@ -205,27 +207,28 @@ class CallGuard:
             await self.read_throttle.wait()
 
     def _streaming(self, method: str, handler: Handler, authenticator: Authenticator | None) -> Behaviour:
+        """Return the handler of a call with a stream of responses. It has no default deadline, but `drain` ends it."""
         gate = self._open_streams if method.startswith(_BERTH_PREFIX) else _NO_LIMIT
-        behaviour: Behaviour = handler.unary_stream or handler.stream_stream  # type: ignore[assignment]
+        servicer: Behaviour = handler.unary_stream or handler.stream_stream  # type: ignore[assignment]
         forwarder = self._forwarder if method.startswith(_BERTH_PREFIX) else None
 
         async def respond(request: Any, context: Context) -> None:
             # Each of Berth's streams is about the leader's state, so a standby does not try it first.
             if forwarder is not None and await forwarder.stream(method, request, context):
                 return
-            answer: Any = behaviour(_decoded(handler, request), context)
+            answer: Any = servicer(_decoded(handler, request), context)
             # A handler either yields its responses, or writes them to the context itself.
             await (_write_all(answer, context) if isasyncgen(answer) else answer)
 
-        async def work(request: Any, context: Context) -> None:
+        async def admit_and_respond(request: Any, context: Context) -> None:
             if authenticator is not None:
-                await self._admit(authenticator, context, request)
+                await self._check_caller(authenticator, context, request)
             with gate:
                 await self._until_drained(respond(request, context))
 
-        return work
+        return admit_and_respond
 
-    async def _admit(
+    async def _check_caller(
         self, authenticator: Authenticator, context: Context, request: object, *, is_renewal: bool = False
     ) -> None:
         """Authenticate the caller, and charge the call and its size to the rate limit. Raises PlacementError."""
@@ -251,26 +254,26 @@ class CallGuard:
                 raise
             raise _OutOfTimeError(f"No answer within {limit} s, the limit for a call without a deadline.") from None
 
-    async def _until_drained(self, work: Awaitable[Any]) -> Any:
+    async def _until_drained(self, call: Awaitable[Any]) -> Any:
         """Await a long-lived call, and end it with SHUTTING_DOWN when the server drains."""
         scope = asyncio.timeout(_DRAIN_SECONDS if self._draining else None)
-        self._streams.add(scope)
+        self._stream_timeouts.add(scope)
         try:
             async with scope:
-                return await work
+                return await call
         except TimeoutError:
             if not scope.expired():
                 raise
             raise shutting_down() from None
         finally:
-            self._streams.discard(scope)
+            self._stream_timeouts.discard(scope)
 
-    async def _observed(self, method: str, observe: ObserveCall, context: Context, work: Awaitable[Any]) -> Any:
+    async def _observed(self, method: str, observe: ObserveCall, context: Context, call: Awaitable[Any]) -> Any:
         """Await a call, record its status code and duration, and send any exception to the client as a status."""
         started = self._now()
         code = StatusCode.OK
         try:
-            return await work
+            return await call
         except grpc.aio.BaseError:  # aborted by the handler, or the transport is gone
             # The type stubs declare StatusCode, but gRPC returns None if no code was set.
             aborted_with: StatusCode | None = context.code()

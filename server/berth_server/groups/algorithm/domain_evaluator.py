@@ -1,11 +1,13 @@
 """Evaluates a PodGroup in all its topology domains at once. The result equals that of the `filling` module.
 
-A leaf is a PodGroup, a place is a domain in which it may go, and a row is one candidate. A shape is a set of members
-that no plugin can distinguish. This module has the interface `DomainEvaluator`, and its implementation for groups with
-several shapes, such as a launcher and its workers. `counting` has the implementation for a single shape.
+A leaf is a PodGroup, and a row is one candidate. A *place* is a topology domain in which the leaf may go, such as one
+rack, and its type is `Region`. A shape is a set of members that no plugin can distinguish.
 
-`evaluation` first calls `outcomes`, which counts the members that fit in each domain. It then chooses a domain, and
-calls `completed` to get the full list of placements for that domain alone.
+This module has the interface `DomainEvaluator`, and its implementation for groups with several shapes, such as a
+launcher and its workers. `counting` has the implementation for a single shape.
+
+`evaluation` first calls `outcomes`, which counts the members that fit in each place. It then chooses a place, and
+calls `completed` to get the full list of placements for that place alone.
 """
 
 from collections.abc import Iterator, Sequence
@@ -27,11 +29,11 @@ from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows
 
 _MAX_CELLS: Final = 2**18
-"""The size limit of one BatchPlacer grid, measured as domains * max(rows in the largest domain, members)."""
+"""The size limit of one BatchPlacer grid, measured as places * max(rows in the largest place, members)."""
 
 
 class DomainEvaluator(Protocol):
-    """Evaluates one leaf in many domains.
+    """Evaluates one leaf in many places.
 
     Both methods raise PluginError. They raise IncomparableError if the members must be tried one by one instead.
     """
@@ -87,14 +89,14 @@ class Subject(Frozen):
 
 
 class MixedEvaluator(DomainEvaluator):
-    """The DomainEvaluator for several shapes. It places every member in every domain.
+    """The DomainEvaluator for several shapes. It tries every member in every place.
 
     Refused members of the same shape share one explanation.
     """
 
     def __init__(self, subject: Subject) -> None:
         self._subject = subject
-        self._shapes = np.array(subject.shapes.of_member)
+        self._shape_of_member = np.array(subject.shapes.of_member)
         """The shape index of each member."""
         self._chosen: dict[Region, Rows] = {}
         """For each place, the row of each member, or NO_ROW if the member does not fit."""
@@ -117,27 +119,28 @@ class MixedEvaluator(DomainEvaluator):
         return await self._subject.with_members(outcome, self._tried(place).tolist(), self._explanations[place])
 
     def _grids(self) -> Iterator[list[Region]]:
-        """Split the places into batches, each for one BatchPlacer.
+        """Split the places into lists, each for the grid of one BatchPlacer.
 
-        The grid of a BatchPlacer is as wide as its largest domain, so domains of similar size go together.
+        The grid of a BatchPlacer is as wide as its largest place, so places of similar size go together.
         """
         rows = self._subject.places
         largest_first = sorted(rows, key=lambda place: -len(rows[place]))
         while largest_first:
-            largest_domain = len(rows[largest_first[0]])
-            cells_per_place = max(largest_domain, len(self._shapes))
-            batch_size = max(_MAX_CELLS // cells_per_place, 1)
-            yield sorted(largest_first[:batch_size])
-            largest_first = largest_first[batch_size:]
+            most_rows = len(rows[largest_first[0]])
+            cells_per_place = max(most_rows, len(self._shape_of_member))
+            places_per_grid = max(_MAX_CELLS // cells_per_place, 1)
+            yield sorted(largest_first[:places_per_grid])
+            largest_first = largest_first[places_per_grid:]
 
     async def _fill(self, places: Sequence[Region]) -> None:
         """Place the members in these places, and record their rows. Stop once no place can reach the minimum."""
         subject = self._subject
         shapes = self._subject.shapes
         grid = BatchPlacer(subject.context, [subject.places[place] for place in places])
-        # One array [places, members] for each batch. The empty first one lets `concatenate` work without a batch.
+        # A batch is some consecutive members of one shape. `chosen` gets one array [places, members] for each batch.
+        # The empty first one lets `concatenate` work without a batch.
         chosen = [np.zeros((len(places), 0), np.intp)]
-        refusals = np.zeros(len(places), np.int64)
+        refused_so_far = np.zeros(len(places), np.int64)
         unexplained = np.ones((len(shapes.distinct), len(places)), np.bool_)
         for batch in grid.batches(shapes.of_member):
             shape = shapes.of_member[batch.start]
@@ -145,14 +148,14 @@ class MixedEvaluator(DomainEvaluator):
             chosen.append(rows_of_batch)
             if rows_of_batch.min() > NO_ROW:  # NO_ROW is smaller than every row
                 continue  # the whole batch fits in every place
-            refused = (rows_of_batch == NO_ROW).sum(axis=1)
+            refused_in_batch = (rows_of_batch == NO_ROW).sum(axis=1)  # a count for each place
             # Explain a shape's first refusal in a place, unless that place had already failed.
-            needs_explanation = (refused > 0) & (refusals <= subject.slack) & unexplained[shape]
+            needs_explanation = (refused_in_batch > 0) & (refused_so_far <= subject.slack) & unexplained[shape]
             for place_index in np.flatnonzero(needs_explanation).tolist():
                 unexplained[shape, place_index] = False
                 await self._explain(places[place_index], shape)
-            refusals += refused
-            if refusals.min() > subject.slack:
+            refused_so_far += refused_in_batch
+            if refused_so_far.min() > subject.slack:
                 break
         self._chosen.update(zip(places, np.concatenate(chosen, axis=1), strict=True))
 
@@ -182,11 +185,12 @@ class MixedEvaluator(DomainEvaluator):
         fits = self._tried(place) != NO_ROW
         refused = np.flatnonzero(~fits)
         first_refusal = tuple(  # empty if every member fits
-            Refused(leaf.pending[index], self._explanations[place][self._shapes[index]])
+            Refused(leaf.pending[index], self._explanations[place][self._shape_of_member[index]])
             for index in refused[:1].tolist()
         )
         load = Load()
-        shapes_of_fitting = self._shapes[: len(fits)][fits]
+        shapes_of_tried = self._shape_of_member[: len(fits)]  # `fits` ends at the last member that was tried
+        shapes_of_fitting = shapes_of_tried[fits]
         for shape, count in enumerate(np.bincount(shapes_of_fitting).tolist()):
             if count:
                 load.add(subject.context, subject.shapes.distinct[shape].cycle.item, count)

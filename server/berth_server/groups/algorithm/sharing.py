@@ -20,11 +20,18 @@ from berth_server.objects.assumptions import Assumptions, ClaimKey
 from berth_server.objects.item import Item
 
 STEPS: Final = 2000
-"""The limit on the members that all retries together evaluate. Two are added for each member of the group."""
+"""The base of the retries' budget. A step is the evaluation of one member in one retry.
+
+The budget grows with the group: all retries of a group of 100 pending members share STEPS + 2 * 100 steps.
+"""
 
 
 async def fill_sharing(context: PlacementContext, leaf: Leaf, region: Region, explain: Explain) -> Filled:
-    """Like `filling.fill`, with the retries. If all retries fail, the result is that of the first try."""
+    """Like `filling.fill`, with the retries. If all retries fail, the result is that of the first try.
+
+    If the group reaches its minimum, `context.trial` holds the returned placements. Otherwise it may not: the first
+    try is undone as soon as a retry is considered.
+    """
     mark = context.trial.mark()
     first_try = await fill(context, leaf, region, explain)
     if first_try.prospect is Prospect.ENOUGH:
@@ -33,18 +40,20 @@ async def fill_sharing(context: PlacementContext, leaf: Leaf, region: Region, ex
         return first_try  # the group has too few members, which no other choice can change
     if not any(member.assumed for member in first_try.placed):
         return first_try  # no member has chosen a volume or a device
-    context.trial.undo(mark)
+    context.trial.undo(mark)  # from here on, the trial holds nothing of `first_try`
     # A claim is shared if a member that was refused would use it too. Evaluating that member alone reveals its claims.
     refused = first_try.refused[0].item
-    best_for_refused = _best_first(context, refused, region)[:1]  # empty if it fits nowhere even alone
-    shared = {assumption.claim for uid in best_for_refused for assumption in _assumed(context, refused, uid)}
+    candidates_of_refused = _best_first(context, refused, region)
+    if not candidates_of_refused:
+        return first_try  # the refused member fits nowhere even alone
+    shared = {assumption.claim for assumption in _assumed(context, refused, candidates_of_refused[0])}
     chooser = next((member for member in first_try.placed if _choice(member.assumed, shared)), None)
     if chooser is None:
-        return first_try
+        return first_try  # no placed member shares a claim with the refused one
     # The chooser goes first, so that its candidate decides the claim. Candidates that give the same choice are skipped.
     reordered = replace(leaf, pending=(chooser.item, *(item for item in leaf.pending if item is not chooser.item)))
     tried = {(), _choice(chooser.assumed, shared)}  # () is the choice on a candidate where the chooser no longer fits
-    steps = STEPS + 2 * len(leaf.pending)
+    steps_left = STEPS + 2 * len(leaf.pending)
     for uid in _best_first(context, chooser.item, region):
         await context.pause()
         choice = _choice(_assumed(context, chooser.item, uid), shared)
@@ -55,10 +64,10 @@ async def fill_sharing(context: PlacementContext, leaf: Leaf, region: Region, ex
         if filled.prospect is Prospect.ENOUGH:
             return filled
         context.trial.undo(mark)
-        steps -= len(filled.placed) + len(filled.refused)
-        if steps < 0:
+        steps_left -= len(filled.placed) + len(filled.refused)
+        if steps_left < 0:
             break
-    return first_try
+    return first_try  # every retry has failed and is undone
 
 
 def _best_first(context: PlacementContext, item: Item, region: Region) -> list[str]:

@@ -38,7 +38,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
 from berth_server.placement.cycle.evaluation import RESERVED, Evaluation
-from berth_server.placement.cycle.left_to_callers import caller_wait, is_left_to_caller
+from berth_server.placement.cycle.left_to_callers import is_left_to_caller, why_left_to_caller
 from berth_server.placement.cycle.nearest_miss import with_nearest_miss
 from berth_server.placement.cycle.rows import best_rows, candidate_at, rejection_at
 from berth_server.placement.queueing.pending_rows import shown_row
@@ -177,7 +177,7 @@ class Explainer:
             groups.get(key),
         ]
         # With `only_present`, a caller that is between two calls does not count as waiting in line.
-        for_caller = caller_wait(self._reader, list(filter(None, labelled)), only_present=True)
+        for_caller = why_left_to_caller(self._reader, list(filter(None, labelled)), only_present=True)
         return for_caller or self._queue.wait_of(key)
 
     async def _queue_place(self, item: Item) -> QueuePlace | None:

@@ -6,8 +6,9 @@ The checks run in this order:
 2. The Pod's scheduler. A Pod is "ours" if this server schedules it: see `Ownership`.
 3. Scheduling gates, and membership of a group. A member is placed only together with its group.
 
-`needs_of` returns a Pod's parsed spec. `routing_of` returns its scheduler, its gates and what Berth reads of its
-status. `PodEligibility` also answers the other questions of `KindEligibility`.
+`needs_of` returns a Pod's parsed spec. `routing_of` returns its `Item.status`: its scheduler, its gates and what Berth
+reads of its status. Despite the name, that is not the *routing policy*, which gives new Pods a scheduler (`Router`).
+`PodEligibility` also answers the other questions of `KindEligibility`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -117,6 +118,7 @@ class PodEligibility(KindEligibility):
 
     @override
     def is_ours(self, item: Item) -> bool:
+        """Whether `Ownership` selects the Pod, by its scheduler name and its label `runtime`."""
         return _not_ours(item, self._ownership) is None
 
     @override
@@ -133,8 +135,8 @@ class PodEligibility(KindEligibility):
     def is_independent(self, item: Item) -> bool:
         """Whether the Pod's place stays valid wherever later Pods go.
 
-        A required affinity term may be waived only while no other Pod matches it, and a later Pod can increase a
-        domain's skew.
+        Two rules make it depend on them. A required affinity term is waived for the first Pod that matches it, so a
+        later match elsewhere can end the waiver. And a later Pod can raise the skew of a spread constraint.
         """
         needs = needs_of(item)
         return not (needs.affinities.required or needs.spreads)
@@ -142,8 +144,9 @@ class PodEligibility(KindEligibility):
     @override
     def shares(self, item: Item) -> Sequence[Share]:
         """Return the Pod's cpu and memory as NodeResourcesFit scores them, with defaults for missing requests."""
-        cpu, memory = needs_of(item).asked.assumed
-        return Share(CPU, ASSUMED_CPU, cpu), Share(MEMORY, ASSUMED_MEMORY, memory)
+        millicores, memory_bytes = needs_of(item).asked.assumed
+        # ASSUMED_CPU and ASSUMED_MEMORY name the tallies in which a Node sums these amounts for its Pods.
+        return Share(CPU, ASSUMED_CPU, millicores), Share(MEMORY, ASSUMED_MEMORY, memory_bytes)
 
     @override
     def caveats(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
@@ -200,9 +203,10 @@ def is_rejected_by_kubelet(before: Item, after: Item) -> bool:
     """Whether an update shows that a kubelet has refused a Pod of this server, with a reason such as OutOfcpu."""
     if after.kind != POD:
         return False
-    routing = routing_of(after)
+    status = routing_of(after)
+    names_this_server = status.is_ours  # recorded in the Pod, so no `Ownership` is needed
     # A Pod that was running already has been evicted by its kubelet, not refused.
-    return routing.is_ours and routing.failed_by_node and before.phase in ("", "Pending")
+    return names_this_server and status.failed_by_node and before.phase in ("", "Pending")
 
 
 def with_ownership(item: Item, ownership: Ownership) -> Item:
@@ -227,22 +231,22 @@ def with_routing(copy: Item, ownership: Ownership) -> Item:
     needs = replace(needs_of(copy), scheduler_name=scheduler)
     if copy.declaration is not None:
         needs = replace(needs, caveats=(*needs.caveats, "Gang (it forms only when its Pods are created again)"))
-    routing = replace(routing_of(copy), scheduler=scheduler, is_ours=True)
-    return with_ownership(replace(copy, spec=needs, status=routing), ownership)
+    status = replace(routing_of(copy), scheduler=scheduler, is_ours=True)
+    return with_ownership(replace(copy, spec=needs, status=status), ownership)
 
 
 def _not_ours(item: Item, ownership: Ownership) -> Ineligible | None:
     """Return why this server is not the Pod's scheduler, or None if it is."""
-    routing = routing_of(item)
+    status = routing_of(item)
     # A server that only reads Pods has no scheduler name. A Pod that names a non-default scheduler may still be meant
     # for this server, so the message points to the configuration.
-    if not ownership.schedulers and routing.scheduler != "default-scheduler":
-        detail = f"it names scheduler {routing.scheduler}, and this server only reads Pods (see kinds.pod)"
+    if not ownership.schedulers and status.scheduler != "default-scheduler":
+        detail = f"it names scheduler {status.scheduler}, and this server only reads Pods (see kinds.pod)"
         return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail)
-    if routing.scheduler not in ownership.schedulers:
-        detail = f"it is left to {routing.scheduler}, the scheduler in its spec.schedulerName"
-        return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail, scheduler=routing.scheduler)
-    if routing.is_runtime and not ownership.runtime_pods:
+    if status.scheduler not in ownership.schedulers:
+        detail = f"it is left to {status.scheduler}, the scheduler in its spec.schedulerName"
+        return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail, scheduler=status.scheduler)
+    if status.is_runtime and not ownership.runtime_pods:
         detail = "this server does not schedule Pods with the label runtime (see kinds.pod in its configuration)"
         return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail)
     return None
@@ -254,17 +258,17 @@ def _awaits_claims(item: Item) -> bool:
     An attempt before that would mark the Pod as Unschedulable, which alerts autoscalers.
     """
     entries = needs_of(item).resource_claims
-    routing = routing_of(item)
-    if not entries or not routing.allocates:
+    status = routing_of(item)
+    if not entries or not status.allocates:
         return False  # this server allocates no devices for the Pod
     if item.group is not None:
         return False  # a member is queued with its group, whose claims it may share
     # `made_claims` has the entries for which the Pod's status names the created claim.
-    return any(entry.template and entry.name not in dict(routing.made_claims) for entry in entries)
+    return any(entry.template and entry.name not in dict(status.made_claims) for entry in entries)
 
 
 def _gated(item: Item) -> Ineligible | None:
-    gates = routing_of(item).gates
+    gates = routing_of(item).gates  # the same names as `item.gates`, which is empty unless the Pod is pending
     if not gates:
         return None
     return Ineligible(IneligibleReason.SCHEDULING_GATED, detail=f"spec.schedulingGates has {', '.join(gates)}")

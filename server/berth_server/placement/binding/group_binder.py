@@ -28,13 +28,13 @@ from berth_server.placement.binding.binder import Binder
 from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.left_to_callers import caller_wait
+from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.groups.holds import GroupHolds, reserved_by_other, taken_by_other_run
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.writes.dispatcher import AT_ONCE, Dispatcher
 from berth_server.state.reservations import End, Reservation, Reservations
 
-TURN_SECONDS: Final = 300.0
+_AWAIT_WRITE_SECONDS: Final = 300.0
 """How long a member stays reserved while it waits for its write to be sent."""
 
 
@@ -74,36 +74,44 @@ class GroupBinder:
         self._attempts.of(request.attempt_id, None if root is None else root.uid)  # raises if the attempt is over
         if root is None:
             raise nothing_held(request)
+        is_from_driver = bool(request.attempt_id)  # only a driver's calls belong to an attempt
+        # `held` is the hold that is not committed yet, and `binding` the tree's newest task. Either may be missing.
         held = self._reservations.of_group(root.uid)
         binding = next((ongoing for ongoing in reversed(self._bindings) if ongoing.held[0].group == root.uid), None)
         # A request may name the tree by a member. If gang runs overlap in one PodGroup, that also selects the run.
         member = self._trees.member(request.what)
-        if self._holds.is_of_other_run(held or (binding.held if binding else ()), member):
+        being_bound = binding.held if binding else ()
+        newest_hold = held or being_bound
+        if self._holds.is_of_other_run(newest_hold, member):
             raise taken_by_other_run(root)
         # Only a hold that no task is binding needs a task. Otherwise the call is a repeat, and joins the earlier task.
-        needs_task = held and (binding is None or held[0] not in binding.held)
+        needs_task = held and held[0] not in being_bound
         if needs_task:
             own_hold = self._holds.own(root, request.owner)  # raises if the hold is another owner's
             binding = self._begin(root, own_hold, request.attempt_id)
-        if binding is None:
+        if binding is None:  # there is neither a hold nor a task
             return await self._already_bound(root, request)
         if binding.held[0].owner != request.owner:
             raise reserved_by_other(root)
-        if binding.in_background and request.attempt_id:
+        if binding.in_background and is_from_driver:
             # A driver must go on with other keys. The task continues without it.
             raise waiting_for_claims(root.title)
         result = await asyncio.shield(binding.task)
         if isinstance(result, PlacementError):
             raise result
-        return result if request.attempt_id else self._with_unbound(root, result, request.owner)
+        return result if is_from_driver else self._with_unbound(root, result, request.owner)
 
     def _with_unbound(self, root: Group, result: BindGroupResult, owner: str) -> BindGroupResult:
         """Add the members whose write an earlier call left unsettled. Without them, the gang would look complete."""
         listed = {member.item.uid for member in result.members}
-        others = [held for held in self._holds.unbound(root) if held.owner == owner and held.item.uid not in listed]
+        others = [
+            reservation
+            for reservation in self._holds.unbound(root)
+            if reservation.owner == owner and reservation.item.uid not in listed
+        ]
         # KEPT in the metadata says that the member's reservation stays.
         failure = Failure(Reason.BIND_IN_PROGRESS, "it is not bound yet: call BindGroup again.", {KEPT: "true"})
-        return BindGroupResult([*result.members, *(_member(held.item, failure) for held in others)])
+        return BindGroupResult([*result.members, *(_member(reservation.item, failure) for reservation in others)])
 
     def _begin(self, root: Group, held: Sequence[Reservation], attempt_id: str) -> _Binding:
         """Start the task that binds a hold."""
@@ -112,8 +120,8 @@ class GroupBinder:
             task = self._pre_binder.start(held, self._pre_bound(root, held), attempt_id, name)
             binding = _Binding(held, task, in_background=True)
         elif held[0].checked_generation == self._reader.state.generation and not self._must_store(root, held):
-            # Nothing has changed since the decision, so commit without a recheck. By the time a task starts, the state
-            # may have changed, and the hold would need a costly recheck.
+            # Nothing has changed since the decision, so the hold needs no recheck. Commit here and not in the task:
+            # the task starts later, when a change of the state could have made the costly recheck necessary.
             binding = _Binding(held, asyncio.create_task(self._bind_all(self._commit(root)), name=name))
         else:
             binding = _Binding(held, asyncio.create_task(self._checked(root, held), name=name))
@@ -131,12 +139,12 @@ class GroupBinder:
         if not held[0].is_callers:
             return False
         groups_and_members: list[Group | Item] = [*self._trees.below(root), *(member.item for member in held)]
-        # `caller_wait` returns a Wait if the label `berth.dev/placed-by` keeps the driver from trying the tree.
-        return caller_wait(self._reader, groups_and_members) is not None
+        # The label `berth.dev/placed-by` leaves a tree to its caller, and keeps the driver from trying it.
+        return why_left_to_caller(self._reader, groups_and_members) is not None
 
     def _commit(self, root: Group) -> list[Reservation]:
         """Return the tree's reservations for binding. From here on, the end of one no longer ends the others."""
-        return self._reservations.commit(root.uid, self._reader.clock.monotonic() + TURN_SECONDS)
+        return self._reservations.commit(root.uid, self._reader.clock.monotonic() + _AWAIT_WRITE_SECONDS)
 
     async def _pre_bound(self, root: Group, held: Sequence[Reservation]) -> BindGroupResult | PlacementError:
         """Run PreBind for all members, then bind those for which it succeeded."""
@@ -186,7 +194,7 @@ class GroupBinder:
         if self._must_store(root, held):
             # Storing takes a write for each member, and the hold must not expire meanwhile.
             for member in self._reservations.of_group(root.uid):
-                self._reservations.renew(member, self._reader.clock.monotonic() + TURN_SECONDS)
+                self._reservations.renew(member, self._reader.clock.monotonic() + _AWAIT_WRITE_SECONDS)
             await self.store(held)
         try:
             await self._holds.confirm(root, held, stage="bind")
@@ -211,12 +219,12 @@ class GroupBinder:
             self._attempts.extend(reservation.attempt_id, self._reader.clock.monotonic())
             await pause()
 
-    async def _bind_member(self, held: Reservation, attempt_id: str = "") -> MemberBound:
+    async def _bind_member(self, reservation: Reservation, attempt_id: str = "") -> MemberBound:
         try:
-            bound = await self._binder.bind(BindRequest(held.id, held.owner, attempt_id), with_group=True)
+            bound = await self._binder.bind(BindRequest(reservation.id, reservation.owner, attempt_id), with_group=True)
         except PlacementError as error:
-            return _member(held.item, Failure.of(error))
-        return _member(held.item, bound)
+            return _member(reservation.item, Failure.of(error))
+        return _member(reservation.item, bound)
 
     async def _already_bound(self, root: Group, request: BindGroupRequest) -> BindGroupResult:
         """Answer a repeated call after the hold was bound. Raises PlacementError if the tree is below its minimum."""

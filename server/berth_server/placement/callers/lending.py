@@ -24,7 +24,7 @@ from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.cycle.left_to_callers import caller_wait
+from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import Reservation
 from berth_server.state.trial import Trial
@@ -92,12 +92,12 @@ class Lending:
             if not isinstance(ready, ReadyTree):
                 return None  # the tree is incomplete or invalid
             members = [member for leaf in leaves(ready.tree) for member in leaf.pending]
-            # `caller_wait` returns a Wait if the driver must leave the key to a caller that is not waiting in line.
-            return None if caller_wait(reader, [*ready.objects.values(), *members]) else ready.tree
+            # The driver must leave the key alone if it is left to a caller that is not waiting in line.
+            return None if why_left_to_caller(reader, [*ready.objects.values(), *members]) else ready.tree
         item = reader.state.items.get(uid)
         if item is None or uid in reader.state.reserved:
             return None  # it needs no place
-        if reader.ineligibility(item) or caller_wait(reader, [item]):
+        if reader.ineligibility(item) or why_left_to_caller(reader, [item]):
             return None  # the driver may not place it now
         # A single item is evaluated as a group of one.
         return Leaf(item.name, minimum=1, pending=(item,))

@@ -3,7 +3,7 @@
 The label says that a controller, the *caller*, places the item through the API. The cycles of items and of trees use
 these functions. The result depends on the caller's turn in the queue (see `context.waiters`):
 
-- No caller waits: the attempt leaves the key alone. See `caller_wait`.
+- No caller waits: the attempt leaves the key alone. See `why_left_to_caller`.
 - A caller has a call open: the attempt reserves for that caller, and binds nothing. See `handed_to`.
 - The caller is between two calls: the attempt only keeps the places until it is back. See `kept_for_expected`.
 """
@@ -38,7 +38,7 @@ def placers_of(subjects: Sequence[Item | Group]) -> list[str]:
     return [subject.labels[PLACED_BY] for subject in subjects if PLACED_BY in subject.labels]
 
 
-def caller_wait(reader: Reader, subjects: Sequence[Item | Group], *, only_present: bool = False) -> Wait | None:
+def why_left_to_caller(reader: Reader, subjects: Sequence[Item | Group], *, only_present: bool = False) -> Wait | None:
     """Return the wait of a key that the driver must leave to a caller, or None if the driver may try the key.
 
     `subjects` is one item, or the groups and waiting members of a tree. The driver may try a key that has no label, or
@@ -61,7 +61,7 @@ def caller_wait(reader: Reader, subjects: Sequence[Item | Group], *, only_presen
 
 
 def is_left_to_caller(wait: Wait | None) -> bool:
-    """Whether this is a result of `caller_wait`."""
+    """Whether this is a result of `why_left_to_caller`."""
     return wait is not None and WAITING_FOR_CALLER in wait.reasons
 
 

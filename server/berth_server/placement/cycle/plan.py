@@ -41,11 +41,11 @@ from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
 from berth_server.placement.cycle.evaluation import MEMBER_OF_GROUP, Evaluation, unschedulable, verdict_of_settled
 from berth_server.placement.cycle.left_to_callers import (
-    caller_wait,
     handed_to,
     kept_for_expected,
     left_alone,
     over_quota,
+    why_left_to_caller,
 )
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest
@@ -194,7 +194,7 @@ class Planner:
             return self._ineligible(cycle, why)
         if held := self._reservations.of_item(item.uid):
             return self._already_reserved(cycle, held, request)
-        if request.attempt_id and (wait := caller_wait(self._reader, [item])):
+        if request.attempt_id and (wait := why_left_to_caller(self._reader, [item])):
             return left_alone(item.title, wait)
         # The item may have a constraint that Berth cannot evaluate.
         if why := unjudged(self._reader.kind(item), item, cycle.view, cycle.profile):

@@ -41,12 +41,12 @@ from berth_server.placement.cycle.left_to_callers import (
     PARTLY_BOUND,
     RESERVED_RETRY_SECONDS,
     WAITING_FOR_CALLER,
-    caller_wait,
     handed_to,
     is_left_to_caller,
     kept_for_expected,
     left_alone,
     over_quota,
+    why_left_to_caller,
 )
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
@@ -293,7 +293,7 @@ class GroupPlacer:
 
     def _left_alone(self, ready: ReadyTree) -> _Result | None:
         """Return a refusal if a label leaves the tree to a caller, and no caller waits in line for it. Else None."""
-        wait = caller_wait(self._reader, [*ready.objects.values(), *_pending(ready)])
+        wait = why_left_to_caller(self._reader, [*ready.objects.values(), *_pending(ready)])
         return None if wait is None else left_alone(ready.objects[ready.tree.uid].title, wait)
 
     async def _for_caller(self, decision: GroupDecision, plan: PlanGroupResult, pause: Pause) -> _Result | None:

@@ -32,7 +32,7 @@ from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.cycle.left_to_callers import caller_wait
+from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.preemption.actuator import DID_NOT_FIT, Actuator
@@ -198,7 +198,7 @@ class DefaultPreemption(PostFilter):
         If it is left to a caller, that caller must be waiting now.
         """
         groups = () if isinstance(preemptor, Item) else preemptor.objects.values()
-        return not caller_wait(self._reader, [*groups, *pending_of(preemptor)], only_present=True)
+        return not why_left_to_caller(self._reader, [*groups, *pending_of(preemptor)], only_present=True)
 
     async def _waits(self, request: PostFilterRequest) -> _PreemptionWait | None:
         """Return the wait of a preemptor whose place is still being freed, or None if it must plan."""

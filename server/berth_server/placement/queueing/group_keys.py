@@ -45,7 +45,7 @@ from berth_server.objects.item import PLACED_BY, Item, Stage, is_waiting
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Deadlines, Timers
-from berth_server.placement.cycle.left_to_callers import caller_wait
+from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.unschedulable import Signature
@@ -369,7 +369,7 @@ class GroupKeys:
             return None  # the tree is gone or invalid
         if any(item.uid in self._delays for item in waiting):
             return None  # a member is in its retry delay
-        left_to_caller = caller_wait(self._reader, [*below(self._reader.state, top), *waiting])
+        left_to_caller = why_left_to_caller(self._reader, [*below(self._reader.state, top), *waiting])
         return None if left_to_caller else signature(self._reader, top, waiting)
 
     def retry_now(self, uid: str) -> None:

@@ -8,7 +8,7 @@ from berth_server.framework.profile import merged_hints
 from berth_server.objects.changes import ChangeKind
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.cycle.left_to_callers import caller_wait
+from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.groups.rejections import HINTS
 from berth_server.placement.queueing.event_handlers import EventHandlers
 from berth_server.placement.queueing.group_keys import GroupKeys
@@ -60,7 +60,7 @@ class QueueingParts:
                 return None  # its verdict depends on its own group or nomination
             if self._reader.kind(item).eligibility.settled(item):
                 return None  # it cannot be scheduled until it changes, whatever the filters say
-            is_left_to_caller = caller_wait(self._reader, [item])
+            is_left_to_caller = why_left_to_caller(self._reader, [item])
             return None if is_left_to_caller else self._reader.signature(item)
         except PluginError:
             return None  # its attempt reports the error

@@ -14,7 +14,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.placement.cycle.left_to_callers import caller_wait
+from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.cycle.warm_ups import WarmUps
 from berth_server.queue.pending import PendingQueue
 
@@ -65,7 +65,7 @@ class Sweeper:
             return False  # its device selectors are too slow to evaluate now
         if self._reader.ineligibility(item) is not None:
             return False
-        if caller_wait(self._reader, [item]):
+        if why_left_to_caller(self._reader, [item]):
             return False  # a label leaves the item to a caller
         evaluation = Evaluation(self._reader, self._reader.new_cycle(item), engine=self._reader.engine("", item.kind))
         try:

@@ -12,7 +12,7 @@ from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.left_to_callers import caller_wait
+from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.groups.trees import Trees
 from berth_server.queue.key import QueueKey
 
@@ -29,9 +29,10 @@ class Owner(Frozen):
 
     @property
     def is_gang(self) -> bool:
-        """Whether several more members must start together, so the owner may wait with a part of its capacity free.
+        """Whether the owner needs two or more further members to start together.
 
-        That is not so for an elastic job that runs with its minimum: each further member starts on its own.
+        Such an owner may still wait when there is room for some of its members. An elastic job that runs with its
+        minimum is no gang in this sense, because each further member starts on its own.
         """
         return _needs_several(self.tree)
 
@@ -77,9 +78,9 @@ class Owners:
         return all_wait and self._is_wanted(owner)
 
     def _is_wanted(self, owner: Owner) -> bool:
-        """Whether the driver would place the owner. If it is left to a caller, that caller must be waiting in line."""
+        """Whether the driver may try the owner: it is not left to a caller, or that caller is waiting in line."""
         groups = self._trees.below(owner.subject) if isinstance(owner.subject, Group) else ()
-        return not caller_wait(self._reader, [*groups, *owner.members])
+        return why_left_to_caller(self._reader, [*groups, *owner.members]) is None
 
 
 def _needs_several(tree: Tree) -> bool:

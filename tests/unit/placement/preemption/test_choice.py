@@ -138,4 +138,4 @@ async def test_the_index_leaves_out_earlier_victims_until_they_are_spared():
         index = await occupants(
             Units(state, 9, VictimRules(in_flight=InFlight(evicting))), state.view(victim).pool, ["cpu"], pause
         )
-        assert set(index.priorities) == priorities
+        assert set(index.count_by_priority) == priorities

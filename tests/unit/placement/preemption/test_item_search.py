@@ -171,7 +171,7 @@ async def test_the_index_follows_nodes_pods_and_budgets(seed):
         units = Units(state, 9, VictimRules(in_flight=InFlight(spent={(f"budget/ns/{rng.choice(APPS)}", 1): 1})))
         index = await occupants(units, pool, ["cpu"], world.context().pause)
         priorities, protected, (cpus,) = index.slots(np.arange(len(pool)), ["cpu"])
-        assert sorted(index.priorities.elements()) == sorted(priorities[priorities < 9])
+        assert sorted(index.count_by_priority.elements()) == sorted(priorities[priorities < 9])
         for row, node in enumerate(pool.columns().uids):
             slots = zip(priorities[:, row], protected[:, row], cpus[:, row], strict=True)
             want = [

@@ -180,8 +180,10 @@ def build_pool(
     parts: list[tuple[Reach, list[DeviceSpec], SliceSpec]] = []
     for slice_spec in current:
         if slice_spec.per_device_node_selection:
+            # Each device selects its own Nodes, so it is a part by itself, and its own reach.
             parts.extend((device, [device], slice_spec) for device in slice_spec.devices or ())
         else:
+            # The slice selects the Nodes for all its devices, so it is their reach.
             parts.append((slice_spec, slice_spec.devices or [], slice_spec))
     # A pool with a problem keeps its reach, so that the search on those Nodes can report the problem.
     unusable = tuple((reach, ()) for reach, _, _ in parts)
@@ -262,8 +264,10 @@ def _extent(pool: DevicePool) -> Extent:
 
 
 def _list_items(device: Properties) -> int:
-    """Count the values in the device's list attributes. Only a list is not an instance of its recorded type."""
-    return sum(len(items_of(value)) for _, kind, value in device.attributes if not isinstance(value, kind))
+    """Count the values in the device's list attributes."""
+    # A list is recorded with the type of its items: (1, 2) with `int`. Only a single value is of its recorded type.
+    lists = (value for _, item_type, value in device.attributes if not isinstance(value, item_type))
+    return sum(len(items_of(value)) for value in lists)
 
 
 def _validate(pool: DevicePool, sets: list[CounterSet]) -> None:
@@ -275,7 +279,8 @@ def _validate(pool: DevicePool, sets: list[CounterSet]) -> None:
         if len(set(names)) < len(names):
             raise ValueError(f"two of its {what}s are named {next(name for name in names if names.count(name) > 1)}")
     for device in pool.devices():
-        for counter in device.counters.keys() - pool.counters.keys():
+        if unknown := device.counters.keys() - pool.counters.keys():
+            counter = next(iter(unknown))  # (the name of its set, its own name)
             raise ValueError(f"device {device.spec.name} consumes the unknown counter {'/'.join(counter)}")
 
 
@@ -286,6 +291,8 @@ def _device(
     driver = slice_spec.driver
     identity = (driver, slice_spec.pool.name, spec.name)
     values = {qualified(name, driver): _attribute(value) for name, value in (spec.attributes or {}).items()}
+    # Each attribute is (full name, type, value), and a list has the type of its first item. A value of None has a type
+    # that Berth does not know.
     attributes = tuple((name, type(items_of(value)[0]), value) for name, value in values.items() if value is not None)
     capacity = {qualified(name, driver): _capacity(name, value) for name, value in (spec.capacity or {}).items()}
     totals = tuple((name, amount.total) for name, amount in capacity.items())

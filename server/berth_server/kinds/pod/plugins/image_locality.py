@@ -30,9 +30,8 @@ class ImageLocality(IncrementalScore):
     NAME: ClassVar[str] = "ImageLocality"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     DEFAULT_WEIGHT: ClassVar[int] = 1
-    # The scores do not depend on resource usage (FIXED), and need no scaling to 0..100 (SCALED).
-    FIXED: ClassVar[bool] = True
-    SCALED: ClassVar[bool] = False
+    FIXED: ClassVar[bool] = True  # the scores do not depend on resource usage
+    SCALED: ClassVar[bool] = False  # a Node's score is final: it is not scaled by the scores of other Nodes
 
     @override
     def prepare(self, item: Item, view: View) -> Int64s | None:
@@ -43,12 +42,12 @@ class ImageLocality(IncrementalScore):
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Return the images."""
+        """Return the names of the Pod's images, because Pods with the same images get the same scores."""
         return needs_of(item).images
 
     @override
     def score(self, prepared: Int64s, view: View, rows: Rows | slice) -> Int64s:
-        """Return the score."""
+        """Return the scores of `rows`, which `prepare` has computed. The framework calls them keys."""
         return prepared[rows]
 
     @override
@@ -58,11 +57,12 @@ class ImageLocality(IncrementalScore):
 
     @override
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
+        """Like `normalize`, for some of the keys. The bounds of all keys, `low` and `high`, are not needed."""
         return keys
 
     @override
     def raw(self, prepared: Int64s, view: View, row: int) -> int:
-        """Return the score."""
+        """Return the score of one row, for display."""
         return int(prepared[row])
 
 
@@ -70,11 +70,13 @@ def _scores(pool: Pool, wanted: Sequence[str]) -> Int64s | None:
     """Return each row's score for the images `wanted`, or None if no Node has any of them."""
     # Look up only these images, because an index of all images would be large. Each lookup is cached, because many
     # workloads share an image, such as that of a sidecar.
-    images = [pool.image_facet("holders", (name,), partial(_holders, pool.candidates(), name)) for name in wanted]
-    if not any(len(rows) for rows, _ in images):
+    holders_by_image = [
+        pool.image_facet("holders", (name,), partial(_holders, pool.candidates(), name)) for name in wanted
+    ]
+    if not any(len(rows) for rows, _ in holders_by_image):
         return None
     sums = np.zeros(len(pool.columns()), np.int64)
-    for rows, weighted_sizes in images:
+    for rows, weighted_sizes in holders_by_image:
         sums[rows] += weighted_sizes
     most = _MOST * len(wanted)
     # Integer division is slow, so skip the many Nodes that score 0.
@@ -86,6 +88,7 @@ def _scores(pool: Pool, wanted: Sequence[str]) -> Int64s | None:
 
 def _holders(nodes: Sequence[Candidate], name: str) -> tuple[Rows, Int64s]:
     """Return the rows that have an image, and its size on each times the fraction of all Nodes that have it."""
+    # `node.images` is the same map of name to size as `node.status.images`, but is empty where that is None.
     rows = [row for row, node in enumerate(nodes) if name in (node.status.images or ())]
     sizes = np.array([nodes[row].images[name] for row in rows], np.float64)
     fraction_of_nodes = len(rows) / max(len(nodes), 1)

@@ -27,7 +27,7 @@ from numpy.typing import NDArray
 
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
-from berth_server.placement.preemption.search.units import ITEM_LEVEL, Units, highest_whole, level_of
+from berth_server.placement.preemption.search.units import ITEM_LEVEL, Units, highest_group_evicted_whole, level_of
 from berth_server.state.cluster import ClusterState
 from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.selecting import BySelector
@@ -80,15 +80,18 @@ class _SpentBudgets:
         ended = {key: budget for key, budget in before.items() if now.get(key) != budget}
         begun = {key: budget for key, budget in now.items() if before.get(key) != budget}
         for key, budget in ended.items():
-            self._by_namespace[budget.target].remove(key)
-            if not self._by_namespace[budget.target]:
-                del self._by_namespace[budget.target]
+            namespace = budget.target  # a budget's `target` is its namespace
+            self._by_namespace[namespace].remove(key)
+            if not self._by_namespace[namespace]:
+                del self._by_namespace[namespace]
         for key, budget in begun.items():
-            self._by_namespace.setdefault(budget.target, BySelector()).add(key, budget.selector)
+            namespace = budget.target
+            self._by_namespace.setdefault(namespace, BySelector()).add(key, budget.selector)
         candidates: set[str] = set()
         for budget in (*ended.values(), *begun.values()):
-            if targets := units.state.occupancy.targets.get((kind, budget.target)):
-                candidates.update(*targets.selected(budget.selector))
+            namespace = budget.target
+            if placed_in_namespace := units.state.occupancy.targets.get((kind, namespace)):
+                candidates.update(*placed_in_namespace.selected(budget.selector))
         return candidates
 
     def cover(self, item: Item | None) -> bool:
@@ -105,7 +108,7 @@ class Occupants:
 
     def __init__(self, columns: Columns) -> None:
         self.columns = columns
-        self.priorities: Counter[int] = Counter()
+        self.count_by_priority: Counter[int] = Counter()
         """The number of items of each priority."""
         self.terminating: dict[int, list[Item]] = {}
         """The terminating items by row. They have no slot."""
@@ -114,13 +117,13 @@ class Occupants:
         self._position: int | None = None
         """The position in the pool's log of changes up to which the index is current. None before the first refresh."""
         self._stale = set(range(len(columns)))
-        """The rows that must be read again."""
+        """The rows whose items may have changed. `_read` rewrites such a row only if they differ from `_items`."""
         self._items: list[list[Item]] = [[] for _ in columns.uids]
         """All items of each row, as they were last read."""
         self._groups: dict[tuple[str, str], tuple[_GroupRank | None, set[int]]] = {}
         """For each PodGroup with a member here, by (namespace, name): its rank (None if missing) and its rows."""
         self._groups_version = -1
-        self._priority = np.full((0, len(columns)), _EMPTY, np.int64)
+        self._slot_priority = np.full((0, len(columns)), _EMPTY, np.int64)
         """The priority of the item in each slot, indexed by [slot, row]."""
         self._level = np.zeros((0, len(columns)), np.int8)
         """The `Unit.level` of the item in each slot."""
@@ -151,7 +154,7 @@ class Occupants:
         def renumbered(rows: set[int]) -> set[int]:
             return {moved[row] for row in rows if row in moved}
 
-        self._priority = rearranged(old._priority, _EMPTY)
+        self._slot_priority = rearranged(old._slot_priority, _EMPTY)
         self._level = rearranged(old._level)
         self._protected = rearranged(old._protected)
         self._sums = {resource: rearranged(table) for resource, table in old._sums.items()}
@@ -159,7 +162,7 @@ class Occupants:
         for source, target in moved.items():
             self._items[target] = old._items[source]
             self._uids[target] = old._uids[source]
-        self.priorities = Counter(self._priority[self._priority != _EMPTY].tolist())
+        self.count_by_priority = Counter(self._slot_priority[self._slot_priority != _EMPTY].tolist())
         self.terminating = {moved[row]: items for row, items in old.terminating.items() if row in moved}
         self._groups = {key: (rank, renumbered(rows)) for key, (rank, rows) in old._groups.items()}
         self._evicting = old._evicting
@@ -171,25 +174,25 @@ class Occupants:
         state = units.state
         everything = range(len(self.columns))
         row_of = self.columns.row_of_uid
-        # 1. Find the outdated rows: by earlier victims, changed items, newly needed resources and changed groups.
+        # 1. Find the stale rows: by earlier victims, changed items, newly needed resources and changed groups.
         # `^` gives the items that have become victims, or stopped being victims, since the last refresh.
         for uid in self._evicting ^ units.rules.in_flight.evicting:
-            self._outdate(row_of[candidate] for candidate in state.occupancy.where(uid) if candidate in row_of)
+            self._force_rewrite(row_of[candidate] for candidate in state.occupancy.where(uid) if candidate in row_of)
         self._evicting = units.rules.in_flight.evicting
         changed = None if self._position is None else pool.changed_since(self._position)
         self._position = pool.position()
         self._stale.update(everything if changed is None else changed)
         for resource in set(resources) - self._sums.keys():
-            shape = (len(self._priority) + 1, len(self.columns))
+            shape = (len(self._slot_priority) + 1, len(self.columns))
             self._sums[resource] = np.zeros(shape)
             self._largest[resource] = np.zeros(shape)
-            self._outdate(everything)
+            self._force_rewrite(everything)
         groups_to_check = [] if self._groups_version == state.groups.version else list(self._groups.items())
         self._groups_version = state.groups.version
         for key, (rank, rows) in groups_to_check:
             if _rank_of(state, key) != rank:
                 del self._groups[key]
-                self._outdate(rows)
+                self._force_rewrite(rows)
         # 2. Find the rows on which only the protection by budgets may have changed.
         self._protection_stale.update(row_of[uid] for uid in self._spent.update(units, pool.key.kind) if uid in row_of)
         # Whether a budget covers an item depends on the item's phase and readiness.
@@ -210,7 +213,7 @@ class Occupants:
         """Return the slots of some rows."""
         # The tables have running sums, so the difference of two slots is the request of one item.
         amounts = [np.diff(self._sums[resource].take(rows, axis=1), axis=0) for resource in resources]
-        return SlotTable(self._priority.take(rows, axis=1), self._protected.take(rows, axis=1), amounts)
+        return SlotTable(self._slot_priority.take(rows, axis=1), self._protected.take(rows, axis=1), amounts)
 
     def top_level(self) -> int:
         """Return the highest `Unit.level` of any item. It is 0 if all items can be evicted one by one."""
@@ -221,11 +224,11 @@ class Occupants:
 
         For level 0, that is the capacity that only the eviction of whole groups frees.
         """
-        slots, rows = np.nonzero((self._level > level) & (self._priority <= priority))
+        slot_numbers, rows = np.nonzero((self._level > level) & (self._slot_priority <= priority))
         totals = np.zeros((len(resources), len(self.columns)))
         for line, resource in enumerate(resources):
             sums = self._sums[resource]
-            totals[line] = np.bincount(rows, sums[slots + 1, rows] - sums[slots, rows], len(self.columns))
+            totals[line] = np.bincount(rows, sums[slot_numbers + 1, rows] - sums[slot_numbers, rows], len(self.columns))
         return totals
 
     def up_to(self, priority: int | Int64s, resources: Sequence[str]) -> tuple[Floats, Floats]:
@@ -234,18 +237,18 @@ class Occupants:
         `priority` is one for all rows, or one for each.
         """
         size = len(self.columns)
-        # Count the slots up to the priority on each row, and turn that into a flat index into the [slot, row] tables.
-        slots = (self._priority <= priority).sum(axis=0, dtype=np.int32) * size + np.arange(size)
-        sums = np.array([self._sums[resource].take(slots) for resource in resources])
-        largest = np.array([self._largest[resource].take(slots) for resource in resources])
+        slot_counts = (self._slot_priority <= priority).sum(axis=0, dtype=np.int32)  # for each row
+        cells = slot_counts * size + np.arange(size)  # the flat index of [slot count, row] in the tables
+        sums = np.array([self._sums[resource].take(cells) for resource in resources])
+        largest = np.array([self._largest[resource].take(cells) for resource in resources])
         return sums.reshape(-1, size), largest.reshape(-1, size)
 
     def likeness(self, row: int) -> Hashable:
         """Return a value that is equal for rows whose items come from the same templates and groups."""
         return frozenset((item.template, item.group) for item in self._items[row])
 
-    def _outdate(self, rows: Iterable[int]) -> None:
-        """Have these rows read again, even if their items are unchanged."""
+    def _force_rewrite(self, rows: Iterable[int]) -> None:
+        """Mark rows as stale and forget their items, so that `_read` rewrites them even if the items are unchanged."""
         for row in rows:
             self._items[row] = []
             self._stale.add(row)
@@ -283,38 +286,40 @@ class Occupants:
         uids = self._uids[row]
         self._protected[: len(uids), row] = list(map(self._spent.cover, map(state.items.get, uids)))
 
-    def _write(self, row: int, slots: list[tuple[int, Item]], levels: Mapping[Any, int]) -> None:
+    def _write(self, row: int, entries: list[tuple[int, Item]], levels: Mapping[Any, int]) -> None:
         """Fill the slots of a row from (priority, item) pairs.
 
         `levels` has the `Unit.level` of each PodGroup whose members are evicted together, by (namespace, name).
         """
-        slots.sort(key=lambda slot: slot[0])
-        self._uids[row] = [item.uid for _, item in slots]
+        entries.sort(key=lambda entry: entry[0])  # by priority
+        self._uids[row] = [item.uid for _, item in entries]
         # All rows have the same number of slots, so a row with more items than any before grows every table.
-        if (more := len(slots) - len(self._priority)) > 0:
-            self._priority = np.pad(self._priority, ((0, more), (0, 0)), constant_values=_EMPTY)
+        if (more := len(entries) - len(self._slot_priority)) > 0:
+            self._slot_priority = np.pad(self._slot_priority, ((0, more), (0, 0)), constant_values=_EMPTY)
             self._level = np.pad(self._level, ((0, more), (0, 0)))
             self._protected = np.pad(self._protected, ((0, more), (0, 0)))
             for table in (self._sums, self._largest):
                 table.update({name: np.pad(values, ((0, more), (0, 0))) for name, values in table.items()})
-        column = self._priority[:, row]
-        priorities = [priority for priority, _ in slots]
-        self.priorities.update(priorities)
-        # `priorities` counts the items of the whole pool, so take out those that this row had before.
-        for before in column[column != _EMPTY].tolist():
-            self.priorities[before] -= 1
-            if not self.priorities[before]:
-                del self.priorities[before]
-        column[:] = _EMPTY
-        column[: len(slots)] = priorities
+        row_priorities = self._slot_priority[:, row]  # a view, so writing to it changes the table
+        new_priorities = [priority for priority, _ in entries]
+        # The counts cover the whole pool, so add this row's new items and take out those that it had before.
+        self.count_by_priority.update(new_priorities)
+        for before in row_priorities[row_priorities != _EMPTY].tolist():
+            self.count_by_priority[before] -= 1
+            if not self.count_by_priority[before]:
+                del self.count_by_priority[before]
+        row_priorities[:] = _EMPTY
+        row_priorities[: len(entries)] = new_priorities
         self._level[:, row] = ITEM_LEVEL
         if levels:
-            self._level[: len(slots), row] = [levels.get((item.namespace, item.group), ITEM_LEVEL) for _, item in slots]
-        requests = [dict(item.requests) for _, item in slots]
+            self._level[: len(entries), row] = [
+                levels.get((item.namespace, item.group), ITEM_LEVEL) for _, item in entries
+            ]
+        requests = [dict(item.requests) for _, item in entries]
         for resource, sums in self._sums.items():
             amounts = np.array([request.get(resource, 0) for request in requests], np.float64)
-            sums[1 : len(slots) + 1, row] = amounts.cumsum()
-            self._largest[resource][1 : len(slots) + 1, row] = np.maximum.accumulate(amounts)
+            sums[1 : len(entries) + 1, row] = amounts.cumsum()
+            self._largest[resource][1 : len(entries) + 1, row] = np.maximum.accumulate(amounts)
 
 
 async def occupants(units: Units, pool: Pool, resources: Iterable[str], pause: Pause) -> Occupants:
@@ -333,4 +338,4 @@ async def occupants(units: Units, pool: Pool, resources: Iterable[str], pause: P
 
 def _rank_of(state: ClusterState, key: tuple[str, str]) -> _GroupRank | None:
     group = state.groups.named(POD_GROUP, *key)
-    return None if group is None else _GroupRank(group.priority, level_of(highest_whole(state, group)))
+    return None if group is None else _GroupRank(group.priority, level_of(highest_group_evicted_whole(state, group)))

@@ -135,7 +135,7 @@ class Problem:
         self.capacity = FreeCapacity(profile, view, occupants, resources)
         self.levels = [
             NO_PRIORITY,
-            *sorted(priority for priority in occupants.priorities if priority < scenario.units.priority),
+            *sorted(priority for priority in occupants.count_by_priority if priority < scenario.units.priority),
         ]
         """The highest victim priorities that a search can admit, ascending.
 

@@ -96,10 +96,14 @@ def importance(unit: Unit) -> tuple[int, int, int, float, str]:
 
 def disruption_root(state: ClusterState, item: Item) -> Group | None:
     """Return the highest group of mode `all` above an item, or None if the item is evicted alone."""
-    return highest_whole(state, state.groups.named(POD_GROUP, item.namespace, item.group)) if item.group else None
+    return (
+        highest_group_evicted_whole(state, state.groups.named(POD_GROUP, item.namespace, item.group))
+        if item.group
+        else None
+    )
 
 
-def highest_whole(state: ClusterState, group: Group | None) -> Group | None:
+def highest_group_evicted_whole(state: ClusterState, group: Group | None) -> Group | None:
     """Return the highest group of mode `all` among a group and its ancestors, or None."""
     top = None
     for _ in range(MAX_DEPTH):
