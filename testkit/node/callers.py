@@ -30,6 +30,14 @@ async def run():
 
 asyncio.run(run())
 """
+_WAITING_CALLER: Final = f"""
+import berth
+
+credentials = berth.tls_credentials("ca.crt", token_file="token")
+with berth.SyncClient("berth.berth.svc:50051", credentials=credentials, deadline=30) as client:
+    with client.hold(berth.pod("in-line", namespace="{TEAM}"), wait=900) as held:
+        print("bound to", held.bind().candidate.name)
+"""
 _BESIDE_A_READER: Final = """
 import os, sys, time
 import berth
@@ -58,8 +66,17 @@ async def start_controller() -> None:
     await sh("kubectl apply -f examples/controller-rbac.yaml")
     files = "--from-file=examples/placing_controller.py --from-file=ca.crt=$HOME/berth-ca.crt"
     await sh(f"kubectl -n {TEAM} create configmap controller {files}")
+    await _start_caller("controller", _IMAGE, _CONTROLLER)
+
+
+async def start_waiting_caller(image: str) -> None:
+    """Start the Pod `waiting-caller` beside the controller. It waits for the Pod `in-line`, with the image's SDK."""
+    await _start_caller("waiting-caller", image, _WAITING_CALLER)
+
+
+async def _start_caller(name: str, image: str, program: str) -> None:
     sources = [{"serviceAccountToken": {"audience": "berth", "path": "token"}}, {"configMap": {"name": "controller"}}]
-    container = {"name": "main", "image": _IMAGE, "command": ["python", "-c", _CONTROLLER], "workingDir": "/app"}
+    container = {"name": "main", "image": image, "command": ["python", "-c", program], "workingDir": "/app"}
     spec = {
         "serviceAccountName": "placing-controller",
         "restartPolicy": "Never",
@@ -67,9 +84,7 @@ async def start_controller() -> None:
         "containers": [container | {"volumeMounts": [{"name": "app", "mountPath": "/app"}]}],
         "volumes": [{"name": "app", "projected": {"sources": sources}}],
     }
-    await _apply(
-        {"apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": TEAM, "name": "controller"}, "spec": spec}
-    )
+    await _apply({"apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": TEAM, "name": name}, "spec": spec})
 
 
 async def start_sidecar_example(uid: str) -> None:

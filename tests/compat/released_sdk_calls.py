@@ -79,6 +79,15 @@ def hold_as_of_0f26a100(client):
         assert held.bind().candidate.name == "p1"
 
 
+def wait_as_of_796af363(client):
+    """Wait in line for a Run, pass its reservation on, and renew that in a batch."""
+    with client.hold(berth.run("a", namespace="ns"), wait=30) as held:
+        held.transfer(berth.run("b", namespace="ns"))
+        assert held.reservation.item.name == "b"
+        assert not client.renew_reservations([held.reservation.id]).ended
+    assert not client.list_reservations().reservations
+
+
 def place(client):
     """Reserve, release and bind a Run."""
     (listed,) = client.list_runs(namespace="ns", names=["a"]).runs
@@ -126,6 +135,8 @@ if __name__ == "__main__":
             read_as_of_34482939(opened)
         if sys.argv[2] not in ("b25db46", "34482939"):
             read_as_of_0ca53d41(opened)
+        if sys.argv[2] not in ("b25db46", "34482939", "0ca53d41", "0f26a100"):
+            wait_as_of_796af363(opened)
         place(opened)
         if sys.argv[2] not in ("b25db46", "34482939", "0ca53d41"):
             hold_as_of_0f26a100(opened)

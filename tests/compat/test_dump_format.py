@@ -32,7 +32,13 @@ from tools.compat.dump import surface as schema
 
 DUMPS = Path(__file__).with_name("dumps")
 FORMAT_1 = ["dump-1-group-reserved", "dump-1-quickstart-redacted", "dump-1-pod-features"]
-FORMAT_2 = ["dump-2-devices", "dump-2-quickstart-living", "dump-2-0ca53d41-quickstart", "dump-2-0f26a100-held"]
+FORMAT_2 = [
+    "dump-2-devices",
+    "dump-2-quickstart-living",
+    "dump-2-0ca53d41-quickstart",
+    "dump-2-0f26a100-held",
+    "dump-2-796af363-held",
+]
 NOT_IN_THE_QUEUE = {"PENDING_STATE_OTHER_SCHEDULER", "PENDING_STATE_NOT_QUEUED"}
 
 

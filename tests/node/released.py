@@ -3,14 +3,15 @@
 They are in the home folder, with the wheel installed in `venv`, and the sources of the earlier release in `previous`.
 """
 
+import asyncio
 import json
 import re
 from functools import partial
 
 import pytest
 
-from testkit.node.callers import TEAM, marked, pod_with_port, start_controller
-from testkit.node.commands import PATIENCE, WAIT, sh, until_prints
+from testkit.node.callers import TEAM, marked, pod_with_port, start_controller, start_waiting_caller
+from testkit.node.commands import PATIENCE, WAIT, eventually, sh, until_prints
 from testkit.node.fixtures import node, release
 from testkit.node.launch import VERSION
 from testkit.node.notes import BERTH as OF_THE_CHECKOUT
@@ -25,6 +26,7 @@ BERTH = f"cd ~; PATH=~/venv/bin {OF_THE_CHECKOUT}"
 CHART = f"~/berth-{VERSION}.tgz"
 VALUES = "--set kinds.pod.mode=schedule"
 CONTROLLER_LOG = f"kubectl -n {TEAM} logs controller"
+STATUS = f"kubectl -n {TEAM} get pod -o jsonpath={{.status.conditions}}"
 
 
 async def until_running(*names):
@@ -67,6 +69,35 @@ async def upgrade(release, *flags):
         assert [line for line in lines if line["level"] != "info"] == []
 
 
+async def wait_during_upgrade(release, port):
+    """A caller of the earlier release waits in line for a host port, and a later Pod waits for the same port.
+
+    The port is freed as soon as the old leader has stopped leading, so it is free while the caller is reconnecting.
+    """
+    leader = await release.leader()
+    await release.api.create(pod_with_port("blocker", port, terminationGracePeriodSeconds=0))
+    await until_running("blocker")
+    in_line = pod_with_port("in-line", port)
+    in_line["metadata"]["labels"] = {"berth.dev/placed-by": "waiting-caller"}
+    await release.api.create(in_line)
+    await start_waiting_caller(leader["spec"]["containers"][0]["image"])
+    await until_prints(f"{STATUS} in-line", "Unschedulable")
+    await release.api.create(pod_with_port("latecomer", port))
+    await until_prints(f"{STATUS} latecomer", "Unschedulable")
+
+    async def has_stopped_leading():
+        assert leader["metadata"]["name"] not in await sh("kubectl -n berth get lease berth")
+
+    async def free_the_port():
+        await eventually(has_stopped_leading)
+        await sh(f"kubectl -n {TEAM} delete pod blocker")
+
+    await asyncio.gather(upgrade(release), free_the_port())
+    await until_prints(f"kubectl -n {TEAM} logs waiting-caller", "bound to")
+    await until_running("in-line")
+    assert "Unschedulable" in await sh(f"{STATUS} latecomer")
+
+
 def is_this_version(replica):
     return replica["spec"]["containers"][0]["image"] == f"berth-server:{VERSION}"
 
@@ -98,7 +129,7 @@ async def test_held_pods_outlast_a_quiet_upgrade(release):
     await until_prints("kubectl get pods -n berth", "No resources found")
 
 
-async def test_an_upgrade_from_the_earlier_release_loses_no_reservation(release):
+async def test_an_upgrade_from_the_earlier_release_loses_no_reservation_and_no_waiting_caller(release):
     await sh(f"helm install berth ~/previous/charts/berth -n berth {VALUES} {WAIT}")
     assert not any(map(is_this_version, (await release.replicas()).values()))
-    await hold_during(release, partial(upgrade, release), 9200)
+    await hold_during(release, partial(wait_during_upgrade, release, 9300), 9200)
