@@ -84,7 +84,8 @@ def wait_as_of_796af363(client):
     with client.hold(berth.run("a", namespace="ns"), wait=30) as held:
         held.transfer(berth.run("b", namespace="ns"))
         assert held.reservation.item.name == "b"
-        assert not client.renew_reservations([held.reservation.id]).ended
+        renewal = berth.v1.placement_service_pb2.Renewal(reservation_ids=[held.reservation.id])
+        assert not client.renew_reservations([renewal]).failures
     assert not client.list_reservations().reservations
 
 
