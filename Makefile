@@ -419,7 +419,7 @@ bench-lived-in: apiserver ## Compare Berth with kube-scheduler on lived-in clust
 	@$(BIN)/python -m benchmarks.lived_in
 
 .PHONY: bench-peers
-bench-peers: apiserver ## Compare Berth with kube-scheduler, both as shipped, and redraw the README's chart
+bench-peers: apiserver ## Compare Berth with kube-scheduler, both as shipped, and redraw the chart of the performance page
 	@$(BIN)/python -m benchmarks.peers --chart docs/images/peers.svg
 
 .PHONY: test-wheel
