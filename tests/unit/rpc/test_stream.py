@@ -258,6 +258,14 @@ async def test_concurrent_calls_share_one_stream(rig: Rig, items: int) -> None:
     assert await rig.counted("Drive", "CANCELLED", "OK", service="berth.v1.QueueService") == 1
 
 
+@pytest.mark.parametrize("reason", Reason, ids=lambda reason: reason.value)
+async def test_a_failure_on_the_stream_says_whether_it_passes(rig: Rig, stream: Any, reason: Reason) -> None:
+    rig.service.failure = PlacementError(reason, "no")
+    await stream.write(pb.DriveRequest(calls=[plan(1)]))
+    (answer,) = await read(stream, 1)
+    assert ("passing" in answer.failure.metadata) is rig.service.failure.passing
+
+
 async def test_a_failure_on_the_stream_is_that_of_the_unary_client(rig: Rig) -> None:
     """Both clients report the same code, reason, message, metadata, violations and retry delay."""
     address = str(rig.server.addresses[0])

@@ -106,7 +106,10 @@ def owner_of(identity: str, token: str, check: Violations) -> str:
     """Return the owner of a reservation: the caller's identity, plus the optional token that the caller chose."""
     token = fields.bounded(token, "owner_token", check)
     # Escape slashes, so that the identity `a/b` differs from the identity `a` with the token `b`.
-    identity = identity.replace("%", "%25").replace("/", "%2F") if "/" in identity else identity
+    # An identity that looks escaped, such as `a%2Fb`, must differ from both. Any other stays as it is, because the next
+    # leader finds the owner in a Pod's status, and may be of another version.
+    if any(part in identity for part in ("/", "%2F", "%25")):
+        identity = identity.replace("%", "%25").replace("/", "%2F")
     return f"{identity}/{token}" if token else identity
 
 

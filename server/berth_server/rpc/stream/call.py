@@ -98,6 +98,6 @@ def _put_error(into: pb.DriveAnswer, error: PlacementError) -> str:
     into.failure.code = status.code
     into.failure.reason = error.reason.value
     into.failure.message = status.message
-    into.failure.metadata.update(error.metadata)
+    into.failure.metadata.update(errors.sent_metadata(error.reason, error.metadata))
     into.status_details = status.SerializeToString()
     return errors.TABLE[error.reason].code.name
