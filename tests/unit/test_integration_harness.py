@@ -55,6 +55,8 @@ def test_the_manual_has_each_failure_and_the_count():
     assert [entry.reason for entry in expectations.fails if entry.reason not in page] == []
     passing = expectations.total - len(expectations.failure_patterns())
     assert f"passes {passing} of the {expectations.total} " in page
+    readme = " ".join((DIFFERENCES.parents[2] / "README.md").read_text().split())
+    assert f"passes {passing} of {expectations.total} " in readme
 
 
 OUTPUT = """\

@@ -50,13 +50,7 @@ def _count(value: str) -> int | Literal["max"]:
     help="Set resources, as in worker-1:gpu=8,cpu=4.",
 )
 @click.option("--cordon", type=specs.candidate, multiple=True, metavar="WHAT", help="Cordon a Node, or candidate/NAME.")
-@click.option(
-    "--drain",
-    type=specs.candidate,
-    multiple=True,
-    metavar="WHAT",
-    help="Cordon a Node, and move its Pods.",
-)
+@click.option("--drain", type=specs.candidate, multiple=True, metavar="WHAT", help="Cordon a Node, and move its Pods.")
 @click.option(
     "--without",
     type=specs.removed,

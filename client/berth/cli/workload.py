@@ -42,6 +42,24 @@ def workload() -> None:
     """Check manifests of groups: Workload, PodGroup, CompositePodGroup."""
 
 
+_rules_option = click.option(
+    "--rules",
+    type=click.Choice(["documented", "server"]),
+    default="documented",
+    show_default=True,
+    help="`server` rejects only what the target version rejects. `documented` also rejects what 1.38 does, even if"
+    " the target is older, and warns about unknown PriorityClasses.",
+)
+_skip_option = click.option(
+    "--skip",
+    multiple=True,
+    type=click.Choice(_RULES),
+    metavar="RULE",
+    help="Disable one rule that `--rules documented` adds; can be repeated. docs/generated/workload-rule-sets.md"
+    f" describes the rules: {', '.join(_RULES)}.",
+)
+
+
 @workload.command(epilog=_EXAMPLES, no_args_is_help=False, context_settings={"max_content_width": 100})
 @click.argument("paths", nargs=-1, metavar="[FILE|DIR|-]...")
 @click.option(
@@ -79,22 +97,8 @@ def workload() -> None:
     metavar="NAME[,NAME]...",
     help="Enabled feature gates, such as GenericWorkload,CompositePodGroup, or `none`. [default: all]",
 )
-@click.option(
-    "--rules",
-    type=click.Choice(["documented", "server"]),
-    default="documented",
-    show_default=True,
-    help="`server` rejects only what the target version rejects. `documented` also rejects what 1.38 does, even if"
-    " the target is older, and warns about unknown PriorityClasses.",
-)
-@click.option(
-    "--skip",
-    multiple=True,
-    type=click.Choice(_RULES),
-    metavar="RULE",
-    help="Disable one rule that `--rules documented` adds; can be repeated. docs/generated/workload-rule-sets.md"
-    f" describes the rules: {', '.join(_RULES)}.",
-)
+@_rules_option
+@_skip_option
 @verbose_option
 def lint(
     paths: tuple[str, ...],
