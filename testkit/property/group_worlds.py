@@ -49,7 +49,7 @@ async def no_shapes(*_: object) -> None:
     """Stub for `shapes_of` that makes an evaluation try every member in every domain."""
 
 
-async def no_search(*_: object) -> SearchEnd:
+async def no_search(*_: object, **__: object) -> SearchEnd:
     """Stub for `search_for` that limits an evaluation to its first attempt, which is kube-scheduler's."""
     return SearchEnd.NOT_NEEDED
 
