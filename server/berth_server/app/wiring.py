@@ -225,6 +225,12 @@ def metrics_of(registry: "CollectorRegistry | None", kinds: Kinds, engines: Engi
     return Metrics(registry, rejections=sorted(rejections), resources=resources, plugins=sorted(names_in(engines)))
 
 
+def _new_registry() -> "CollectorRegistry":
+    from prometheus_client import CollectorRegistry  # noqa: PLC0415 - an embedded server does not load it
+
+    return CollectorRegistry()
+
+
 def build_parts(
     settings: Settings,
     config: Config,
@@ -246,11 +252,7 @@ def build_parts(
     engines = engines_of(config, kinds, tracer)
     for warning in (*filter_warnings(engines), *preemption_warnings(settings, config)):
         log.warning(warning)
-    registry = None
-    if has_metrics:
-        from prometheus_client import CollectorRegistry  # noqa: PLC0415 - an embedded server does not load it
-
-        registry = CollectorRegistry()
+    registry = _new_registry() if has_metrics else None
     metrics = metrics_of(registry, kinds, engines)
     observe_plugins(engines, metrics, log)
     if has_metrics:
