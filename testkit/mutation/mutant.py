@@ -34,7 +34,7 @@ class RandomMutant:
         importlib.import_module(name.removesuffix(".__init__"))
 
     def plant(self, functions: Iterable[FunctionType]) -> None:
-        """Give the functions of this file their mutated code. Whoever has imported one then calls the mutant."""
+        """Give the functions of this file their mutated code. Earlier imports then call the mutant too."""
         filename = str(self.path.resolve())
         originals = _code_by_name(self.original, filename)
         mutated = _code_by_name(self.mutated, filename)

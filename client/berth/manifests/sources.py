@@ -135,7 +135,7 @@ class _Reader:
             yield from self._unpacked(name, file)
 
     def _unpacked(self, name: str, stored: IO[bytes]) -> Iterator[File | Fault]:
-        """Yield the members of an archive, or else the file itself. The format is told from the bytes, not the name."""
+        """Yield the members of an archive, or else the file itself. The first bytes decide the format, not the name."""
         with ExitStack() as stack:
             file = stack.enter_context(gunzipped(stored)) if _packing(_head(stored)) == "gzip" else stored
             packing = _packing(_head(file))

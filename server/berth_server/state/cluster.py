@@ -120,8 +120,8 @@ class ClusterState:
         self.occupancy.place(item, self.reserved_on(item.uid))
         self._follow_nominee(item)
         if before is not None and (before.phase, before.unready) != (item.phase, item.unready):
-            # Only disruption budgets depend on phase and readiness. So only preemption is told, through
-            # `health_changed`, and the other caches keep their results for the candidate.
+            # Only disruption budgets depend on phase and readiness. So `health_changed` notifies only
+            # preemption, and the other caches keep their results for the candidate.
             for candidate in filter(None, map(self.candidates.get, self.occupancy.where(item.uid))):
                 self.pools[candidate.pool].health_changed.add(candidate.name)
 

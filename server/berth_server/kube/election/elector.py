@@ -62,7 +62,7 @@ class Elector:
         self._lease = lease
         self._clock = clock
         self._log = OutageLog.of(log)
-        """Is told whether the API server has `answered`, so that an outage is logged once for the whole server."""
+        """Logs an outage of the API server once for the whole process. Each answer must go to `answered`."""
         self._sleep = sleep
         self._has_current_lease = False
         """False after a failure, so that even a leader reads the Lease before its next renewal."""

@@ -131,7 +131,7 @@ class Informer:
         self._connection = connection
         self._metrics = metrics
         self._log = OutageLog.of(log)
-        """Is told whether the API server has `answered`, so that an outage is logged once for the whole server."""
+        """Logs an outage of the API server once for the whole process. Each answer must go to `answered`."""
         self._clock = clock
         self._monotonic = clock.monotonic
         self._silence = silence

@@ -219,7 +219,7 @@ class Binder:
                 # A reservation that a caller renews stays, so that the caller can repeat the Bind.
                 if reservation.outlasts_bind and is_transient(error):
                     return self._hold_again(reservation, error)
-                # A caller is told why its reservation has ended, so name a deletion as such.
+                # The caller gets this cause in its error, so name a deletion as such.
                 end = End.ITEM_GONE if isinstance(error, NotFoundError) and reservation.is_callers else End.REFUSED
                 return self._abort(reservation, end, self._refused(reservation, error))
             except Exception as bug:

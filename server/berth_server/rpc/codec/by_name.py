@@ -1,8 +1,8 @@
 """Fills protobuf messages from plain values, field by field, by name.
 
-A field takes the value's attribute of the same name, unless the encoder is told another source. None leaves the field
-unset. For example, the field `next_page_token` gets `result.next_page_token`. A field that is itself a message is
-filled from its attribute in the same way. `responses` has the encoder that the servicers use.
+A field takes the value's attribute of the same name, unless the encoder has another source for that field. None leaves
+the field unset. For example, the field `next_page_token` gets `result.next_page_token`. A field that is itself a
+message is filled from its attribute in the same way. `responses` has the encoder that the servicers use.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
