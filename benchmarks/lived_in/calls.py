@@ -15,9 +15,10 @@ from benchmarks.lived_in.holds import left_to_callers, ref_of
 from benchmarks.lived_in.track import PATIENCE_SECONDS, Track, started
 from benchmarks.peers import schedulers
 from testkit.builders import Json
-from testkit.cluster.processes import Cluster, free_port
+from testkit.cluster.processes import Cluster
 from testkit.e2e.process import process
 from testkit.lived_in.cluster import LivedIn
+from testkit.ports import free_port
 
 PLAIN, SECURED, STANDBY = SETUPS = "plain text", "TLS and tokens", "the same, through a standby"
 CALLERS: Final = 16

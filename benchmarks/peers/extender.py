@@ -22,8 +22,9 @@ from testkit.cluster.api import admin
 from testkit.cluster.binaries import require
 from testkit.cluster.extender import GROUPS, flood
 from testkit.cluster.gates import scheduling_flags
-from testkit.cluster.processes import CRDS, Cluster, free_port, running
+from testkit.cluster.processes import CRDS, Cluster, running
 from testkit.e2e.process import COMMAND, DEADLINE
+from testkit.ports import free_port
 
 
 @contextmanager

@@ -28,9 +28,10 @@ from testkit.cluster.gates import scheduling_flags, workload_flags
 from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.kubelet import fake_kubelet
 from testkit.cluster.observer import JSON_STORAGE
-from testkit.cluster.processes import Cluster, free_port, running
+from testkit.cluster.processes import Cluster, running
 from testkit.cluster.realistic.objects import Objects
 from testkit.e2e.process import ANY_PORT, COMMAND
+from testkit.ports import free_port
 
 GUARDS: Final = ("extender", "taint", "none")
 _MOST_IN_VAIN: Final = 0.1

@@ -13,8 +13,9 @@ from contextlib import contextmanager
 from typing import Final
 
 from testkit.cluster.binaries import CONTROLLER_MANAGER, require
-from testkit.cluster.processes import Cluster, Process, free_port, unverified
+from testkit.cluster.processes import Cluster, Process, unverified
 from testkit.needs import skip
+from testkit.ports import free_port
 
 WORKLOADS: Final = ("deployment", "replicaset", "replicationcontroller", "statefulset", "daemonset", "job")
 VOLUMES: Final = (

@@ -13,7 +13,8 @@ from typing import Any, Final
 import yaml
 from aiohttp import web
 
-from testkit.cluster.processes import Cluster, Process, free_port
+from testkit.cluster.processes import Cluster, Process
+from testkit.ports import free_port
 
 LOOK: Final = "look"
 RECORDED: Final = "sent away by the test"

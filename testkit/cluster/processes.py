@@ -8,7 +8,6 @@ import base64
 import json
 import secrets
 import shutil
-import socket
 import ssl
 import subprocess
 import sys
@@ -26,6 +25,7 @@ import trustme
 import yaml
 
 from testkit.cluster.binaries import Binaries
+from testkit.ports import free_port
 
 READY_SECONDS: Final = 60.0
 CRDS: Final = Path(__file__).parent / "crds"
@@ -38,14 +38,6 @@ _ALONE: Final = (
 )
 # Sets PR_SET_PDEATHSIG to SIGKILL, so that the program dies with a test process that is killed before its teardown.
 _LAUNCHER: Final = "import ctypes, os, sys; ctypes.CDLL(None).prctl(1, 9); os.execv(sys.argv[1], sys.argv[1:])"
-
-
-def free_port() -> int:
-    """Return a loopback port that is currently free."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
 
 
 class Process:

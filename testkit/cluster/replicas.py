@@ -21,9 +21,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from berth_server.kube.client.connection import UNACKNOWLEDGED_SECONDS, WRITE_CONNECT_SECONDS
 from berth_server.objects.lease_timing import Timing
 from testkit.cluster.berth import until
-from testkit.cluster.processes import Cluster, free_port
+from testkit.cluster.processes import Cluster
 from testkit.cluster.proxy import Exchange, Fault, Proxy, Request, passing, pooling, proxying
 from testkit.e2e.process import Process
+from testkit.ports import free_port
 
 _TIMING = Timing()
 CLOSED_SECONDS = _TIMING.margin + _TIMING.write - WRITE_CONNECT_SECONDS - UNACKNOWLEDGED_SECONDS

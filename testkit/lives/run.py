@@ -23,13 +23,14 @@ from testkit.cluster.controllers import controlling
 from testkit.cluster.gates import scheduling_flags, workload_flags
 from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.kubelet import fake_kubelet
-from testkit.cluster.processes import Cluster, Process, free_port, running
+from testkit.cluster.processes import Cluster, Process, running
 from testkit.cluster.realistic.objects import Objects, eventually
 from testkit.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.e2e.process import COMMAND
 from testkit.lives.life import Life, node_of_life
 from testkit.lives.operated import life_of
 from testkit.pods import class_json, pod_json
+from testkit.ports import free_port
 from testkit.volumes import CLAIM
 
 _CONTROLLERS: Final = ("deployment", "replicaset", "statefulset", "job", "cronjob")

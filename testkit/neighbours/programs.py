@@ -13,10 +13,11 @@ import trustme
 import yaml
 
 from testkit.cluster.api import JSON
-from testkit.cluster.processes import Cluster, Process, free_port, install, install_crd
+from testkit.cluster.processes import Cluster, Process, install, install_crd
 from testkit.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.needs import skip
 from testkit.neighbours.binaries import OPERATORS, TOOLS
+from testkit.ports import free_port
 
 KUEUE_API: Final = "kueue.x-k8s.io/v1beta2"
 KARPENTER_APIS: Final = ("karpenter.sh/v1", "karpenter.kwok.sh/v1alpha1")

@@ -8,7 +8,6 @@ import copy
 import importlib
 import pkgutil
 import secrets
-import socket
 import sys
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
@@ -25,6 +24,7 @@ from google.protobuf.struct_pb2 import Struct
 import berth.v1
 from testkit.crowds import frame, greeting
 from testkit.e2e.process import Process, resident_bytes, serving
+from testkit.ports import free_port
 
 DEADLINE: Final = 0.5
 AT_ONCE: Final = 32
@@ -236,9 +236,7 @@ class Result:
 @contextmanager
 def with_two_ports() -> Iterator[Process]:
     """Serve the quickstart cluster with a separate health port. `listen` has both addresses."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        health = f"127.0.0.1:{probe.getsockname()[1]}"
+    health = f"127.0.0.1:{free_port()}"
     with serving("--driver", "off", "--log-format", "json", "--health-listen", health) as (server, _):
         server.listen.append(health)
         yield server

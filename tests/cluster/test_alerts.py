@@ -11,8 +11,8 @@ from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, server_kubeconfig
 from testkit.chart.rendering import CHART
 from testkit.cluster.berth import until
 from testkit.cluster.creating import DEFAULT_PODS, add_node, add_pod
-from testkit.cluster.processes import free_port
 from testkit.e2e.process import ANY_PORT, process
+from testkit.ports import free_port
 
 pytestmark = pytest.mark.cluster
 VALUES = {"kinds": {"pod": {"mode": "schedule"}}}

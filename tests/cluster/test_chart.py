@@ -33,8 +33,9 @@ from testkit.chart.rendering import Chart
 from testkit.cluster.api import Api, admin
 from testkit.cluster.berth import until
 from testkit.cluster.creating import DEFAULT_PODS, add_pod
-from testkit.cluster.processes import Cluster, free_port
+from testkit.cluster.processes import Cluster
 from testkit.e2e.process import ANY_PORT, COMMAND, environment, process
+from testkit.ports import free_port
 
 pytestmark = pytest.mark.cluster
 MORE = {

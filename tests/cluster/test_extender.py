@@ -14,10 +14,11 @@ from testkit.cluster.api import admin
 from testkit.cluster.extender import GROUPS, all_pods, create, deletable_pod, flood, message, reserve_gang, until_pods
 from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.kube_scheduler import scheduling
-from testkit.cluster.processes import free_port, running
+from testkit.cluster.processes import running
 from testkit.e2e.process import ANY_PORT, COMMAND, process
 from testkit.manifests import node_manifest
 from testkit.plugins.installing import install_example
+from testkit.ports import free_port
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 

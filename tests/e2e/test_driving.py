@@ -7,7 +7,6 @@ import os
 import random
 import re
 import signal
-import socket
 import sys
 from collections import Counter
 from collections.abc import AsyncIterator
@@ -22,6 +21,7 @@ from berth.v1.inspection_service_pb2 import RunSummary
 from berth_server.driver.loop import BATCH, MAX_BINDS
 from testkit.e2e.load import write_cluster
 from testkit.e2e.process import ANY_PORT, DEADLINE, Process, process
+from testkit.ports import free_port
 from testkit.seeds import base_seed
 
 KILLS = int(os.environ.get("BERTH_KILLS", "10"))
@@ -44,12 +44,6 @@ def scheduled(metrics: str) -> float:
         text = response.read().decode()
     (value,) = re.findall(r'^kruntimes_scheduler_sync_total\{result="scheduled"\} (\S+)$', text, re.MULTILINE)
     return float(value)
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 async def until_placed(client: berth.Client, count: int) -> None:

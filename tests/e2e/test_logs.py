@@ -12,8 +12,8 @@ import trustme
 
 from berth.revision import revision
 from testkit.chart.alerts import scrape
-from testkit.cluster.processes import free_port
 from testkit.e2e.process import COMMAND, DEADLINE, environment, process, serving
+from testkit.ports import free_port
 
 pytestmark = pytest.mark.costly
 VERSION = version("berth-scheduler")

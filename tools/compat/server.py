@@ -2,7 +2,6 @@
 
 import json
 import os
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -13,6 +12,7 @@ from typing import Final
 from prometheus_client.parser import text_string_to_metric_families
 
 import berth
+from testkit.ports import free_port
 from tools.compat.snapshot import ROOT, Surface
 
 _TIMEOUT: Final = 60
@@ -50,8 +50,7 @@ def _metrics(text: str) -> Iterator[tuple[str, str]]:
 @contextmanager
 def _serving() -> Iterator[tuple[str, str]]:
     """Serve the quickstart cluster on free loopback ports, and yield the addresses of gRPC and the metrics."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        metrics_address = f"127.0.0.1:{free.getsockname()[1]}"
+    metrics_address = f"127.0.0.1:{free_port()}"
     command = [sys.executable, "-m", "berth_server", "serve", "--cluster", str(ROOT / "examples" / "quickstart.yaml")]
     command += ["--listen=127.0.0.1:0", f"--metrics-listen={metrics_address}", "--log-format=json", "--driver=off"]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("BERTH_")}
