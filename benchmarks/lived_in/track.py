@@ -154,7 +154,8 @@ class Track:
             watch = self._api.connection.stream(
                 "/api/v1/pods", params=params, accept=_METADATA, silence=PATIENCE_SECONDS
             )
-            with suppress(KubeError):  # the API server is busy, or restarts
+            # The API server may be busy or restart. A restart can cut the last line of the watch short.
+            with suppress(KubeError, msgspec.DecodeError):
                 async with watch as response:
                     async for line in response.content:
                         uid = msgspec.json.decode(line)["object"]["metadata"].get("uid", "")
