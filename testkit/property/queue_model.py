@@ -4,9 +4,9 @@ from dataclasses import dataclass
 from math import inf
 
 from berth_server.objects.candidate import PoolKey
+from berth_server.queue.allowance import BURST_SECONDS, Allowance
 from berth_server.queue.events import ClusterEvent, QueueingHints, Scope
 from berth_server.queue.key import KeyState, QueueKey
-from berth_server.queue.precedence import BURST_SECONDS, Precedence
 from berth_server.queue.wait import Wait, WaitReason
 
 JITTER = 0.5
@@ -65,8 +65,8 @@ class Model:
         self.records: dict[str, Record] = {}
         self.history: list[ClusterEvent] = []
         self.turns: dict[int, list[PoolKey]] = {}
-        self.precedence = Precedence()
-        """Only its allowance is used; `test_precedence.py` tests that."""
+        self.allowance = Allowance()
+        """The real one, which `test_precedence.py` tests."""
 
     def among(self, *states: KeyState) -> list[Record]:
         """Return the records in these states."""
@@ -124,7 +124,7 @@ class Model:
         first = min((record, *woken), key=lambda each: each.key.order)
         needs = 0 if first.key.priority > record.key.priority else BURST_SECONDS / 2
         record.is_early = False
-        if first is record or first.state is not BACKOFF or self.precedence.allowance(now) <= needs:
+        if first is record or first.state is not BACKOFF or self.allowance.seconds_left(now) <= needs:
             return record
         if record.state is ACTIVE:
             record.state = IN_FLIGHT
@@ -175,7 +175,7 @@ class Model:
                 record.state, record.reasons = UNSCHEDULABLE, reasons
                 record.attempts += 1
                 if record.is_early:
-                    self.precedence.charge(record.started, now)
+                    self.allowance.charge(record.started, now)
                 record.until = now + delay(record.attempts)
             case Wait(reason=WaitReason.ERROR, until=until):
                 record.state = BACKOFF

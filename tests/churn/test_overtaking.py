@@ -22,7 +22,7 @@ def test_only_a_spent_allowance_is_noted(tmp_path, woken_priority, spent_seconds
     notes.touch()
     precedence = Precedence()
     precedence.add(QueueKey("woken", POOL, woken_priority, 0))
-    precedence.charge(0, spent_seconds)
+    precedence.allowance.charge(0, spent_seconds)
     with noting_in(notes):
         assert precedence.above(QueueKey("rival", POOL, 0, 1), spent_seconds) == want_first
     assert notes.read_text() == want_notes

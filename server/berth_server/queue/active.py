@@ -19,12 +19,12 @@ from berth_server.queue.key import QueueKey
 class _Level:
     """The non-empty pools of one priority level, and the pools that remain in the current round."""
 
-    __slots__ = ("pools", "turns")
+    __slots__ = ("pools", "rest_of_round")
 
     def __init__(self) -> None:
         self.pools: dict[PoolKey, LazyHeap[str, int]] = {}
         """For each pool, the UIDs of its keys, ordered by `QueueKey.turn`."""
-        self.turns: deque[PoolKey] = deque()
+        self.rest_of_round: deque[PoolKey] = deque()
         """The pools that have not had their turn in this round. A pool may have become empty since."""
 
     def push(self, key: QueueKey) -> None:
@@ -38,26 +38,30 @@ class _Level:
 
     def pop(self) -> str:
         """Remove the next key and return its UID. The level must have a key."""
-        while True:
-            if not self.turns:
-                self.turns.extend(sorted(self.pools, key=self._seniority))
-            pool = self.turns.popleft()
-            heap = self.pools.get(pool)
-            if heap is not None:
-                break
+        pool = self._take_next_pool()
+        heap = self.pools[pool]
         uid = heap.pop()
         assert uid is not None
         if not heap:
             del self.pools[pool]
         return uid
 
+    def _take_next_pool(self) -> PoolKey:
+        """Return the pool whose turn it is. If every pool has had its turn, start a new round."""
+        while True:
+            if not self.rest_of_round:
+                self.rest_of_round.extend(sorted(self.pools, key=self._order_in_round))
+            pool = self.rest_of_round.popleft()
+            if pool in self.pools:
+                return pool
+
     def copy(self) -> "_Level":
         copied = _Level()
         copied.pools = {pool: heap.copy() for pool, heap in self.pools.items()}
-        copied.turns = self.turns.copy()
+        copied.rest_of_round = self.rest_of_round.copy()
         return copied
 
-    def _seniority(self, pool: PoolKey) -> tuple[int, PoolKey]:
+    def _order_in_round(self, pool: PoolKey) -> tuple[int, PoolKey]:
         """Return the sort key of a pool within a round: the turn of its first key."""
         head = self.pools[pool].head()
         assert head is not None
@@ -68,12 +72,12 @@ class _Level:
 class ActiveQueue:
     """The active sub-queue. Only `PendingQueue` changes it, and it holds each key at most once."""
 
-    __slots__ = ("_levels", "_numbers", "_size")
+    __slots__ = ("_level_numbers", "_levels", "_size")
 
     def __init__(self) -> None:
         self._levels: dict[int, _Level] = {}
         """The non-empty levels, by `QueueKey.level`."""
-        self._numbers: LazyHeap[int, int] = LazyHeap()
+        self._level_numbers: LazyHeap[int, int] = LazyHeap()
         """The keys of `_levels`, highest first."""
         self._size = 0
 
@@ -86,7 +90,7 @@ class ActiveQueue:
         level = self._levels.get(number)
         if level is None:
             level = self._levels[number] = _Level()
-            self._numbers.push(number, -number)  # negated, because the heap has the smallest rank first
+            self._level_numbers.push(number, -number)  # negated, because the heap has the smallest rank first
         level.push(key)
         self._size += 1
 
@@ -99,7 +103,7 @@ class ActiveQueue:
 
     def pop(self) -> str | None:
         """Remove the next key and return its UID, or None if there is none."""
-        head = self._numbers.head()
+        head = self._level_numbers.head()
         if head is None:
             return None
         _rank, number = head
@@ -110,7 +114,9 @@ class ActiveQueue:
 
     def in_order(self) -> Iterator[str]:
         """Yield the UIDs in pop order, from a copy of the queue that is taken when iteration starts."""
-        for level in [self._levels[number].copy() for number in sorted(self._levels, reverse=True)]:
+        highest_first = sorted(self._levels, reverse=True)
+        copies = [self._levels[number].copy() for number in highest_first]
+        for level in copies:
             while level.pools:
                 yield level.pop()
 
@@ -118,4 +124,4 @@ class ActiveQueue:
         self._size -= 1
         if not level.pools:
             del self._levels[number]
-            self._numbers.discard(number)
+            self._level_numbers.discard(number)

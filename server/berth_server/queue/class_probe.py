@@ -1,17 +1,12 @@
 """Tries one key of a class at a time, so that one scheduling attempt stands in for the whole class.
 
-A key is a queue entry: a Pod, a Run or a tree of groups. A class is a set of keys with the same signature, which is all
-the fields that filters read.
+A class is a set of keys that look the same to the filters, such as the replicas of a Deployment. For example, 1,000
+equal Pods wait, and a Node for three is added. Three Pods are tried and reserved, and the fourth is rejected. The other
+996 are not tried at all.
 
-A class is *blocked* when the filters reject one of its members, and *cleared* by an event that matches its queueing
-hints. The members of a cleared class then take turns, in queue order. For example, 1,000 equal Pods wait, and a Node
-for three is added. Three Pods are tried and reserved, the fourth is rejected, and the class is blocked again.
-
-A member's turn ends when it is reserved, finishes its attempt, is removed, changes, or times out. `PendingQueue`
-interprets the outcomes of attempts and calls this module.
-
-A class has its waiting members in `line`, the UID of the member whose turn it is in `trying` ("" for none), and in
-`newcomers` the members that joined while it was cleared.
+A class is *blocked* when the filters reject a member, and *cleared* by an event that matches its queueing hints. The
+members of a cleared class take *turns*, in queue order. A turn ends when the member is reserved, finishes its attempt,
+is removed, changes, or times out.
 
 Members that are never tried still need a status that says why they wait. `take_unreported` hands them out.
 """
@@ -31,9 +26,11 @@ from berth_server.queue.unschedulable import KeyClass, Signature
 
 TURN_SECONDS: Final = 1.0
 """How long a class waits for the decision on its in-flight member before it tries the next one."""
+_NOBODY: Final = ""
+"""The value of `KeyClass.trying` while no member has the turn. Otherwise that field has the member's UID."""
 
 
-def unlike_others(_uid: str) -> Signature:
+def no_signature(_uid: str) -> Signature:
     """Return no signature, which puts every key in a class of its own."""
     return None
 
@@ -62,34 +59,46 @@ class ClassProbe:
         Signatures are expensive to compute. If the key has no class to join, as a Pod has none while only gangs wait,
         the signature is left unset until `ensure_signature` needs it.
         """
-        signature = self._signature(entry.key.uid) if self._queues.waiting.may_have_class_for(entry.key) else None
+        signature: Signature = None
+        if self._queues.waiting.may_have_class_for(entry.key):
+            signature = self._signature(entry.key.uid)
+
         # A key is put in a class of its own for a single wait, so it leaves that class now.
         if signature != entry.signature or entry.in_own_class:
-            self.step_aside(entry, now)
+            self.pass_turn_on(entry, now)
             entry.signature = signature
             entry.in_own_class = False
 
     def try_to_join_class(self, entry: Entry, now: float) -> bool:
         """Move a popped key into the unschedulable pool if its class waits there. Return whether it was moved."""
         self.refresh_signature(entry, now)
-        key_class = self._queues.waiting.find(entry.class_id)
-        uid = entry.key.uid
+        key_class = self._waiting_class(entry)
         if key_class is None:
             return False
         if entry.must_be_tried:
             return False  # this very key was activated, for example because its item has changed
-        if key_class.trying == uid:
-            if key_class.is_clear:
-                return False  # it is this key's turn
+
+        has_turn = key_class.trying == entry.key.uid
+        if has_turn and key_class.is_clear:
+            return False
+        if has_turn:
             self._end_turn(key_class)  # the class was blocked again before the key was popped
+        self._join_class(entry, key_class, now)
+        return True
+
+    def _join_class(self, entry: Entry, key_class: KeyClass, now: float) -> None:
         self._queues.enter(entry, KeyState.UNSCHEDULABLE)
         entry.signature = key_class.signature
         if key_class.is_clear:
-            key_class.newcomers.append(uid)
-            self.clear(key_class, now)
+            # The key may be placed in a moment, so its status is updated only if the class is blocked again.
+            key_class.newcomers.append(entry.key.uid)
+            self.clear_class(key_class, now)
         else:
-            self._unreported[uid] = None
-        return True
+            self._unreported[entry.key.uid] = None
+
+    def _waiting_class(self, entry: Entry) -> KeyClass | None:
+        """Return the class of the keys that are equal to this one, or None if no such key is unschedulable."""
+        return self._queues.waiting.find(entry.class_id)
 
     def ensure_signature(self, entry: Entry) -> None:
         """Compute the signature of a key that the filters rejected, so that its class shares the result."""
@@ -97,46 +106,53 @@ class ClassProbe:
             entry.signature = self._signature(entry.key.uid)
 
     def block_class(self, entry: Entry, hints: frozenset[QueueingHint]) -> None:
-        """Block the class of a newly unschedulable key until an event matches `hints`.
-
-        Other members whose status does not show these rejection reasons yet are queued for a status update.
-        """
+        """Block the class of a newly unschedulable key until an event matches `hints`."""
         key_class = self._queues.waiting.class_of(entry.key.uid)
         assert key_class is not None
         entry.signature = key_class.signature
-        reasons_changed = key_class.wait.reasons and key_class.wait.reasons != entry.wait.reasons
-        # With the same reasons as before, only the newcomers have a status that lacks them.
-        self._unreported.update(dict.fromkeys(key_class.members if reasons_changed else key_class.newcomers))
-        self._unreported.pop(entry.key.uid, None)  # this key's own attempt reports its status
-        key_class.newcomers.clear()
+        self._queue_status_updates(key_class, rejected=entry)
+
         self._queues.waiting.judge(key_class, hints, entry.wait)  # stores the rejection, and blocks the class
         if entry.wait.until is not None:
             self._schedule_wakeup(entry.wait.until)
 
+    def _queue_status_updates(self, key_class: KeyClass, rejected: Entry) -> None:
+        """Queue the members whose status does not show the reasons for which one of them was just rejected."""
+        earlier_reasons = key_class.wait.reasons
+        have_reasons_changed = bool(earlier_reasons) and earlier_reasons != rejected.wait.reasons
+        # With the same reasons as before, only the members that joined while the class was clear lack them.
+        outdated_uids = key_class.members if have_reasons_changed else key_class.newcomers
+        self._unreported.update(dict.fromkeys(outdated_uids))
+        self._unreported.pop(rejected.key.uid, None)  # this key's own attempt reports its status
+        key_class.newcomers.clear()
+
     def forget(self, entry: Entry, now: float) -> None:
         """Drop a key that was removed from the queue, and end its turn."""
         self._unreported.pop(entry.key.uid, None)
-        self.step_aside(entry, now)
+        self.pass_turn_on(entry, now)
 
     # --- turns ----------------------------------------------------------------------------------------------------
 
-    def clear(self, key_class: KeyClass, now: float) -> bool:
+    def clear_class(self, key_class: KeyClass, now: float) -> bool:
         """Clear a class and activate its next member, unless one is being tried. Return whether a key was activated."""
         key_class.is_clear = True
-        if key_class.trying:
+        if key_class.trying != _NOBODY:
             return False
-        first = key_class.line.head()
-        if first is None:
+        first_in_line = key_class.line.head()
+        if first_in_line is None:
             return False
-        _order, uid = first
-        key_class.trying = uid
-        entry = self._queues.entries[uid]
+        _order, uid = first_in_line
+        self._give_turn(key_class, self._queues.entries[uid], now)
+        return True
+
+    def _give_turn(self, key_class: KeyClass, entry: Entry, now: float) -> None:
+        """Move a member out of the unschedulable pool, so that it is tried once its backoff has ended."""
+        key_class.trying = entry.key.uid
         entry.wait = key_class.wait  # the member may never have been tried itself
         if entry.backoff_until > now:
             self._trade_backoff(key_class, entry)
         self._queues.leave(entry)
         self._queues.enter(entry, KeyState.BACKOFF if entry.backoff_until > now else KeyState.ACTIVE)
-        return True
 
     def _trade_backoff(self, key_class: KeyClass, first: Entry) -> None:
         """Swap the backoff of the first member with that of the member whose backoff ends first.
@@ -152,72 +168,77 @@ class ClassProbe:
             first.backoff_until, donor.backoff_until = donor.backoff_until, first.backoff_until
             key_class.backoffs.push(donor.key.uid, donor.backoff_until)
 
-    def start_timeout(self, entry: Entry, now: float) -> None:
+    def start_turn_timeout(self, entry: Entry, now: float) -> None:
         """Start the timeout of a popped key's turn, so that its class moves on even if the caller never responds."""
-        key_class = self._queues.waiting.find(entry.class_id)
+        key_class = self._waiting_class(entry)
         if key_class is not None and key_class.trying == entry.key.uid:
             self._turn_deadlines.push(entry.key.uid, now + TURN_SECONDS)
             self._schedule_wakeup(now + TURN_SECONDS)
 
     def has_successor(self, entry: Entry) -> bool:
         """Whether another key of the same class is activated as soon as this one is reserved."""
-        key_class = self._queues.waiting.find(entry.class_id)
+        key_class = self._waiting_class(entry)
         return key_class is not None and bool(key_class.line)
 
-    def succeeded(self, entry: Entry, now: float) -> None:
+    def record_success(self, entry: Entry, now: float) -> None:
         """Record that the key was reserved, and try the next member of its class, which may fit too."""
-        key_class = self._queues.waiting.find(entry.class_id)
+        key_class = self._waiting_class(entry)
         if key_class is None:
             return
         if key_class.trying == entry.key.uid:
             self._end_turn(key_class)
-        self.clear(key_class, now)
+        self.clear_class(key_class, now)
 
-    def step_aside(self, entry: Entry, now: float, *, rejects_whole_class: bool = False) -> None:
+    def pass_turn_on(self, entry: Entry, now: float, *, rejects_whole_class: bool = False) -> None:
         """End the key's turn, if it has one, and activate the next member of a cleared class.
 
         With `rejects_whole_class` no member is activated, because the key's rejection applies to them all.
         """
         self._turn_deadlines.discard(entry.key.uid)
-        key_class = self._queues.waiting.find(entry.class_id)
-        if key_class is not None and key_class.trying == entry.key.uid:
-            self._end_turn(key_class)
-            if key_class.is_clear and not rejects_whole_class:
-                self.clear(key_class, now)
+        key_class = self._waiting_class(entry)
+        if key_class is None or key_class.trying != entry.key.uid:
+            return
+        self._end_turn(key_class)
+        if key_class.is_clear and not rejects_whole_class:
+            self.clear_class(key_class, now)
 
     def _end_turn(self, key_class: KeyClass) -> None:
         self._turn_deadlines.discard(key_class.trying)
-        key_class.trying = ""
+        key_class.trying = _NOBODY
 
     # --- time -----------------------------------------------------------------------------------------------------
 
     def next_due(self) -> float:
         """Return when the next turn or the next wait of a class ends, in monotonic seconds, or infinity."""
-        turn_ends = inf
-        if (turn := self._turn_deadlines.head()) is not None:
-            turn_ends, _uid = turn
-        wait = self._queues.waiting.deadlines.head()
-        if wait is None:
-            return turn_ends
-        (wait_ends, _serial), _key_class = wait
-        return min(turn_ends, wait_ends)
+        return min(self._next_turn_end(), self._next_wait_end())
+
+    def _next_turn_end(self) -> float:
+        head = self._turn_deadlines.head()
+        if head is None:
+            return inf
+        turn_ends, _uid = head
+        return turn_ends
+
+    def _next_wait_end(self) -> float:
+        head = self._queues.waiting.deadlines.head()
+        if head is None:
+            return inf
+        (wait_ends, _serial), _key_class = head
+        return wait_ends
 
     def pass_time(self, now: float) -> None:
         """End the waits and the turns that have timed out."""
-        deadlines = self._queues.waiting.deadlines
-        while (head := deadlines.head()) is not None:
-            (deadline, _serial), key_class = head
-            if deadline > now:
-                break
-            deadlines.pop()
-            self.clear(key_class, now)
-        # No wait is due any more, so whatever is still due is a turn.
-        while self.next_due() <= now:
+        while self._next_wait_end() <= now:
+            key_class = self._queues.waiting.deadlines.pop()
+            assert key_class is not None
+            self.clear_class(key_class, now)
+
+        while self._next_turn_end() <= now:
             uid = self._turn_deadlines.pop()
             assert uid is not None
             entry = self._queues.entries.get(uid)
             if entry is not None:
-                self.step_aside(entry, now)
+                self.pass_turn_on(entry, now)
 
     # --- pending status updates -----------------------------------------------------------------------------------
 

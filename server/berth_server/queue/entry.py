@@ -4,6 +4,7 @@ Keys with the same signature (all the fields that filters read) form a class, an
 *activate* a key is to end its wait, so that it is tried again once its backoff is over.
 """
 
+from dataclasses import replace
 from math import inf
 
 from berth_server.objects.frozen import Mutable
@@ -28,9 +29,9 @@ class Entry(Mutable, eq=False):
     """When the backoff ends. It is kept in every state, because a later activation must still wait for it."""
     attempt: int = 0
     """The ID of the attempt in flight."""
-    activated: bool = False
+    was_activated: bool = False
     """Whether the key was activated while in flight. This takes effect when the attempt is done."""
-    reset: bool = False
+    must_reset: bool = False
     """Whether that activation also resets the failure counts and the backoff."""
     in_own_class: bool = False
     """Whether the key waits in a class of its own, because its last outcome does not apply to equivalent keys."""
@@ -38,7 +39,7 @@ class Entry(Mutable, eq=False):
     """Whether this very key was activated, as after a change of its item. It is tried even if its class is blocked."""
     has_waited: bool = False
     """Whether the key has ever been unschedulable. Only such a key can go ahead of others during a backoff."""
-    started: float = 0.0
+    started_at: float = 0.0
     """When the latest attempt started."""
     is_early: bool = False
     """Whether the latest attempt started during the backoff, in place of a later key's. See `queue.precedence`."""
@@ -52,28 +53,56 @@ class Entry(Mutable, eq=False):
             return self.key.pool, self.key.uid
         return self.key.pool, self.signature
 
-    def begin(self, wait: Wait, now: float, jitter: Jitter) -> KeyState:
+    def begin_wait(self, wait: Wait, now: float, jitter: Jitter) -> KeyState:
         """Record the wait with which an attempt ended, update the counts and the backoff, and return the next state."""
-        self.errors = self.errors + 1 if wait.reason in FAILED else 0
+        if wait.reason in FAILED:
+            self._back_off_after_error(wait, now, jitter)
+            return KeyState.BACKOFF
+        self.errors = 0
+
+        if wait.reason in REJECTED:
+            self._back_off_after_rejection(wait, now, jitter)
+            return KeyState.UNSCHEDULABLE
+
         if wait.reason is WaitReason.MORE_MEMBERS:
             # The group has made progress, so its earlier rejections no longer count.
-            self.attempts = 0
-            self.backoff_until = -inf
+            self.reset_failures()
             self.wait = NOT_TRIED
         if wait.reason in IMMEDIATE:  # such as a conflict, after which the key is tried again at once
             return KeyState.ACTIVE
+
         self.wait = wait
-        if wait.reason in FAILED:  # the attempt has ended in an error
-            # `until` can be later than the backoff, for example if the API server sent a Retry-After.
-            self.backoff_until = max(now + backoff(self.errors, jitter, limit_of(wait.size)), wait.until or now)
-            return KeyState.BACKOFF
-        if wait.reason in REJECTED:  # no candidate fits
-            self.attempts += 1
-            # `wait.size` is the number of items in the key. Large groups may back off longer.
-            seconds = PREEMPTOR_BACKOFF if self.is_preempting else backoff(self.attempts, jitter, limit_of(wait.size))
-            self.backoff_until = now + seconds
-            return KeyState.UNSCHEDULABLE
         return KeyState.UNSCHEDULABLE if wait.until is None else KeyState.RETRY_DELAY
+
+    def _back_off_after_error(self, wait: Wait, now: float, jitter: Jitter) -> None:
+        self.wait = wait
+        self.errors += 1
+        backoff_ends = now + self._backoff_seconds(self.errors, jitter)
+        # The wait can end later than the backoff, for example if the API server sent a Retry-After.
+        self.backoff_until = max(backoff_ends, wait.until or now)
+
+    def _back_off_after_rejection(self, wait: Wait, now: float, jitter: Jitter) -> None:
+        self.wait = wait
+        self.attempts += 1
+        if self.is_preempting:
+            self.backoff_until = now + PREEMPTOR_BACKOFF
+        else:
+            self.backoff_until = now + self._backoff_seconds(self.attempts, jitter)
+
+    def _backoff_seconds(self, failures: int, jitter: Jitter) -> float:
+        """Return the backoff after this many failures in a row. Its limit grows with the number of items in the key."""
+        return backoff(failures, jitter, limit_of(self.wait.size))
+
+    def end_preemptor_backoff(self, jitter: Jitter) -> None:
+        """Replace the long backoff of a preemptor with the one that an ordinary rejection would have caused."""
+        self.wait = replace(self.wait, reason=WaitReason.UNSCHEDULABLE)
+        self.backoff_until = self.started_at + self._backoff_seconds(self.attempts, jitter)
+
+    def reset_failures(self) -> None:
+        """Forget all rejections and errors, and end the backoff."""
+        self.attempts = 0
+        self.errors = 0
+        self.backoff_until = -inf
 
     @property
     def is_preempting(self) -> bool:
@@ -98,4 +127,5 @@ class Entry(Mutable, eq=False):
     @property
     def order(self) -> tuple[float, int, int, str]:
         """The sort key in states other than ACTIVE: the end of the timer, if any, then queue order."""
-        return self.not_before or 0.0, *self.key.order
+        timer_ends = self.not_before or 0.0
+        return timer_ends, *self.key.order

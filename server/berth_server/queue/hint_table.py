@@ -6,6 +6,7 @@ of any one reason may be enough, so `PendingQueue` lets the key wait for the hin
 
 from berth_server.queue.events import QueueingHint, QueueingHints
 from berth_server.queue.unschedulable import NO_HINTS
+from berth_server.queue.wait import REJECTED, Wait
 
 
 class HintTable:
@@ -16,6 +17,10 @@ class HintTable:
     def __init__(self, hints: QueueingHints) -> None:
         self._hints = hints
         self._of_reasons: dict[frozenset[str], frozenset[QueueingHint]] = {}
+
+    def of_wait(self, wait: Wait) -> frozenset[QueueingHint]:
+        """Return the hints of the events that end a wait. Only the wait after a rejection has any."""
+        return self.of(wait.reasons) if wait.reason in REJECTED else NO_HINTS
 
     def of(self, reasons: tuple[str, ...]) -> frozenset[QueueingHint]:
         """Return the hints of these reasons. Raises KeyError for a reason that no plugin declared."""

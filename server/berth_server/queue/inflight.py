@@ -10,11 +10,15 @@ while no attempt is in flight.
 """
 
 from collections import OrderedDict
+from typing import Final
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.events import ClusterEvent, EventIndexKey, QueueingHint, Scope, index_key
 from berth_server.queue.key import QueueKey
+
+_NEVER: Final = 0
+"""The position of an event that is not in the log. The first event has position 1."""
 
 
 class InFlightLog:
@@ -34,7 +38,7 @@ class InFlightLog:
     def __len__(self) -> int:
         return len(self._events)
 
-    def look(self, attempt: int) -> None:
+    def mark_snapshot(self, attempt: int) -> None:
         """Record that an attempt starts or takes a new snapshot, and so has seen every event until now."""
         self._snapshots.push(attempt, self._position)
         self._trim()
@@ -53,7 +57,7 @@ class InFlightLog:
         self._events.move_to_end(event)
         self._newest[index_key(event.kind, event.pool)] = self._position
 
-    def cured(self, attempt: int, key: QueueKey, hints: frozenset[QueueingHint]) -> bool:
+    def has_missed_event(self, attempt: int, key: QueueKey, hints: frozenset[QueueingHint]) -> bool:
         """Whether an event that matches `hints` for `key` happened after the attempt's snapshot."""
         snapshot = self._snapshots[attempt]
         if snapshot == self._position:
@@ -61,30 +65,34 @@ class InFlightLog:
         return any(self._last_match(hint, key) > snapshot for hint in hints)
 
     def _last_match(self, hint: QueueingHint, key: QueueKey) -> int:
-        """Return the position of the latest event that matches `hint` in any pool of `key`, or 0 if there is none."""
-        # The members of a tree may be in further pools.
-        if key.others:
-            return max(self._last_match_in(hint, pool) for pool in (key.pool, *key.others))
-        return self._last_match_in(hint, key.pool)
+        """Return the position of the latest event that matches `hint` in any pool of `key`."""
+        if not key.others:
+            return self._last_match_in(hint, key.pool)
+        return max(self._last_match_in(hint, pool) for pool in key.all_pools)
 
     def _last_match_in(self, hint: QueueingHint, pool: PoolKey) -> int:
         if hint.scope is Scope.NAMESPACE:
-            return self._newest.get(index_key(hint.kind, pool), 0)
-        # An event whose pool has no name affects all pools of the namespace.
-        pools = pool, pool._replace(name="")
-        return max(self._events.get(ClusterEvent(hint.kind, affected), 0) for affected in pools)
+            return self._newest.get(index_key(hint.kind, pool), _NEVER)
+        in_this_pool = ClusterEvent(hint.kind, pool)
+        in_all_pools = ClusterEvent(hint.kind, pool._replace(name=""))  # no name means every pool of the namespace
+        return max(self._events.get(in_this_pool, _NEVER), self._events.get(in_all_pools, _NEVER))
 
     def _trim(self) -> None:
         """Drop the events that every attempt in flight has already seen."""
-        head = self._snapshots.head()
-        oldest = self._position
-        if head is not None:
-            oldest, _attempt = head
+        seen_by_all = self._oldest_snapshot()
         while self._events:
             event, position = next(iter(self._events.items()))
-            if position > oldest:
+            if position > seen_by_all:
                 return
             del self._events[event]
             indexed_as = index_key(event.kind, event.pool)
             if self._newest[indexed_as] == position:
                 del self._newest[indexed_as]
+
+    def _oldest_snapshot(self) -> int:
+        """Return the position of the oldest snapshot, or the end of the log if no attempt is in flight."""
+        head = self._snapshots.head()
+        if head is None:
+            return self._position
+        position, _attempt = head
+        return position

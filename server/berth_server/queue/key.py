@@ -64,6 +64,11 @@ class QueueKey(Frozen):
     """Orders the keys that were created in the same second: the key that Berth saw first has the lowest number."""
 
     @property
+    def all_pools(self) -> tuple[PoolKey, ...]:
+        """Every pool in which the key may be placed. Only a tree can have more than one."""
+        return self.pool, *self.others
+
+    @property
     def turn(self) -> int:
         """The position within a level: the sort key, then the arrival. Smaller goes first."""
         # The shift puts the sort key above every time of arrival. `arrival` has whole seconds, so the ordinal takes the
@@ -78,7 +83,9 @@ class QueueKey(Frozen):
         level = 2 * self.priority
         if self.rank is Rank.FRESH:
             return level
-        return level + (1 if self.rank is Rank.DEGRADED else _ABOVE_ALL)
+        if self.rank is Rank.DEGRADED:
+            return level + 1
+        return level + _ABOVE_ALL
 
     @property
     def order(self) -> tuple[int, int, str]:

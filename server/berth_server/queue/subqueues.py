@@ -6,34 +6,21 @@ equal filter inputs wait together as a class.
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from heapq import heapify, heappop
 from itertools import chain
 from math import inf
-from typing import TYPE_CHECKING, Any
 
 from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.active import ActiveQueue
 from berth_server.queue.entry import Entry
 from berth_server.queue.inflight import InFlightLog
-from berth_server.queue.key import KeyState, PendingRow
+from berth_server.queue.key import KeyState
 from berth_server.queue.precedence import Precedence
 from berth_server.queue.unschedulable import UnschedulablePool
 from berth_server.queue.wait import IMMEDIATE, Wait, WaitReason
 
-if TYPE_CHECKING:
-    from berth_server.objects.candidate import PoolKey
-
 _Timers = LazyHeap[str, tuple[float, int, int, str]]
 """The UIDs of keys, ordered by the end of the timer, then by queue order. See `Entry.order`."""
-_WOKEN = (KeyState.ACTIVE, KeyState.BACKOFF)
-"""The states of a key that needs no further event to be tried."""
-_ROWS_AFTER_ACTIVE = (
-    KeyState.IN_FLIGHT,
-    KeyState.BACKOFF,
-    KeyState.RETRY_DELAY,
-    KeyState.UNSCHEDULABLE,
-)
 
 
 class SubQueues:
@@ -76,7 +63,7 @@ class SubQueues:
         self._active = ActiveQueue()
         self.waiting = UnschedulablePool()
         self.in_flight: dict[int, Entry] = {}
-        """By the ID of the attempt."""
+        """The entries that are being tried, by the ID of the attempt."""
         self.decided: dict[int, Wait] = {}
         """The attempts that have placed nothing and lack only their Done, with the wait that Done will begin."""
         self.log = InFlightLog()
@@ -84,36 +71,52 @@ class SubQueues:
     def enter(self, entry: Entry, state: KeyState) -> None:
         """Add an entry to the container for `state`. It must not be in any container."""
         entry.state = state
-        key = entry.key
-        if state is KeyState.UNSCHEDULABLE:
-            entry.has_waited = True
-            self.precedence.discard(key.uid)
-        elif entry.has_waited and not entry.errors and state in _WOKEN:
-            # The key is woken after a rejection, and is not backing off after an error.
-            # A preemptor already has a candidate held for it, so it needs to go only before lower priorities.
-            self.precedence.add(key.last_of_level() if entry.is_preempting else key)
-        if state in _WOKEN:
-            self._notify()
         match state:
             case KeyState.ACTIVE:
-                self._active.push(key)
+                self._announce_ready(entry)
+                self._active.push(entry.key)
             case KeyState.BACKOFF:
-                is_full = entry.errors or key.is_group or entry.is_preempting
-                (self._full_backoff if is_full else self._backoff).push(key.uid, entry.order)
-                self._schedule_wakeup(entry.backoff_until)
+                self._announce_ready(entry)
+                self._enter_backoff(entry)
             case KeyState.RETRY_DELAY:
-                self._retry_delay.push(key.uid, entry.order)
-                delay_ends, *_queue_order = entry.order
-                self._schedule_wakeup(delay_ends)
+                self._enter_retry_delay(entry)
             case KeyState.UNSCHEDULABLE:
-                # The members of a class can trade backoffs; see `ClassProbe._trade_backoff`. Groups cost more to try,
-                # so they offer none, and the first group of a class waits for its own backoff.
-                self.waiting.add(key, entry.class_id, inf if key.is_group else entry.backoff_until)
+                self._enter_unschedulable(entry)
             case KeyState.IN_FLIGHT:
-                self._last_attempt += 1
-                entry.attempt = self._last_attempt
-                self.in_flight[entry.attempt] = entry
-                self.log.look(entry.attempt)  # from now on, events are logged for this attempt
+                self._enter_in_flight(entry)
+
+    def _announce_ready(self, entry: Entry) -> None:
+        """Call `notify` for a key that needs no further event to be tried, and give it precedence if it was woken."""
+        is_woken_after_rejection = entry.has_waited and not entry.errors
+        if is_woken_after_rejection:
+            # A preemptor already has a candidate held for it, so it needs to go only before lower priorities.
+            self.precedence.add(entry.key.last_of_level() if entry.is_preempting else entry.key)
+        self._notify()
+
+    def _enter_backoff(self, entry: Entry) -> None:
+        must_wait_in_full = entry.errors or entry.key.is_group or entry.is_preempting
+        timers = self._full_backoff if must_wait_in_full else self._backoff
+        timers.push(entry.key.uid, entry.order)
+        self._schedule_wakeup(entry.backoff_until)
+
+    def _enter_retry_delay(self, entry: Entry) -> None:
+        self._retry_delay.push(entry.key.uid, entry.order)
+        delay_ends, *_queue_order = entry.order
+        self._schedule_wakeup(delay_ends)
+
+    def _enter_unschedulable(self, entry: Entry) -> None:
+        entry.has_waited = True
+        self.precedence.discard(entry.key.uid)
+        # The first member of a class may swap its backoff for another member's that ends sooner. Groups cost more to
+        # try, so they offer no backoff for a swap, and the first group of a class waits for its own.
+        offered_backoff = inf if entry.key.is_group else entry.backoff_until
+        self.waiting.add(entry.key, entry.class_id, offered_backoff)
+
+    def _enter_in_flight(self, entry: Entry) -> None:
+        self._last_attempt += 1
+        entry.attempt = self._last_attempt
+        self.in_flight[entry.attempt] = entry
+        self.log.mark_snapshot(entry.attempt)  # from now on, events are logged for this attempt
 
     def leave(self, entry: Entry) -> None:
         """Remove an entry from its container, leaving `entry.state` unchanged."""
@@ -144,24 +147,33 @@ class SubQueues:
         active. But a woken key is taken in place of a later key of its pool; see `Precedence`.
         """
         uid = self._active.pop() if self._active else self._backoff.pop()
-        return None if uid is None else self._entry_or_predecessor(self.entries[uid], now)
-
-    def _entry_or_predecessor(self, entry: Entry, now: float) -> Entry:
-        """Return `entry`, which was just taken, or put it back and return the key in backoff that goes before it."""
-        uid = self.precedence.ahead_of(entry.key, now)
-        first = entry if uid is None else self.entries[uid]
+        if uid is None:
+            return None
+        entry = self.entries[uid]
         entry.is_early = False
-        if first is entry or first.state is not KeyState.BACKOFF:
+
+        predecessor = self._predecessor_in_backoff(entry, now)
+        if predecessor is None:
             return entry
-        self.enter(entry, entry.state)
-        self._remove_from_container(first)
-        first.is_early = True
-        return first
+        self.enter(entry, entry.state)  # puts the entry back
+        self._remove_from_container(predecessor)
+        predecessor.is_early = True
+        return predecessor
+
+    def _predecessor_in_backoff(self, entry: Entry, now: float) -> Entry | None:
+        """Return the woken entry whose backoff must end early so that it is tried before `entry`, if there is one."""
+        uid = self.precedence.ahead_of(entry.key, now)
+        if uid is None:
+            return None
+        predecessor = self.entries[uid]
+        if predecessor is entry or predecessor.state is not KeyState.BACKOFF:
+            return None
+        return predecessor
 
     def end_timers(self, now: float) -> None:
         """Activate the keys whose backoff or retry delay has ended."""
         for timers in (self._backoff, self._full_backoff, self._retry_delay):
-            while _due(timers) <= now:
+            while _first_timer_end(timers) <= now:
                 uid = timers.pop()
                 assert uid is not None
                 self.enter(self.entries[uid], KeyState.ACTIVE)
@@ -170,11 +182,13 @@ class SubQueues:
         """Whether `take_next` would find something once the timers due at `now` have ended."""
         if self._active or self._backoff:
             return True
-        return min(_due(self._full_backoff), _due(self._retry_delay)) <= now
+        return min(_first_timer_end(self._full_backoff), _first_timer_end(self._retry_delay)) <= now
 
     def next_due(self) -> float:
         """Return when the next backoff or retry delay ends, or infinity if there is none."""
-        return min(_due(self._backoff), _due(self._full_backoff), _due(self._retry_delay))
+        return min(
+            _first_timer_end(self._backoff), _first_timer_end(self._full_backoff), _first_timer_end(self._retry_delay)
+        )
 
     def wait_of(self, entry: Entry) -> Wait | None:
         """Return why an entry waits, or None if it is active or in flight."""
@@ -193,55 +207,9 @@ class SubQueues:
             counts[key_class.wait.reason] += len(key_class.line)
         return counts
 
-    def row(self, entry: Entry, position: int, pool_position: int) -> PendingRow:
-        """Return the listing row of an entry. A key that waits with a class shows the class's reasons and message."""
-        wait = self.wait_of(entry)
-        last = wait or entry.wait
-        return PendingRow(
-            key=entry.key,
-            state=entry.state,
-            position=position,
-            pool_position=pool_position,
-            attempts=entry.attempts,
-            errors=entry.errors,
-            reasons=last.reasons,
-            message=last.message,
-            not_before=entry.not_before,
-            wait_reason=None if wait is None else wait.reason,
-            wait_until=None if wait is None else entry.not_before or wait.until,
-        )
-
-    def listed(self, must_pause: Callable[[], bool]) -> Iterator[tuple[Entry, int, int] | None]:
-        """Yield (entry, position in its state, position in its pool) for every entry, starting with the next to pop.
-
-        A None is yielded whenever `must_pause()`, so that the caller can yield to the event loop. An entry that changes
-        meanwhile may appear in its old or its new state. A full listing costs O(n log n); stopping early costs less.
-        """
-        others = [entry for entry in self.entries.values() if entry.state is not KeyState.ACTIVE]
-        in_pool: Counter[PoolKey] = Counter()
-        for position, uid in enumerate(self._active.in_order(), 1):
-            entry = self.entries.get(uid)
-            if entry is not None:
-                in_pool[entry.key.pool] += 1
-                yield entry, position, in_pool[entry.key.pool]
-            if must_pause():
-                yield None
-        # A heap for each state, so that a caller who stops early does not pay for a full sort. `number` breaks ties.
-        by_state: dict[KeyState, list[tuple[Any, int, Entry]]] = {state: [] for state in _ROWS_AFTER_ACTIVE}
-        for number, entry in enumerate(others, 1):
-            if entry.state in by_state:
-                by_state[entry.state].append((entry.order, number, entry))
-            if must_pause():
-                yield None
-        for heap in by_state.values():
-            heapify(heap)
-            in_pool.clear()
-            for position in range(1, len(heap) + 1):
-                _, _, entry = heappop(heap)
-                in_pool[entry.key.pool] += 1
-                yield entry, position, in_pool[entry.key.pool]
-                if must_pause():
-                    yield None
+    def active_uids(self) -> Iterator[str]:
+        """Yield the UIDs of the active keys in pop order, as they are when the iteration starts."""
+        return self._active.in_order()
 
     def counts(self) -> dict[KeyState, int]:
         """Return how many entries are in each state."""
@@ -254,7 +222,7 @@ class SubQueues:
         }
 
 
-def _due(timers: _Timers) -> float:
+def _first_timer_end(timers: _Timers) -> float:
     """Return when the first of the timers ends, or infinity if there is none."""
     head = timers.head()
     if head is None:

@@ -14,21 +14,25 @@ def test_keeps_nothing_while_nothing_is_in_flight() -> None:
     log = InFlightLog()
     log.append(RELEASED)
     assert len(log) == 0
-    log.look(1)
-    assert not log.cured(1, key("a"), FULL_CURES)
+    log.mark_snapshot(1)
+    assert not log.has_missed_event(1, key("a"), FULL_CURES)
 
 
 def test_keeps_what_the_oldest_attempt_has_not_seen() -> None:
     """The log is trimmed when the oldest attempt takes a new snapshot or ends, regardless of newer attempts."""
     log = InFlightLog()
-    log.look(1)
+    log.mark_snapshot(1)
     log.append(RELEASED)
-    log.look(2)
+    log.mark_snapshot(2)
     log.append(ADDED)
-    assert (len(log), log.cured(1, key("a"), FULL_CURES), log.cured(2, key("a"), FULL_CURES)) == (2, True, False)
-    log.look(1)
+    assert (len(log), log.has_missed_event(1, key("a"), FULL_CURES), log.has_missed_event(2, key("a"), FULL_CURES)) == (
+        2,
+        True,
+        False,
+    )
+    log.mark_snapshot(1)
     assert len(log) == 1
-    assert log.cured(2, key("a"), HINTS["Lonely"])
+    assert log.has_missed_event(2, key("a"), HINTS["Lonely"])
     log.end(2)
     assert len(log) == 0
     log.append(ADDED)
@@ -40,14 +44,14 @@ def test_keeps_what_the_oldest_attempt_has_not_seen() -> None:
 def test_a_repeated_event_counts_at_its_newest_place() -> None:
     """Otherwise an attempt that took its snapshot between the two would miss the second."""
     log = InFlightLog()
-    log.look(1)
+    log.mark_snapshot(1)
     log.append(RELEASED)
     log.append(FOREIGN)
-    log.look(2)
+    log.mark_snapshot(2)
     log.append(RELEASED)
     assert len(log) == 2
-    assert log.cured(2, key("a"), FULL_CURES)
-    assert not log.cured(2, key("a", pool="ns/js"), FULL_CURES)
+    assert log.has_missed_event(2, key("a"), FULL_CURES)
+    assert not log.has_missed_event(2, key("a", pool="ns/js"), FULL_CURES)
     log.end(1)
     assert len(log) == 1
 
@@ -55,13 +59,13 @@ def test_a_repeated_event_counts_at_its_newest_place() -> None:
 def test_newest_of_a_kind_survives_the_trimming_of_older_ones() -> None:
     """A namespace-wide hint uses the newest event of its kind, from any runtime."""
     log = InFlightLog()
-    log.look(1)
+    log.mark_snapshot(1)
     log.append(event(ChangeKind.TARGET_ADDED, "ns/py"))
-    log.look(2)
+    log.mark_snapshot(2)
     log.append(ADDED)
     log.end(1)
     assert len(log) == 1
-    assert log.cured(2, key("a"), HINTS["Lonely"])
+    assert log.has_missed_event(2, key("a"), HINTS["Lonely"])
 
 
 def test_a_storm_beside_stuck_attempts_is_bounded() -> None:

@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from berth_server.queue.precedence import BURST_SECONDS, SHARE, Precedence
+from berth_server.queue.allowance import BURST_SECONDS, SHARE
+from berth_server.queue.precedence import Precedence
 from berth_server.queue.wait import Wait, WaitReason
 from testkit.queue_keys import FULL, NOW, RELEASED, attempt, drain, fail, key, pool_of, queue_of
 from testkit.waits import failed
@@ -65,10 +66,10 @@ def test_failed_early_attempts_spend_the_budget(seconds, priority, want):
 
 def test_the_budget_charges_overlapping_attempts_once_and_recovers():
     precedence = Precedence()
-    precedence.charge(NOW, NOW + 0.5)
-    precedence.charge(NOW, NOW + 1.0)
-    assert precedence.allowance(NOW + 1.0) == pytest.approx(BURST_SECONDS - 1.0 + SHARE)
-    assert precedence.allowance(NOW + 1.0 / SHARE + 1.0) == BURST_SECONDS
+    precedence.allowance.charge(NOW, NOW + 0.5)
+    precedence.allowance.charge(NOW, NOW + 1.0)
+    assert precedence.allowance.seconds_left(NOW + 1.0) == pytest.approx(BURST_SECONDS - 1.0 + SHARE)
+    assert precedence.allowance.seconds_left(NOW + 1.0 / SHARE + 1.0) == BURST_SECONDS
 
 
 @pytest.mark.parametrize(("priority", "want"), [(5, True), (0, False)], ids=["higher priority", "equal priority"])

@@ -1,0 +1,64 @@
+"""Decides whether a popped attempt must be postponed in favour of a key of higher priority.
+
+Time passes between the Pop of a key and its Plan. For example, a small Pod is popped, and then a Node is freed for
+which an urgent Pod waits. If the small Pod were planned now, it would take that Node. So its attempt is postponed.
+
+A key is *woken* if it was rejected, and an event may since have made it schedulable. Only woken keys outrank others.
+"""
+
+from berth_server.queue.entry import Entry
+from berth_server.queue.hint_table import HintTable
+from berth_server.queue.key import KeyState, QueueKey
+from berth_server.queue.subqueues import SubQueues
+from berth_server.queue.wait import FAILED, IMMEDIATE, Wait, WaitReason
+
+
+class Outranking:
+    """Compares an attempt with the other keys of the queue. It changes no key."""
+
+    __slots__ = ("_hints", "_queues")
+
+    def __init__(self, queues: SubQueues, hints: HintTable) -> None:
+        self._queues = queues
+        self._hints = hints
+
+    def is_outranked(self, entry: Entry, now: float) -> bool:
+        """Whether a woken key of higher priority would be planned after this in-flight entry."""
+        return self._is_behind_late_done(entry.key, now) or self._is_behind_woken_key(entry, now)
+
+    def _is_behind_woken_key(self, entry: Entry, now: float) -> bool:
+        higher_uid = self._queues.precedence.above(entry.key, now)
+        if higher_uid is None:
+            return False
+        higher = self._queues.entries[higher_uid]
+        if higher.state is not KeyState.IN_FLIGHT:
+            return True
+        # Attempts are numbered as they are popped. If the higher key was popped first, it is planned first anyway.
+        return higher.attempt > entry.attempt
+
+    def _is_behind_late_done(self, key: QueueKey, now: float) -> bool:
+        """Whether a key of higher priority would be woken by now, if its Done had arrived.
+
+        For example, its Plan has found no Node, a Pod has ended since, and the driver's Done is still on its way.
+        """
+        if not self._queues.decided:
+            return False  # no attempt is waiting for its Done
+        if self._queues.precedence.allowance.is_spent(now):
+            return False
+
+        pools = set(key.all_pools)
+        for attempt, wait in self._queues.decided.items():
+            other = self._queues.in_flight[attempt]
+            is_higher_in_same_pool = other.key.level > key.level and not pools.isdisjoint(other.key.all_pools)
+            if is_higher_in_same_pool and self._would_be_woken_at_done(other, wait):
+                return True
+        return False
+
+    def _would_be_woken_at_done(self, entry: Entry, wait: Wait) -> bool:
+        """Whether a Done with this wait would make the in-flight entry a woken key at once."""
+        if wait.reason is WaitReason.POSTPONED:
+            return entry.has_waited  # it is active again at once, but is a woken key only if it was ever rejected
+        if wait.reason in FAILED or wait.reason in IMMEDIATE:
+            return False  # these follow a bind, which may be slow and must not stop the queue
+        hints = self._hints.of_wait(wait)
+        return entry.was_activated or self._queues.log.has_missed_event(entry.attempt, entry.key, hints)
