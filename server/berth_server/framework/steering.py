@@ -19,9 +19,9 @@ from numpy.typing import NDArray
 
 from berth_server.framework.cycle import Cycle, Ranked
 from berth_server.framework.cycle_state import assemble, prepare_some
-from berth_server.state.hold_table import Wanted
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
+from berth_server.state.wanted import Wanted
 
 DELAYS: Final = 1
 """The cost of taking capacity that an owner waits for, while other items still use a part of it."""

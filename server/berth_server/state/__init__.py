@@ -15,15 +15,20 @@ The state and its main parts:
 Reading the state, and asking what-if questions:
 
 - `view`: the cluster as the decision on one item sees it. `view_sources` lists what a view reads.
-- `trial`: tentative placements and removals on top of the live state.
+- `target_search`: finds and counts the placed items that a view sees.
+- `trial`: tentative placements and removals on top of the live state. `trial_usage` has their resource usage.
 - `fork`: a private copy of the state, which a simulation may change in any way.
 
 What is kept for items that are not assigned yet:
 
 - `reservations`: the life of a reservation, from the decision until the watch shows the bind.
+- `reservation_records`: the record of a reservation, its states and its ends.
 - `reservation_ids`: the format of a reservation's ID.
 - `assumed`: the volumes and devices that reservations have chosen.
 - `holds`: the records of nominations, retries and standing reservations. `hold_table` indexes them.
+- `nominees`: the waiting items for which one candidate is held.
+- `wanted`: the capacity that other items should use last, because standing reservations want it.
+- `held_amounts`: adds up held capacity as arrays.
 - `refusals`: the candidates on which a bind has failed, which similar items avoid.
 
 Indexes for affinity, topology spread and related objects:

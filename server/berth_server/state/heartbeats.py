@@ -13,6 +13,8 @@ from berth_server.state.freshness import Heartbeat, Pulse, first_sight, judge, o
 
 _CLOCK_STEP_SECONDS = 0.5
 """If the offset between the wall and monotonic clocks shifts by more than this, all heartbeats are re-evaluated."""
+_FROZEN_MONOTONIC = 0.0
+"""The time at which a frozen monotonic clock stays."""
 
 
 class Heartbeats:
@@ -43,8 +45,7 @@ class Heartbeats:
             self._offset = wall / SECOND - monotonic
         before = self._heartbeats.get(uid)
         if self._frozen_at is not None:
-            # A frozen monotonic clock stays at 0.
-            self._heartbeats[uid] = first_sight(stamp, monotonic=0.0, wall=self._frozen_at)
+            self._heartbeats[uid] = first_sight(stamp, monotonic=_FROZEN_MONOTONIC, wall=self._frozen_at)
         elif before is None:
             self._heartbeats[uid] = first_sight(stamp, monotonic=monotonic, wall=wall)
         else:
@@ -69,24 +70,35 @@ class Heartbeats:
         """Advance the time, and return the UIDs of the candidates whose pulse changed."""
         if self._frozen_at is not None:
             return []
+        due_uids = []
+        if self._detect_wall_clock_jump(monotonic, wall):
+            due_uids = list(self._heartbeats)  # the jump changes the skew of every timestamp
+        due_uids += self._pop_due_timers(monotonic)
+
+        changed_uids = []
+        for uid in due_uids:
+            before = self._pulses[uid]
+            if self._update_pulse(uid, monotonic, wall) is not before:
+                changed_uids.append(uid)
+        return changed_uids
+
+    def _detect_wall_clock_jump(self, monotonic: float, wall: int) -> bool:
+        """Return whether the wall clock was set to another time. Each jump is reported once."""
         offset = wall / SECOND - monotonic
-        due = []
-        if self._offset is not None and abs(offset - self._offset) > _CLOCK_STEP_SECONDS:
-            # The wall clock has jumped, which changes the skew of every timestamp.
+        has_jumped = self._offset is not None and abs(offset - self._offset) > _CLOCK_STEP_SECONDS
+        if has_jumped:
             self._offset = offset
-            due = list(self._heartbeats)
+        return has_jumped
+
+    def _pop_due_timers(self, monotonic: float) -> list[str]:
+        due_uids = []
         while (head := self._due.head()) is not None:
             due_at, uid = head
             if due_at > monotonic:
                 break
             self._due.pop()
-            due.append(uid)
-        changed = []
-        for uid in due:
-            before = self._pulses[uid]
-            if self._update_pulse(uid, monotonic, wall) is not before:
-                changed.append(uid)
-        return changed
+            due_uids.append(uid)
+        return due_uids
 
     def next_change(self) -> float:
         """Return the next monotonic time at which `advance` may find a change, or infinity if there is none."""
@@ -98,16 +110,21 @@ class Heartbeats:
 
     def _update_pulse(self, uid: str, monotonic: float, wall: int) -> Pulse:
         """Evaluate a candidate's heartbeat, store and return its pulse, and set the timer for the next change."""
-        if self._frozen_at is not None:
-            monotonic = 0.0
-            wall = self._frozen_at
-        pulse, until = judge(self._heartbeats[uid], monotonic=monotonic, wall=wall)
-        self._pulses[uid] = pulse
-        if self._frozen_at is None and until < math.inf:
-            # Check again at `until`. The bound is inclusive, so if that is now, check just afterwards.
-            due = until if until > monotonic else math.nextafter(monotonic, math.inf)
-            self._due.push(uid, due)
-            self._schedule_wakeup(due)
+        heartbeat = self._heartbeats[uid]
+        if self._frozen_at is None:
+            pulse, valid_until = judge(heartbeat, monotonic=monotonic, wall=wall)
         else:
-            self._due.discard(uid)
+            pulse, _ = judge(heartbeat, monotonic=_FROZEN_MONOTONIC, wall=self._frozen_at)
+            valid_until = math.inf
+        self._pulses[uid] = pulse
+        self._set_timer(uid, valid_until, monotonic)
         return pulse
+
+    def _set_timer(self, uid: str, valid_until: float, monotonic: float) -> None:
+        if valid_until == math.inf:
+            self._due.discard(uid)
+            return
+        # The pulse still holds at `valid_until` itself. So if that is now, check just afterwards.
+        due_at = valid_until if valid_until > monotonic else math.nextafter(monotonic, math.inf)
+        self._due.push(uid, due_at)
+        self._schedule_wakeup(due_at)

@@ -46,21 +46,27 @@ class Indexes:
         """Complete an index, and yield after each object. At a yield, objects may change and the index may be used."""
         if index_type not in self._built:
             self._built[index_type] = index_type()
-            last_first = reversed(list(self._related.items()))  # `popitem` takes the last one first
-            self._backlogs[index_type] = {
-                key: related for key, related in last_first if related.kind in index_type.KINDS
-            }
-        while backlog := self._backlogs.get(index_type):
-            _key, related = backlog.popitem()
+            self._backlogs[index_type] = self._new_backlog(index_type)
+
+        # The backlog is looked up anew after each yield, because another user of the index may have finished it.
+        while self._backlogs.get(index_type):
+            _key, related = self._backlogs[index_type].popitem()
             self._built[index_type].apply(None, related)
             yield
         self._backlogs.pop(index_type, None)
 
+    def _new_backlog(self, index_type: type[RelatedIndex]) -> dict[RelatedKey, Related]:
+        """Return the objects that an index follows. The order is reversed, because `popitem` takes the last first."""
+        last_first = reversed(list(self._related.items()))
+        return {key: related for key, related in last_first if related.kind in index_type.KINDS}
+
     def changed(self, kind: str, before: Related | None, after: Related | None) -> None:
         """Apply a change of one object to the indexes that follow its kind."""
         for index_type, index in self._built.items():
-            if kind in index.KINDS:
+            if kind not in index.KINDS:
+                continue
+            backlog = self._backlogs.get(index_type)
+            if backlog and before is not None and before.key in backlog:
                 # An unfinished index must get the old version first, because the change removes that one.
-                if before is not None and before.key in self._backlogs.get(index_type, ()):
-                    index.apply(None, self._backlogs[index_type].pop(before.key))
-                index.apply(before, after)
+                index.apply(None, backlog.pop(before.key))
+            index.apply(before, after)

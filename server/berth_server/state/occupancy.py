@@ -74,14 +74,10 @@ class Occupancy:
 
     def place(self, item: Item, reserved_on: str | None) -> None:
         """Make `item` occupy exactly its assigned candidate and the candidate `reserved_on`."""
-        self._unindex_by_name(item.uid)
+        self._untrack_by_name(item.uid)
         wanted: dict[str, Presence] = {}
         if item.holds_capacity:
-            assigned: str | None = item.assigned_uid
-            if not assigned:
-                # The item has only its candidate's name. Remember the item, because that name's UID may change.
-                candidate_name = self._index_by_name(item)
-                assigned = self._resolve(candidate_name)
+            assigned = item.assigned_uid or self._track_by_name(item)
             if assigned is not None:
                 wanted[assigned] = presence_of(item)
         if reserved_on is not None:
@@ -90,7 +86,7 @@ class Occupancy:
 
     def vacate(self, uid: str) -> None:
         """Remove an item from every candidate that it occupies."""
-        self._unindex_by_name(uid)
+        self._untrack_by_name(uid)
         self.occupy(uid, {})
 
     def occupy(self, uid: str, wanted: dict[str, Presence]) -> None:
@@ -103,7 +99,7 @@ class Occupancy:
         else:
             del self._where[uid]
         for candidate in {**before, **wanted}:  # the old and the new candidates, each once
-            self._change(uid, candidate, before.get(candidate), wanted.get(candidate))
+            self._replace_presence(uid, candidate, before.get(candidate), wanted.get(candidate))
 
     def snapshot(self) -> dict[str, dict[str, Presence]]:
         """Return a shallow copy of the presences of all items."""
@@ -117,7 +113,7 @@ class Occupancy:
         """Return the UID of the item's assigned candidate, or None. If the item has only a name, look the UID up."""
         if not item.holds_capacity:
             return None
-        return item.assigned_uid or self._resolve(_name_of(item))
+        return item.assigned_uid or self._resolve(_assigned_name(item))
 
     def named(self, name: Named) -> list[str]:
         """Return the UIDs of the items that are assigned to this candidate by name only."""
@@ -129,36 +125,46 @@ class Occupancy:
             if self._resolve(name) is None:
                 yield from uids
 
-    def _index_by_name(self, item: Item) -> Named:
-        key = self._name_of[item.uid] = _name_of(item)
-        self._by_name.setdefault(key, set()).add(item.uid)
-        return key
+    def _track_by_name(self, item: Item) -> str | None:
+        """Remember an item that knows only its candidate's name. Return the UID that has this name now, if any."""
+        name = _assigned_name(item)
+        self._name_of[item.uid] = name
+        self._by_name.setdefault(name, set()).add(item.uid)
+        return self._resolve(name)
 
-    def _unindex_by_name(self, uid: str) -> None:
-        key = self._name_of.pop(uid, None)
-        if key is not None:
-            self._by_name[key].discard(uid)
-            if not self._by_name[key]:
-                del self._by_name[key]
+    def _untrack_by_name(self, uid: str) -> None:
+        name = self._name_of.pop(uid, None)
+        if name is None:
+            return
+        self._by_name[name].discard(uid)
+        if not self._by_name[name]:
+            del self._by_name[name]
 
-    def _change(self, uid: str, candidate: str, before: Presence | None, after: Presence | None) -> None:
+    def _replace_presence(self, uid: str, candidate: str, before: Presence | None, after: Presence | None) -> None:
         """Replace the presence of an item on one candidate. None means that the item is not there."""
         if before == after:
             return
         if before is not None:
-            self.ledger.discharge(candidate, uid)
-            self._count_priority(before, -1)
-            self.targets[before.place].remove(before.target, candidate)
+            self._remove_presence(uid, candidate, before)
         if after is not None:
-            self.ledger.charge(candidate, uid, after.requests)
-            self._count_priority(after, 1)
-            if after.place not in self.targets:
-                kind, namespace = after.place
-                self.targets[after.place] = Targets(self.catalogs[kind], namespace)
-            self.targets[after.place].add(after.target, candidate)
+            self._add_presence(uid, candidate, after)
+        # An empty index is dropped last, so that a namespace keeps its index when its only item is updated.
         if before is not None and not self.targets[before.place]:
             del self.targets[before.place]
         self._touched(candidate, uid, before, after)
+
+    def _remove_presence(self, uid: str, candidate: str, presence: Presence) -> None:
+        self.ledger.discharge(candidate, uid)
+        self._count_priority(presence, -1)
+        self.targets[presence.place].remove(presence.target, candidate)
+
+    def _add_presence(self, uid: str, candidate: str, presence: Presence) -> None:
+        self.ledger.charge(candidate, uid, presence.requests)
+        self._count_priority(presence, 1)
+        if presence.place not in self.targets:
+            kind, namespace = presence.place
+            self.targets[presence.place] = Targets(self.catalogs[kind], namespace)
+        self.targets[presence.place].add(presence.target, candidate)
 
     def _count_priority(self, presence: Presence, change: int) -> None:
         kind, _namespace = presence.place
@@ -170,7 +176,8 @@ class Occupancy:
 
 def presence_of(item: Item) -> Presence:
     """Return what an item contributes to any candidate that it occupies."""
-    target = Target(_label_set(tuple(item.labels.items())), item.terms, item.terminating)
+    labels = _label_set(tuple(item.labels.items()))
+    target = Target(labels, item.terms, leaving=item.terminating)
     return Presence((item.kind, item.namespace), item.requests + item.tally, target, item.priority)
 
 
@@ -180,6 +187,6 @@ def _label_set(labels: tuple[tuple[str, str], ...]) -> LabelSet:
     return frozenset(labels)
 
 
-def _name_of(item: Item) -> Named:
+def _assigned_name(item: Item) -> Named:
     """Return the name of the item's assigned candidate, with the candidate's namespace, which is empty for Nodes."""
     return item.kind, item.pool.namespace, item.assigned_name

@@ -16,6 +16,9 @@ from berth_server.state.pool import Int64s, Pool
 from berth_server.state.row_counts import OfTypes, row_counts
 from berth_server.state.targets import Target, Targets
 
+_TermChange = tuple[str, Hashable, int]
+"""A candidate's UID, a term, and the amount by which the count of that term changes there."""
+
 
 class PlacedTerms(Frozen):
     """The terms on the candidates of one view. It is valid for as long as that view."""
@@ -34,23 +37,23 @@ class PlacedTerms(Frozen):
 
     def in_state(self, row: int) -> Iterator[Hashable]:
         """Yield the terms that the state has on a row, the item's own included. A trial does not change them."""
-        uid = self.pool.columns().uids[row]
-        occupancy = self.occupancy
-        # `where(item)[uid]` is what an item adds to this candidate, and its `target` has the item's labels and terms.
-        return (term for item in occupancy.ledger.items_on(uid) for term in occupancy.where(item)[uid].target.terms)
+        candidate_uid = self.pool.columns().uids[row]
+        for item_uid in self.occupancy.ledger.items_on(candidate_uid):
+            presence = self.occupancy.where(item_uid)[candidate_uid]
+            yield from presence.target.terms
 
     def added_by_row(self, types: tuple[type, ...]) -> Int64s:
         """Count the terms of these types that a trial adds to each row."""
-        return self._by_row(self.added, OfTypes(types), cache_name="added")
+        return self._count_by_row(self.added, OfTypes(types), cache_name="added")
 
     def left_out_by_row(self, types: tuple[type, ...]) -> Int64s:
         """Count the terms of these types that a trial removes from each row, or that are the item's own."""
         query = OfTypes(types)
-        row_of = self.pool.columns().row_of_uid
-        counts = self._by_row(self.removed, query, cache_name="removed")
-        for placed in self.own:
-            for uid in placed.keys() & row_of.keys():
-                counts[row_of[uid]] += query.weight(placed[uid])  # the number of the item's terms of these types
+        row_of_uid = self.pool.columns().row_of_uid
+        counts = self._count_by_row(self.removed, query, cache_name="removed")
+        for candidate_uid, target in self._own_targets():
+            if candidate_uid in row_of_uid:
+                counts[row_of_uid[candidate_uid]] += query.weight(target)
         return counts
 
     def on(self, rows: Sequence[int]) -> dict[int, list[Hashable]]:
@@ -58,24 +61,35 @@ class PlacedTerms(Frozen):
         if not rows:
             return {}
         uids = self.pool.columns().uids
-        counts = {uids[row]: Counter(self.in_state(row)) for row in rows}
-        for uid, term, change in self._changes():
-            if uid in counts:
-                counts[uid][term] += change
-        return {row: list(counts[uids[row]].elements()) for row in rows}
+        terms_by_candidate = {uids[row]: Counter(self.in_state(row)) for row in rows}
+        for candidate_uid, term, change in self._differences_from_state():
+            if candidate_uid in terms_by_candidate:
+                terms_by_candidate[candidate_uid][term] += change
+        return {row: list(terms_by_candidate[uids[row]].elements()) for row in rows}
 
-    def _changes(self) -> Iterator[tuple[str, Hashable, int]]:
-        """Yield how the view differs from the state, as (candidate UID, term, change of its count)."""
-        for sign, layer in ((1, self.added), (-1, self.removed)):
-            for targets in layer.values():  # one for each namespace
-                for term in targets.terms():
-                    yield from ((uid, term, sign * count) for uid, count in targets.having(term).items())
-        for placed in self.own:
-            yield from ((uid, term, -1) for uid, target in placed.items() for term in target.terms)
+    def _differences_from_state(self) -> Iterator[_TermChange]:
+        yield from _term_changes(self.added, sign=1)
+        yield from _term_changes(self.removed, sign=-1)
+        for candidate_uid, target in self._own_targets():
+            for term in target.terms:
+                yield candidate_uid, term, -1
 
-    def _by_row(self, layer: Mapping[Place, Targets], query: OfTypes, cache_name: str) -> Int64s:
+    def _own_targets(self) -> Iterator[tuple[str, Target]]:
+        """Yield each candidate UID on which the item itself is counted, with the item's labels and terms there."""
+        for by_candidate in self.own:
+            yield from by_candidate.items()
+
+    def _count_by_row(self, layer: Mapping[Place, Targets], query: OfTypes, cache_name: str) -> Int64s:
         """Count the query's matches in `added` or `removed`, for each row. The caller may change the result."""
         sources = [targets for (kind, _), targets in layer.items() if kind == self.pool.key.kind]
         if not sources:
             return np.zeros(len(self.pool.columns()), np.int64)
         return row_counts(self.pool, sources, query, cache_name).copy()
+
+
+def _term_changes(layer: Mapping[Place, Targets], sign: int) -> Iterator[_TermChange]:
+    """Yield the terms of the items that a trial has placed (`sign` 1) or removed (`sign` -1)."""
+    for targets in layer.values():
+        for term in targets.terms():
+            for candidate_uid, count in targets.having(term).items():
+                yield candidate_uid, term, sign * count

@@ -65,6 +65,27 @@ class _Row(Mutable):
     use: Mapping[str, int]
 
 
+class _ChangedRows(Mutable):
+    """A bounded log of the rows that have changed. Positions keep counting up when the log is emptied."""
+
+    rows: list[int] = msgspec.field(default_factory=list)
+    """Oldest first. A row can occur many times."""
+    start: int = 0
+    """The position of the first entry of `rows`."""
+
+    def end(self) -> int:
+        return self.start + len(self.rows)
+
+    def since(self, position: int) -> list[int] | None:
+        if position < self.start:
+            return None
+        return self.rows[position - self.start :]
+
+    def emptied(self) -> "_ChangedRows":
+        """Return an empty log that continues this one. This one stays as it is, because a snapshot may share it."""
+        return _ChangedRows(start=self.end())
+
+
 class Pool(Mutable):
     """The live columns of one pool, a bounded log of the rows that changed, and caches that rest on the columns.
 
@@ -105,27 +126,26 @@ class Pool(Mutable):
     _availability: NDArray[np.uint8] = msgspec.field(default_factory=lambda: np.zeros(0, np.uint8))
     _capacity: Int64s = msgspec.field(default_factory=lambda: np.zeros((0, 0), np.int64))
     _used: Int64s = msgspec.field(default_factory=lambda: np.zeros((0, 0), np.int64))
-    _log: list[int] = msgspec.field(default_factory=list)
-    """The rows that have changed, oldest first. A row can occur many times."""
-    _log_start: int = 0
-    """The position of the first entry of `_log`."""
+    _log: _ChangedRows = msgspec.field(default_factory=_ChangedRows)
 
     def put(self, candidate: Candidate, availability: int, use: Mapping[str, int]) -> None:
         """Add or update a candidate's row. The update is in place unless it needs a new layout."""
-        row = self._rows.get(candidate.name)
+        old_row = self._rows.get(candidate.name)
         self._rows[candidate.name] = _Row(candidate, availability, dict(use))
-        is_same_candidate = row is not None and row.candidate.uid == candidate.uid
-        if not is_same_candidate or not self._has_columns_for(candidate):
+        if old_row is None or old_row.candidate.uid != candidate.uid or not self._has_columns_for(candidate):
             self._columns = None  # a new row or a new resource needs a new layout
-        elif row is not None:  # always true here, which the type checker cannot see
-            if row.candidate.capacity != candidate.capacity:
-                self._capacity_changed()
-            if row.candidate.traits != candidate.traits:
-                self.forget_facets()
-            elif candidate.images != row.candidate.images:
-                differing = row.candidate.images.items() ^ candidate.images.items()  # added, removed or resized
-                self._forget_images({image for image, _size in differing})
+            return
+        self._forget_outdated_caches(old_row.candidate, candidate)
         self._write_row(candidate.name)
+
+    def _forget_outdated_caches(self, before: Candidate, after: Candidate) -> None:
+        if before.capacity != after.capacity:
+            self._forget_capacity_caches()
+        if before.traits != after.traits:
+            self.forget_facets()
+        elif before.images != after.images:
+            differing = before.images.items() ^ after.images.items()  # added, removed or resized
+            self._forget_images({image for image, _size in differing})
 
     def remove(self, name: str) -> None:
         """Remove the candidate with that name."""
@@ -150,7 +170,7 @@ class Pool(Mutable):
     def columns(self) -> Columns:
         """Return the current columns. The same object is returned until the layout changes."""
         if self._columns is None:
-            self._columns = self._lay_out()
+            self._columns = self._build_layout()
         return self._columns
 
     def has_layout(self, columns: Columns) -> bool:
@@ -198,17 +218,15 @@ class Pool(Mutable):
     def standing_changed(self) -> None:
         """Drop what was cached about free capacity, because a standing reservation in this pool changed."""
         self.is_contested = True
-        self._capacity_changed()
+        self._forget_capacity_caches()
 
     def position(self) -> int:
         """Return the current position in the log of changed rows, to pass to `changed_since` later."""
-        return self._log_start + len(self._log)
+        return self._log.end()
 
     def changed_since(self, position: int) -> list[int] | None:
         """Return the rows changed since `position`, or None if the log was reset and any row may have changed."""
-        if position < self._log_start:
-            return None
-        return self._log[position - self._log_start :]
+        return self._log.since(position)
 
     def __len__(self) -> int:
         return len(self._rows)
@@ -218,9 +236,10 @@ class Pool(Mutable):
 
     def _has_columns_for(self, candidate: Candidate) -> bool:
         """Whether the current layout has a column for each resource that the candidate advertises or sums up."""
-        return self._columns is not None and all(
-            resource in self._columns.resources for resource in (*(candidate.capacity or ()), *candidate.tallied)
-        )
+        if self._columns is None:
+            return False
+        advertised = candidate.capacity or ()
+        return all(resource in self._columns.resources for resource in (*advertised, *candidate.tallied))
 
     def _forget_images(self, changed: set[str]) -> None:
         """Drop the image facets that depend on any of the `changed` images."""
@@ -231,30 +250,27 @@ class Pool(Mutable):
             self.facet_generation += 1
         self._image_facets = kept
 
-    def _capacity_changed(self) -> None:
+    def _forget_capacity_caches(self) -> None:
         self.capacity_generation += 1
         self.derived = {}  # not cleared: a snapshot may share it
 
-    def _lay_out(self) -> Columns:
+    def _build_layout(self) -> Columns:
         """Build all arrays anew from `_rows`, and reset the caches and the log, whose row numbers no longer hold."""
-        self._capacity_changed()
+        self._forget_capacity_caches()
         self.forget_facets()
-        self._log_start = self.position()
-        self._log = []
+        self._log = self._log.emptied()
+
         names = tuple(sorted(self._rows))
         rows = [self._rows[name] for name in names]
         self._candidates = [row.candidate for row in rows]
-        # A resource gets a column only if a candidate advertises it, or lists it in `tallied` as an amount that is
-        # summed up without a capacity. A request for any other resource fits nowhere.
-        tallied = {name for row in rows for name in row.candidate.tallied}
-        advertised = sorted({resource for row in rows for resource in row.candidate.capacity or ()} | tallied)
-        self._availability = np.array([row.availability for row in rows], np.uint8)
-        self._capacity = _matrix([row.candidate.capacity or {} for row in rows], advertised, missing=NOT_ADVERTISED)
-        self._used = _matrix([row.use for row in rows], advertised, missing=0)
+        resources = _resources_of(self._candidates)
+        self._build_arrays(rows, resources)
+
         uids = tuple(row.candidate.uid for row in rows)
         if uids != self._uids:
             self._uids = uids
             self._epoch = next(_epochs)
+
         return Columns(
             key=self.key,
             epoch=self._epoch,
@@ -262,11 +278,18 @@ class Pool(Mutable):
             uids=uids,
             row_of_name={name: number for number, name in enumerate(names)},
             row_of_uid={uid: number for number, uid in enumerate(uids)},
-            resources={resource: index for index, resource in enumerate(advertised)},
+            resources={resource: index for index, resource in enumerate(resources)},
             availability=_read_only(self._availability),
             capacity=_read_only(self._capacity),
             used=_read_only(self._used),
         )
+
+    def _build_arrays(self, rows: Sequence[_Row], resources: Sequence[str]) -> None:
+        capacities = [row.candidate.capacity or {} for row in rows]
+        uses = [row.use for row in rows]
+        self._availability = np.array([row.availability for row in rows], np.uint8)
+        self._capacity = _amount_matrix(capacities, resources, missing=NOT_ADVERTISED)
+        self._used = _amount_matrix(uses, resources, missing=0)
 
     def _write_row(self, name: str) -> None:
         """Copy one candidate's source values into the arrays, unless those are about to be rebuilt anyway."""
@@ -277,18 +300,18 @@ class Pool(Mutable):
         resources = self._columns.resources
         self._candidates[number] = row.candidate
         self._availability[number] = row.availability
+        capacity = row.candidate.capacity or {}
         for resource, index in resources.items():
-            self._capacity[index, number] = min((row.candidate.capacity or {}).get(resource, NOT_ADVERTISED), MAX_UNITS)
+            self._capacity[index, number] = min(capacity.get(resource, NOT_ADVERTISED), MAX_UNITS)
         self._write_use(number, row.use, resources)
 
     def _write_use(self, number: int, use: Mapping[str, int], resources: Mapping[str, int]) -> None:
         """Write the usage of the row `number`, and log that row as changed."""
         for resource, index in resources.items():
             self._used[index, number] = min(use.get(resource, 0), MAX_UNITS)
-        if len(self._log) >= _LOG_BOUND:
-            self._log_start = self.position()
-            self._log = []
-        self._log.append(number)
+        if len(self._log.rows) >= _LOG_BOUND:
+            self._log = self._log.emptied()
+        self._log.rows.append(number)
 
 
 def of_rows(values: NDArray[Any], rows: NDArray[np.intp] | slice) -> NDArray[Any]:
@@ -296,12 +319,21 @@ def of_rows(values: NDArray[Any], rows: NDArray[np.intp] | slice) -> NDArray[Any
     return values[..., rows] if isinstance(rows, slice) else values.take(rows, axis=-1)
 
 
-def _matrix(rows: Sequence[Mapping[str, int]], resources: Sequence[str], missing: int) -> Int64s:
+def _resources_of(candidates: Sequence[Candidate]) -> list[str]:
+    """Return the resources that get a column, sorted. A request for any other resource fits nowhere."""
+    advertised = {resource for candidate in candidates for resource in candidate.capacity or ()}
+    summed_without_capacity = {resource for candidate in candidates for resource in candidate.tallied}
+    return sorted(advertised | summed_without_capacity)
+
+
+def _amount_matrix(rows: Sequence[Mapping[str, int]], resources: Sequence[str], missing: int) -> Int64s:
     """Return the amounts as int64[R, N], at most MAX_UNITS. A row that lacks a resource gets `missing`."""
     matrix = np.empty((len(resources), len(rows)), np.int64)
     for line, resource in zip(matrix, resources, strict=True):
         amounts = [row.get(resource, missing) for row in rows]
-        line[:] = amounts if max(amounts) <= MAX_UNITS else [min(amount, MAX_UNITS) for amount in amounts]
+        if max(amounts) > MAX_UNITS:
+            amounts = [min(amount, MAX_UNITS) for amount in amounts]
+        line[:] = amounts
     return matrix
 
 

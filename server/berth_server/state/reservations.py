@@ -18,158 +18,19 @@ Only `placement` calls this module, and the callback `ended` reports every end.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
-from enum import Enum
+from dataclasses import replace
 from math import inf
-from typing import Final
 
-from berth_server.objects.assumptions import Assumptions, ReservedDevice
+from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import ScheduleWakeup, ignored
-from berth_server.objects.frozen import Frozen
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
-from berth_server.objects.sensitive import OMITTED
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservation_ids import new_id, new_prefix
+from berth_server.state.reservation_records import EXTENDER, UNCHECKED, End, MemberAssignment, Reservation, State, Terms
 
-EXTENDER: Final = "extender"
-"""The owner of the reservations for other schedulers' items, which the HTTP extender binds."""
-UNCHECKED: Final = -1
-"""The `checked_generation` of a reservation whose validity is in doubt."""
-
-
-class State(Enum):
-    """The state of a reservation."""
-
-    HELD = "HELD"
-    PRE_BINDING = "PRE_BINDING"
-    BINDING = "BINDING"
-    UNCONFIRMED = "UNCONFIRMED"
-    BOUND = "BOUND"
-
-    @property
-    def is_unsent(self) -> bool:
-        """Whether the assignment has not been sent, so that the reservation may end at any time."""
-        return self is State.HELD or self is State.PRE_BINDING
-
-
-class End(Enum):
-    """How a reservation ended."""
-
-    HANDED_OVER = "handed_over"
-    """The watch showed the item assigned to the reserved candidate, so the assignment replaces the reservation."""
-    RELEASED = "released"
-    """The reservation was given back on purpose, for example by its owner."""
-    EXPIRED = "expired"
-    LEASE_ENDED = "lease_ended"
-    """The lease of the driver's attempt ended."""
-    ITEM_GONE = "item_gone"
-    ITEM_CHANGED = "item_changed"
-    """The item started another attempt, finished, was cancelled or is terminating."""
-    CANDIDATE_GONE = "candidate_gone"
-    REJECTED = "rejected"
-    """A later check found that the item no longer fits."""
-    TAKEN = "taken"
-    """Another scheduler has placed the item, or has given its place to other items."""
-    RESIZED = "resized"
-    """A running item has grown into its place."""
-    CROWDED = "crowded"
-    """Other items are in the way, and neither TAKEN nor RESIZED is known to be the cause."""
-    CANDIDATE_SHRUNK = "candidate_shrunk"
-    DEVICE_GONE = "device_gone"
-    REFUSED = "refused"
-    """The API server refused the write: nothing was written."""
-    PRE_BIND_FAILED = "pre_bind_failed"
-    """A claim could not be written, or did not become ready in time."""
-    YIELDED = "yielded"
-    """A preemptor of higher priority needed the place."""
-    INVALIDATED = "invalidated"
-    """A write with an unknown outcome can no longer succeed."""
-    TRANSFERRED = "transferred"
-    """Its owner has passed the place to another item."""
-
-
-@dataclass(slots=True, eq=False)
-class Reservation:
-    """Capacity held for one item on one candidate. Only `Reservations` changes its state."""
-
-    id: str
-    item: Item
-    """The item as it was when it was reserved."""
-    candidate: Candidate
-    owner: str
-    attempt_id: str
-    """The attempt of the queue that the reservation belongs to, or empty."""
-    held_until: float
-    """Monotonic seconds. HELD: when it expires. PRE_BINDING: when PreBind times out."""
-    created_at: int
-    """Wall microseconds."""
-    profile: str = ""
-    checked_generation: int = 0
-    """The state's generation, including this reservation, at which every filter last accepted it."""
-    state: State = State.HELD
-    version: int = 0
-    """BINDING and UNCONFIRMED: the resourceVersion that the write is conditional on. BOUND: the resulting version."""
-    newest: Item | None = None
-    """The newest observation of the item since the write was sent."""
-    group: str = ""
-    """The UID of the root of its tree of groups, or empty if the item was reserved alone."""
-    decision_id: str = ""
-    waived: tuple[int, ...] = ()
-    """Filter rejection codes to ignore in a recheck, because members of the tree that were placed later cause them."""
-    pre_bound: Assumptions = ()
-    """The chosen volumes and devices for which PreBind has been started."""
-    waiting_for: str = ""
-    """PRE_BINDING: what the item waits for."""
-    term: float = 0.0
-    """The seconds for which the caller last asked. 0 if the reservation was made for one bind, as a driver's is."""
-    fingerprint: int = field(default=0, metadata=OMITTED)
-    """Only for a caller's reservation: a checksum of the item when it last fitted. It reveals later changes."""
-    is_inherited: bool = False
-    """Whether an earlier leader made the reservation, and its owner has not renewed it since."""
-    devices: tuple[ReservedDevice, ...] = field(default=(), metadata=OMITTED)
-    """Only for a caller's reservation: the devices that were chosen for the item's claims."""
-    evicted_priority: int | None = field(default=None, metadata=OMITTED)
-    """Only for a caller's reservation: the highest priority that a preemption has evicted for this place, if any."""
-
-    @property
-    def key(self) -> str:
-        """The key of the reservations that end together: the UID of their tree's root, or the ID of a single one."""
-        return self.group or self.id
-
-    @property
-    def outlasts_bind(self) -> bool:
-        """Whether the reservation stays after a failed write that can be tried again."""
-        return self.is_callers and self.term > 0  # without a term, it was made for a single bind
-
-    @property
-    def is_callers(self) -> bool:
-        """Whether a caller relies on the reservation. A driver binds at once, and has the queue to fall back on."""
-        return not self.attempt_id and self.owner != EXTENDER
-
-
-class MemberAssignment(Frozen):
-    """One member of a group and its chosen candidate. `attempt_id` is that of the member's own attempt."""
-
-    item: Item
-    candidate: Candidate
-    attempt_id: str = ""
-    assumed: Assumptions = ()
-
-
-class Terms(Frozen):
-    """The arguments of `Reservations.hold` that all members of one tree share.
-
-    `group` is the root's UID, and `wall` becomes `created_at`. The other fields are those of `Reservation`.
-    """
-
-    group: str
-    owner: str
-    held_until: float
-    wall: int
-    profile: str = ""
-    term: float = 0.0
+__all__ = ["EXTENDER", "UNCHECKED", "End", "MemberAssignment", "Reservation", "Reservations", "State", "Terms"]
 
 
 Ended = Callable[[Reservation, End], None]
@@ -221,8 +82,8 @@ class Reservations:
 
     def of_key(self, key: str) -> list[Reservation]:
         """Return the reservations that have this `key`, and end together."""
-        alone = self._by_id.get(key)
-        return [alone] if alone else self.of_group(key)
+        single = self._by_id.get(key)
+        return [single] if single else self.of_group(root=key)
 
     def pre_binding(self) -> frozenset[str]:
         """Return the UIDs of the drivers' items that wait for their claims."""
@@ -234,8 +95,16 @@ class Reservations:
 
     def is_revocable(self, held: Reservation) -> bool:
         """Whether no bind has been sent for the item or its tree, so that ending it leaves no tree partly bound."""
-        # A member is in `_by_group` until `commit` starts to bind its tree.
-        return held.state.is_unsent and (not held.group or held.id in self._by_group.get(held.group, ()))
+        if not held.state.is_unsent:
+            return False
+        return not held.group or self._ends_with_tree(held)
+
+    def _ends_with_tree(self, reservation: Reservation) -> bool:
+        """Whether the reservation is part of a tree that `commit` has not started to bind."""
+        return reservation.id in self._by_group.get(reservation.group, ())
+
+    def _has_ended(self, reservation: Reservation) -> bool:
+        return reservation.id not in self._by_id
 
     def __iter__(self) -> Iterator[Reservation]:
         """Iterate over the reservations, oldest first."""
@@ -252,7 +121,7 @@ class Reservations:
         due_at, _reservation_id = head
         return due_at
 
-    # --- decisions ------------------------------------------------------------------------------------------------
+    # --- reserving ------------------------------------------------------------------------------------------------
 
     def hold(
         self,
@@ -270,10 +139,12 @@ class Reservations:
         """Reserve capacity for an item that has no reservation. The bind checks it again with the same `profile`."""
         assert item.uid not in self._by_item, f"{item.uid} is reserved already"
         reservation_id = new_id(self.id_prefix, item.uid, candidate.name, owner)
-        held = Reservation(reservation_id, item, candidate, owner, attempt_id, held_until, wall, profile, term=term)
-        self._hold(held, assumed)
+        reservation = Reservation(
+            reservation_id, item, candidate, owner, attempt_id, held_until, created_at=wall, profile=profile, term=term
+        )
+        self._begin(reservation, assumed)
         self._flush_events()
-        return held
+        return reservation
 
     def hold_some(self, assignments: Sequence[MemberAssignment], terms: Terms) -> list[Reservation]:
         """Reserve capacity for some members of a tree. They cannot be bound until `hold_all` adds the rest.
@@ -282,42 +153,14 @@ class Reservations:
         """
         taken = [assignment for assignment in assignments if assignment.item.uid in self._by_item]
         assert not taken, f"{taken[0].item.uid} is reserved already"
+
         held = []
         for assignment in assignments:
-            reservation = Reservation(
-                new_id(self.id_prefix, assignment.item.uid, assignment.candidate.name, terms.owner),
-                assignment.item,
-                assignment.candidate,
-                owner=terms.owner,
-                attempt_id=assignment.attempt_id,
-                held_until=terms.held_until,
-                created_at=terms.wall,
-                profile=terms.profile,
-                group=terms.group,
-                term=terms.term,
-            )
-            held.append(self._hold(reservation, assignment.assumed))
+            reservation = self._new_member_reservation(assignment, terms)
+            self._begin(reservation, assignment.assumed)
+            held.append(reservation)
         self._flush_events()
         return held
-
-    def inherit(self, held: Sequence[Reservation]) -> None:
-        """Add the reservations that an earlier leader made for one item or one tree. No filter has checked them yet."""
-        for reservation in held:
-            self._hold(reservation, assumed=())
-            reservation.checked_generation = UNCHECKED
-            if reservation.group:
-                self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation
-
-    def _hold(self, reservation: Reservation, assumed: Assumptions) -> Reservation:
-        item = reservation.item
-        candidate = reservation.candidate
-        self._by_id[reservation.id] = self._by_item[item.uid] = reservation
-        # `by_name` is true for a Node: a binding names no UID, so it also lands on a recreated Node of that name.
-        self._state.reserve(item, candidate.uid, candidate.name if candidate.by_name else "", assumed)
-        reservation.checked_generation = self._state.generation
-        self._hold_until(reservation, reservation.held_until)
-        self.began(reservation)
-        return reservation
 
     def hold_all(
         self, assignments: Sequence[MemberAssignment], terms: Terms, earlier: Sequence[Reservation] = ()
@@ -327,24 +170,72 @@ class Reservations:
         Until `commit`, ending one of these reservations ends all of them.
         """
         held = [*earlier, *self.hold_some(assignments, terms)]
+
         # Each reservation advances the state's generation by one. If nothing else advanced it, the filter results are
         # still valid.
         changes_since_first = self._state.generation - held[0].checked_generation
-        if changes_since_first < len(held):
+        are_all_changes_own = changes_since_first < len(held)
+        if are_all_changes_own:
             for reservation in held:
                 reservation.checked_generation = self._state.generation
-        self._by_group.setdefault(terms.group, {}).update((reservation.id, reservation) for reservation in held)
+
+        members = self._by_group.setdefault(terms.group, {})
+        for reservation in held:
+            members[reservation.id] = reservation
         return held
 
-    def commit(self, root: str, held_until: float) -> list[Reservation]:
-        """Start binding a tree, and return its reservations. From now on, each ends independently of the others."""
-        members = list(self._by_group.pop(root).values())
-        for reservation in members:
-            if reservation.state is State.PRE_BINDING:  # its `held_until` was the time-out of PreBind
-                reservation.state = State.HELD
-                reservation.held_until = held_until
-            self.renew(reservation, held_until)
-        return members
+    def inherit(self, held: Sequence[Reservation]) -> None:
+        """Add the reservations that an earlier leader made for one item or one tree. No filter has checked them yet."""
+        for reservation in held:
+            self._begin(reservation, assumed=())
+            reservation.checked_generation = UNCHECKED
+            self._tie_to_tree(reservation)
+
+    def restore(self, reservation: Reservation) -> None:
+        """Add a reservation from a dump, unchanged. It never expires."""
+        item = self._state.items[reservation.item.uid]
+        self._index(reservation)
+        if reservation.state.is_unsent:
+            self._tie_to_tree(reservation)
+        self._reserve_capacity(item, reservation.candidate, assumed=())
+
+    def _new_member_reservation(self, assignment: MemberAssignment, terms: Terms) -> Reservation:
+        return Reservation(
+            new_id(self.id_prefix, assignment.item.uid, assignment.candidate.name, terms.owner),
+            assignment.item,
+            assignment.candidate,
+            owner=terms.owner,
+            attempt_id=assignment.attempt_id,
+            held_until=terms.held_until,
+            created_at=terms.wall,
+            profile=terms.profile,
+            group=terms.group,
+            term=terms.term,
+        )
+
+    def _begin(self, reservation: Reservation, assumed: Assumptions) -> None:
+        """Store a new reservation, count its capacity as used, and start the timer of its expiry."""
+        self._index(reservation)
+        self._reserve_capacity(reservation.item, reservation.candidate, assumed)
+        reservation.checked_generation = self._state.generation
+        self._hold_until(reservation, reservation.held_until)
+        self.began(reservation)
+
+    def _index(self, reservation: Reservation) -> None:
+        self._by_id[reservation.id] = reservation
+        self._by_item[reservation.item.uid] = reservation
+
+    def _reserve_capacity(self, item: Item, candidate: Candidate, assumed: Assumptions) -> None:
+        # A Pod's binding names no UID, so it also lands on a recreated Node. The reservation must follow that name.
+        followed_name = candidate.name if candidate.by_name else ""
+        self._state.reserve(item, candidate.uid, followed_name, assumed)
+
+    def _tie_to_tree(self, reservation: Reservation) -> None:
+        """Let the reservation end together with the others of its tree, if it belongs to one."""
+        if reservation.group:
+            self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation
+
+    # --- renewing and ending --------------------------------------------------------------------------------------
 
     def exclude(self, reservation: Reservation, end: End) -> None:
         """End the reservation of one member of an uncommitted tree, and keep the others."""
@@ -352,15 +243,6 @@ class Reservations:
         if len(members) > 1:  # the last member stays in `_by_group`, so that `drop` removes the tree's entry
             members.pop(reservation.id, None)
         self.drop(reservation, end)
-
-    def restore(self, reservation: Reservation) -> None:
-        """Add a reservation from a dump, unchanged. It never expires."""
-        item = self._state.items[reservation.item.uid]
-        candidate = reservation.candidate
-        self._by_id[reservation.id] = self._by_item[item.uid] = reservation
-        if reservation.group and reservation.state.is_unsent:
-            self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation
-        self._state.reserve(item, candidate.uid, candidate.name if candidate.by_name else "")
 
     def renew(self, reservation: Reservation, held_until: float) -> None:
         """Extend a HELD reservation to `held_until`. This never shortens it."""
@@ -370,11 +252,15 @@ class Reservations:
 
     def start_term(self, reservation: Reservation, term: float, now: float) -> None:
         """Renew a reservation for its owner, who asks for `term` seconds."""
-        if reservation.is_inherited and reservation.state is State.HELD:
-            self._hold_until(reservation, now + term)  # may shorten it, as this leader had only guessed its end
-        elif reservation.held_until < now + term and reservation.state is State.HELD:
-            reservation.held_until = now + term  # thousands are renewed each second, so `pass_time` updates the heap
+        if reservation.state is State.HELD:
+            term_ends = now + term
+            if reservation.is_inherited:
+                self._hold_until(reservation, term_ends)  # may shorten it, as this leader had only guessed its end
+            elif reservation.held_until < term_ends:
+                # Thousands are renewed each second, so the heap of expiries is left for `pass_time` to update.
+                reservation.held_until = term_ends
         reservation.is_inherited = False
+
         if reservation.term != term and reservation.is_callers:
             reservation.term = term
             self.term_changed(reservation)
@@ -394,13 +280,14 @@ class Reservations:
         self._flush_events()
 
     def _drop(self, reservation: Reservation, end: End) -> None:
-        if self._by_id.pop(reservation.id, None) is None:
+        if self._has_ended(reservation):
             return
+        del self._by_id[reservation.id]
         del self._by_item[reservation.item.uid]
         self._expiries.discard(reservation.id)
         self._state.unreserve(reservation.item.uid)
         self._ended(reservation, end)
-        if reservation.id in self._by_group.get(reservation.group, ()):
+        if self._ends_with_tree(reservation):
             self.drop_group(reservation.group, end)
 
     def drop_group(self, root: str, end: End) -> None:
@@ -435,31 +322,41 @@ class Reservations:
         reservation.held_until = timeout_at
         reservation.pre_bound = self._state.assumed.of_holder(reservation.item.uid)
 
+    def commit(self, root: str, held_until: float) -> list[Reservation]:
+        """Start binding a tree, and return its reservations. From now on, each ends independently of the others."""
+        members = list(self._by_group.pop(root).values())
+        for reservation in members:
+            if reservation.state is State.PRE_BINDING:  # its `held_until` was the time-out of PreBind
+                reservation.state = State.HELD
+                reservation.held_until = held_until
+            self.renew(reservation, held_until)
+        return members
+
     def send(self, reservation: Reservation, version: int) -> None:
         """Record that the bind is being sent, conditional on the resourceVersion `version`."""
         assert reservation.state.is_unsent
-        assert reservation.id not in self._by_group.get(reservation.group, ()), "its group is not committed"
+        assert not self._ends_with_tree(reservation), "its group is not committed"
         self._expiries.discard(reservation.id)
         reservation.state = State.BINDING
         reservation.version = version
 
     def succeeded(self, reservation: Reservation, version: int) -> None:
         """Record that the write succeeded, or that the assignment was found, at `version`."""
-        if reservation.id not in self._by_id:
+        if self._has_ended(reservation):
             return
         assert reservation.state in {State.BINDING, State.UNCONFIRMED}
         reservation.state = State.BOUND
         reservation.version = version
-        self._apply_newest(reservation)
+        self._end_if_outcome_is_seen(reservation)
 
     def unknown(self, reservation: Reservation, version: int) -> None:
         """Record that the write conditional on `version` has an unknown outcome: it may have landed, or may yet."""
-        if reservation.id not in self._by_id:
+        if self._has_ended(reservation):
             return
         assert reservation.state is State.BINDING
         reservation.state = State.UNCONFIRMED
         reservation.version = version
-        self._apply_newest(reservation)
+        self._end_if_outcome_is_seen(reservation)
 
     def not_written(self, reservation: Reservation, end: End) -> None:
         """Record that the write has failed, and could succeed later.
@@ -467,7 +364,7 @@ class Reservations:
         A reservation that `outlasts_bind` returns to HELD, if its item and candidate still allow that. Any other ends
         with `end`.
         """
-        if reservation.id not in self._by_id:
+        if self._has_ended(reservation):
             return
         item = self._state.items[reservation.item.uid]
         if not reservation.outlasts_bind:
@@ -477,14 +374,16 @@ class Reservations:
         elif reservation.candidate.uid not in self._state.candidates:
             self.drop(reservation, End.CANDIDATE_GONE)
         else:
-            reservation.state = State.HELD
-            reservation.newest = None
-            reservation.held_until = 0.0  # `held_again` starts a new term
-            reservation.checked_generation = UNCHECKED
-            if reservation.group:
-                # The unbound members end together again, until a repeated BindGroup binds them.
-                self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation
-            self.held_again(reservation)
+            self._return_to_held(reservation)
+
+    def _return_to_held(self, reservation: Reservation) -> None:
+        reservation.state = State.HELD
+        reservation.newest = None
+        reservation.held_until = 0.0  # `held_again` starts a new term
+        reservation.checked_generation = UNCHECKED
+        # The unbound members of a tree end together again, until a repeated BindGroup binds them.
+        self._tie_to_tree(reservation)
+        self.held_again(reservation)
 
     # --- observations ---------------------------------------------------------------------------------------------
 
@@ -494,22 +393,35 @@ class Reservations:
         if reservation is None:
             return
         if item.group and item.group != reservation.item.group:
-            root = self._state.groups.get(reservation.group)
-            if root is not None and root.source and root.name == item.group:
-                # Only a declared gang has a `source`. The group of its run was renamed, so the item is in the same
-                # tree, and keeps its reservation.
-                reservation.item = replace(reservation.item, group=item.group)
+            self._follow_renamed_group(reservation, item.group)
+
         if reservation.state.is_unsent:
-            if reservation.is_callers and self._state.occupancy.assigned_to(item) == reservation.candidate.uid:
-                # The item is assigned as reserved, although this process has sent no bind: a write of the previous
-                # leader may land late. The other members of a tree keep their places.
-                self.exclude(reservation, End.HANDED_OVER)
-            elif not _is_still_placeable(reservation, item):
-                self.drop(reservation, _end_caused_by(item))
+            self._end_if_item_stopped_waiting(reservation, item)
             return
         if reservation.newest is None or item.version >= reservation.newest.version:
             reservation.newest = item
-        self._apply_newest(reservation)
+        self._end_if_outcome_is_seen(reservation)
+
+    def _follow_renamed_group(self, reservation: Reservation, group_name: str) -> None:
+        """Accept an item's new group name, if the same declared gang was only renamed. The reservation then stays."""
+        root = self._state.groups.get(reservation.group)
+        if root is None:
+            return
+        is_declared_gang = bool(root.source)
+        if is_declared_gang and root.name == group_name:
+            reservation.item = replace(reservation.item, group=group_name)
+
+    def _end_if_item_stopped_waiting(self, reservation: Reservation, item: Item) -> None:
+        """End a reservation for which no bind was sent, if its item no longer waits as it did."""
+        if reservation.is_callers and self._is_assigned_as_reserved(reservation, item):
+            # This process has sent no bind, but a write of the previous leader may land late. The other members of a
+            # tree keep their places.
+            self.exclude(reservation, End.HANDED_OVER)
+        elif not _is_still_placeable(reservation, item):
+            self.drop(reservation, _end_caused_by(item))
+
+    def _is_assigned_as_reserved(self, reservation: Reservation, item: Item) -> bool:
+        return self._state.occupancy.assigned_to(item) == reservation.candidate.uid
 
     def rewound(self) -> None:
         """Handle an etcd restore, which lowers resourceVersions: accept each item's next update at any version."""
@@ -529,7 +441,7 @@ class Reservations:
         lost = [held for held in self._by_id.values() if held.candidate.uid == uid and held.state.is_unsent]
         self.drop_all(lost, End.CANDIDATE_GONE)
 
-    def _apply_newest(self, reservation: Reservation) -> None:
+    def _end_if_outcome_is_seen(self, reservation: Reservation) -> None:
         """End the reservation if the item's newest update shows the outcome of the write.
 
         In BINDING this does nothing, because the API server's response is still to come.
@@ -537,17 +449,22 @@ class Reservations:
         seen = reservation.newest
         if seen is None or reservation.state is State.BINDING:
             return
-        # In BOUND, `version` is the result of the write, so that version already shows the outcome. In UNCONFIRMED,
-        # `version` is the write's precondition, so only a later version does.
-        conclusive_version = reservation.version if reservation.state is State.BOUND else reservation.version + 1
-        if seen.version < conclusive_version:
+        if seen.version < _first_version_with_outcome(reservation):
             return
-        if self._state.occupancy.assigned_to(seen) == reservation.candidate.uid:
+
+        if self._is_assigned_as_reserved(reservation, seen):
             self.drop(reservation, End.HANDED_OVER)
         elif reservation.state is State.UNCONFIRMED:
             self.not_written(reservation, End.ITEM_CHANGED)  # the item has a newer version, so the write cannot land
         else:
             self.drop(reservation, End.ITEM_CHANGED)
+
+
+def _first_version_with_outcome(reservation: Reservation) -> int:
+    """Return the lowest resourceVersion of the item that shows what became of the write."""
+    if reservation.state is State.BOUND:
+        return reservation.version  # the version that the write has produced
+    return reservation.version + 1  # the write was conditional on `version`, so only a later version tells
 
 
 def _end_caused_by(item: Item) -> End:

@@ -10,7 +10,7 @@ effect of one added or removed item.
 """
 
 from collections import OrderedDict
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from itertools import chain, repeat
 from typing import Final
 
@@ -20,7 +20,7 @@ from msgspec import Struct
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.selectors import Selector
 from berth_server.state.pool import Columns, Int64s, Pool
-from berth_server.state.targets import Target, Targets
+from berth_server.state.targets import Change, Target, Targets
 
 MAX_CACHED: Final = 256
 """The most cached queries for each pool. They take 10 MB at 5,000 rows."""
@@ -89,12 +89,18 @@ class _Cached(Mutable):
             changes = targets.changes_since(self.generations[position])
             if changes is None:
                 return False
-            for target, candidate, sign in changes:  # `sign` is 1 for an added item, and -1 for a removed one
-                row = columns.row_of_uid.get(candidate)
-                if row is not None and (weight := query.weight(target)):
-                    self.counts[row] += sign * weight
+            self._apply(changes, query, columns)
             self.generations[position] = targets.generation
         return True
+
+    def _apply(self, changes: Iterable[Change], query: Query, columns: Columns) -> None:
+        for target, candidate, sign in changes:  # `sign` is 1 for an added item, and -1 for a removed one
+            row = columns.row_of_uid.get(candidate)
+            if row is None:
+                continue
+            weight = query.weight(target)
+            if weight:
+                self.counts[row] += sign * weight
 
 
 def row_counts(pool: Pool, sources: list[Targets], query: Query, cache_name: Hashable) -> Int64s:
@@ -106,28 +112,38 @@ def row_counts(pool: Pool, sources: list[Targets], query: Query, cache_name: Has
     """
     columns = pool.columns()  # this comes first, because a new layout empties the pool's cache `derived`
     cache: OrderedDict[Hashable, _Cached] = pool.derived.setdefault("row counts", OrderedDict())
-    cached = cache.pop((cache_name, query), None)  # stored again below, as the most recently used
+    cache_key = (cache_name, query)
+
+    cached = cache.pop(cache_key, None)  # stored again below, as the most recently used
     if cached is None or cached.sources != sources or not cached.catch_up(query, columns):
-        cached = _Cached(sources, [targets.generation for targets in sources], _from_scratch(sources, query, columns))
-    cache[cache_name, query] = cached
+        generations = [targets.generation for targets in sources]
+        cached = _Cached(sources, generations, _count_from_scratch(sources, query, columns))
+
+    cache[cache_key] = cached
     if len(cache) > MAX_CACHED:
         cache.popitem(last=False)
     return cached.counts
 
 
-def _from_scratch(sources: list[Targets], query: Query, columns: Columns) -> Int64s:
-    counts = _by_row((part for targets in sources for part in query.by_candidate(targets)), columns)
+def _count_from_scratch(sources: list[Targets], query: Query, columns: Columns) -> Int64s:
+    matches = [by_candidate for targets in sources for by_candidate in query.by_candidate(targets)]
+    counts = _sum_by_row(matches, columns)
     if isinstance(query, Selected) and not query.leaving:
-        # `by_candidate` includes terminating items, so take them out again.
-        counts -= _by_row((part for targets in sources for part in targets.leaving(query.selector)), columns)
+        # The matches include terminating items, so take them out again.
+        terminating = [by_candidate for targets in sources for by_candidate in targets.leaving(query.selector)]
+        counts -= _sum_by_row(terminating, columns)
     return counts
 
 
-def _by_row(by_candidate: Iterable[Mapping[str, int]], columns: Columns) -> Int64s:
-    """Sum up counts by candidate UID. Candidates outside the pool go to an extra row, which is cut off."""
-    parts = list(by_candidate)
-    size = len(columns)
-    uids = chain.from_iterable(parts)
-    rows = np.fromiter(map(columns.row_of_uid.get, uids, repeat(size)), np.intp)  # `size` is the extra row
-    amounts = np.fromiter(chain.from_iterable(part.values() for part in parts), np.float64)
-    return np.bincount(rows, weights=amounts, minlength=size + 1)[:size].astype(np.int64)
+def _sum_by_row(parts: Sequence[Mapping[str, int]], columns: Columns) -> Int64s:
+    """Add up mappings from candidate UID to count. There can be thousands of entries, so numpy does the loop."""
+    # Candidates outside the pool are counted on an extra row after the last, which is cut off at the end.
+    extra_row = len(columns)
+    all_uids = chain.from_iterable(parts)
+    all_counts = chain.from_iterable(part.values() for part in parts)
+    row_of_each_uid = map(columns.row_of_uid.get, all_uids, repeat(extra_row))  # `get(uid, extra_row)` for each UID
+
+    rows = np.fromiter(row_of_each_uid, np.intp)
+    weights = np.fromiter(all_counts, np.float64)
+    sums = np.bincount(rows, weights=weights, minlength=extra_row + 1)
+    return sums[:extra_row].astype(np.int64)

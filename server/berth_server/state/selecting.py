@@ -4,13 +4,15 @@ Each selector is filed under one label that it requires. For example, `app=web,t
 A lookup then visits only the selectors that are filed under one of the item's labels.
 """
 
-from collections.abc import Hashable, Iterator, Mapping
-from typing import Generic, TypeVar
+from collections.abc import Hashable, Iterable, Iterator, Mapping
+from typing import Final, Generic, TypeVar
 
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.selectors import Operator, Requirement, Selector
 
 T = TypeVar("T", bound=Hashable)
+_ANY_VALUE: Final = None
+"""Stands for the value of a label in an Exists requirement, which accepts every value."""
 
 
 class BySelector(Generic[T]):
@@ -20,7 +22,7 @@ class BySelector(Generic[T]):
 
     def __init__(self) -> None:
         self._buckets: dict[str, dict[str | None, dict[T, None]]] = {}
-        """A label's key -> its value -> the entries filed there. The value None is for selectors that accept any."""
+        """A label's key -> its value -> the entries filed there."""
         self._filed: dict[T, Requirement] = {}
         """The requirement under which each entry is filed."""
         self._unfiled: dict[T, None] = {}
@@ -28,18 +30,16 @@ class BySelector(Generic[T]):
 
     def add(self, entry: T, selector: Selector) -> None:
         """Add an entry that is not in the set."""
-        required = [
-            requirement
-            for requirement in selector.requirements or ()
-            if requirement.operator in (Operator.IN, Operator.EXISTS)
-        ]
+        required = _required_labels(selector)
         if not required:
             self._unfiled[entry] = None
             return
+
         # The releases of one Helm chart share most labels, so take the label under which the fewest entries are filed.
-        rarest = self._filed[entry] = min(required, key=self._crowding)
+        rarest = min(required, key=self._rank_for_filing)
+        self._filed[entry] = rarest
         by_value = self._buckets.setdefault(rarest.key, {})
-        for value in rarest.values or (None,):  # Exists has no values, and is filed under None
+        for value in _accepted_values(rarest):
             by_value.setdefault(value, {})[entry] = None
 
     def remove(self, entry: T) -> None:
@@ -49,7 +49,7 @@ class BySelector(Generic[T]):
             del self._unfiled[entry]
             return
         by_value = self._buckets[requirement.key]
-        for value in requirement.values or (None,):
+        for value in _accepted_values(requirement):
             del by_value[value][entry]
             if not by_value[value]:
                 del by_value[value]
@@ -63,13 +63,13 @@ class BySelector(Generic[T]):
             if key in self._buckets:
                 by_value = self._buckets[key]
                 entries += by_value.get(value, ())
-                entries += by_value.get(None, ())
+                entries += by_value.get(_ANY_VALUE, ())
         return entries
 
     def __bool__(self) -> bool:
         return bool(self._filed or self._unfiled)
 
-    def _crowding(self, requirement: Requirement) -> tuple[bool, int]:
+    def _rank_for_filing(self, requirement: Requirement) -> tuple[bool, int]:
         """Rank a requirement as the place to file an entry: In before Exists, then the emptier buckets first."""
         by_value = self._buckets.get(requirement.key, {})
         is_exists = not requirement.values
@@ -99,11 +99,7 @@ class SelectorIndex:
         self.remove(key)
         if not isinstance(selector, Selector):
             return
-        requires_one_value = any(
-            requirement.operator is Operator.IN and len(requirement.values) == 1
-            for requirement in selector.requirements or ()
-        )
-        if requires_one_value:
+        if _requires_one_value(selector):
             self._buckets.setdefault(_scope_of(key), BySelector()).add(key, selector)
             self._filed[key] = selector
 
@@ -122,6 +118,22 @@ class SelectorIndex:
         for key in self._buckets[scope].near(labels):
             if self._filed[key].matches(labels):
                 yield self._filed[key]
+
+
+def _required_labels(selector: Selector) -> list[Requirement]:
+    """Return the requirements that an item can meet only by having the label."""
+    requirements = selector.requirements or ()
+    return [requirement for requirement in requirements if requirement.operator in (Operator.IN, Operator.EXISTS)]
+
+
+def _accepted_values(requirement: Requirement) -> Iterable[str | None]:
+    return requirement.values or (_ANY_VALUE,)
+
+
+def _requires_one_value(selector: Selector) -> bool:
+    """Whether the selector requires some label to have one specific value, as `app=web` does."""
+    requirements = selector.requirements or ()
+    return any(requirement.operator is Operator.IN and len(requirement.values) == 1 for requirement in requirements)
 
 
 def _scope_of(key: RelatedKey) -> tuple[str, str, str]:

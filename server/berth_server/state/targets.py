@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from berth_server.objects.selectors import Operator, Selector
+from berth_server.objects.selectors import Operator, Requirement, Selector
 from berth_server.state.catalog import TargetCatalog
 
 LabelSet = frozenset[tuple[str, str]]
@@ -76,46 +76,73 @@ class Targets:
         """Add a target on `candidate`."""
         self.generation += 1
         self._log.append((target, candidate, 1))
+
         counts = self._by_labels.get(target.labels)
         if counts is None:
-            counts = self._by_labels[target.labels] = TargetCounts()
-            for pair in target.labels:
-                if self._catalog is not None and pair not in self._by_pair:
-                    self._catalog.add_label(self._namespace, pair)
-                self._by_pair.setdefault(pair, set()).add(target.labels)
+            counts = self._add_label_set(target.labels)
         counts.add(candidate, 1)
         if target.leaving:
             self._leaving.setdefault(target.labels, TargetCounts()).add(candidate, 1)
         for term in target.terms:
-            having = self._by_term.setdefault(term, TargetCounts())
-            if self._catalog is not None and not having:  # the first item with this term
-                self._catalog.add_term(self._namespace, term)
-            having.add(candidate, 1)
+            self._add_term(term, candidate)
+
+    def _add_label_set(self, labels: LabelSet) -> TargetCounts:
+        """Index a label set that no other item has, and return its empty counts."""
+        counts = TargetCounts()
+        self._by_labels[labels] = counts
+        for pair in labels:
+            if self._catalog is not None and pair not in self._by_pair:
+                self._catalog.add_label(self._namespace, pair)
+            self._by_pair.setdefault(pair, set()).add(labels)
+        return counts
+
+    def _add_term(self, term: Hashable, candidate: str) -> None:
+        counts = self._by_term.setdefault(term, TargetCounts())
+        is_new_term = not counts
+        if is_new_term and self._catalog is not None:
+            self._catalog.add_term(self._namespace, term)
+        counts.add(candidate, 1)
 
     def remove(self, target: Target, candidate: str) -> None:
         """Undo one `add` with the same arguments."""
         self.generation += 1
         self._log.append((target, candidate, -1))
+
         counts = self._by_labels[target.labels]
         counts.add(candidate, -1)
         if target.leaving:
-            self._leaving[target.labels].add(candidate, -1)
-            if not self._leaving[target.labels]:
-                del self._leaving[target.labels]
+            self._remove_leaving(target.labels, candidate)
         if not counts:
-            del self._by_labels[target.labels]
-            for pair in target.labels:
-                self._by_pair[pair].discard(target.labels)
-                if not self._by_pair[pair]:
-                    del self._by_pair[pair]
-                    if self._catalog is not None:
-                        self._catalog.remove_label(self._namespace, pair)
+            self._remove_label_set(target.labels)
         for term in target.terms:
-            self._by_term[term].add(candidate, -1)
-            if not self._by_term[term]:
-                del self._by_term[term]
-                if self._catalog is not None:
-                    self._catalog.remove_term(self._namespace, term)
+            self._remove_term(term, candidate)
+
+    def _remove_leaving(self, labels: LabelSet, candidate: str) -> None:
+        counts = self._leaving[labels]
+        counts.add(candidate, -1)
+        if not counts:
+            del self._leaving[labels]
+
+    def _remove_label_set(self, labels: LabelSet) -> None:
+        """Drop a label set that no item has any longer."""
+        del self._by_labels[labels]
+        for pair in labels:
+            label_sets = self._by_pair[pair]
+            label_sets.discard(labels)
+            if label_sets:
+                continue
+            del self._by_pair[pair]
+            if self._catalog is not None:
+                self._catalog.remove_label(self._namespace, pair)
+
+    def _remove_term(self, term: Hashable, candidate: str) -> None:
+        counts = self._by_term[term]
+        counts.add(candidate, -1)
+        if counts:
+            return
+        del self._by_term[term]
+        if self._catalog is not None:
+            self._catalog.remove_term(self._namespace, term)
 
     def matching(self, selector: Selector, own_targets: Mapping[str, Target]) -> set[str]:
         """Return the UIDs of the candidates with a target that matches `selector`.
@@ -123,32 +150,33 @@ class Targets:
         `own_targets` excludes the item that is being placed. It maps a candidate UID to that item's target there.
         """
         uids: set[str] = set()
-        for labels in self._label_sets(selector):
-            if selector.matches(dict(labels)):
-                counts = self._by_labels[labels]
-                # Where the item itself is among the counted targets, the count must exceed 1. Elsewhere 0 is the bar.
-                uids.update(
-                    candidate
-                    for candidate, count in counts.items()
-                    if count > (1 if candidate in own_targets and own_targets[candidate].labels == labels else 0)
-                )
+        for labels in self._possible_label_sets(selector):
+            if not selector.matches(dict(labels)):
+                continue
+            for candidate, count in self._by_labels[labels].items():
+                includes_own = candidate in own_targets and own_targets[candidate].labels == labels
+                own_count = 1 if includes_own else 0
+                if count > own_count:
+                    uids.add(candidate)
         return uids
 
     def bearing(self, bears: Callable[[Any], bool], own_targets: Mapping[str, Target]) -> set[str]:
         """Return the UIDs of the candidates with a term for which `bears` is true, not counting `own_targets`."""
         uids: set[str] = set()
         for term, counts in self._by_term.items():
-            if bears(term):
-                uids.update(
-                    candidate
-                    for candidate, count in counts.items()
-                    if count > (own_targets[candidate].terms.count(term) if candidate in own_targets else 0)
-                )
+            if not bears(term):
+                continue
+            for candidate, count in counts.items():
+                own_count = own_targets[candidate].terms.count(term) if candidate in own_targets else 0
+                if count > own_count:
+                    uids.add(candidate)
         return uids
 
     def selected(self, selector: Selector) -> Iterator[TargetCounts]:
         """Yield the counts by candidate for each distinct label set that `selector` matches."""
-        return (self._by_labels[labels] for labels in self._label_sets(selector) if selector.matches(dict(labels)))
+        return (
+            self._by_labels[labels] for labels in self._possible_label_sets(selector) if selector.matches(dict(labels))
+        )
 
     def leaving(self, selector: Selector) -> Iterator[TargetCounts]:
         """Like `selected`, but count only terminating items."""
@@ -157,7 +185,9 @@ class Targets:
     def changes_since(self, generation: int) -> Iterable[Change] | None:
         """Return the changes after `generation`, newest first; None if the log no longer has all of them."""
         missed = self.generation - generation
-        return islice(reversed(self._log), missed) if missed <= len(self._log) else None
+        if missed > len(self._log):
+            return None
+        return islice(reversed(self._log), missed)
 
     def terms(self) -> Iterator[Any]:
         """Yield every distinct term."""
@@ -175,20 +205,23 @@ class Targets:
     def __bool__(self) -> bool:
         return bool(self._by_labels)
 
-    def _label_sets(self, selector: Selector) -> Iterable[LabelSet]:
+    def _possible_label_sets(self, selector: Selector) -> Iterable[LabelSet]:
         """Return the label sets that could match `selector`.
 
         These are the sets that satisfy its most selective In requirement. If it has none, they are all label sets.
         """
         if selector.requirements is None:
             return ()  # this selector matches nothing
-        # For each In requirement, and each of its values: the label sets that have that label.
-        by_requirement = [
-            [self._by_pair.get((requirement.key, value), ()) for value in requirement.values]
-            for requirement in selector.requirements
-            if requirement.operator is Operator.IN
-        ]
-        if not by_requirement:
+        in_requirements = [required for required in selector.requirements if required.operator is Operator.IN]
+        if not in_requirements:
             return self._by_labels
-        rarest = min(by_requirement, key=lambda sets: sum(map(len, sets)))
-        return [labels for sets in rarest for labels in sets]
+        most_selective = min(in_requirements, key=self._count_label_sets)
+
+        label_sets: list[LabelSet] = []
+        for value in most_selective.values:
+            label_sets += self._by_pair.get((most_selective.key, value), ())
+        return label_sets
+
+    def _count_label_sets(self, requirement: Requirement) -> int:
+        """Count the label sets that satisfy an In requirement."""
+        return sum(len(self._by_pair.get((requirement.key, value), ())) for value in requirement.values)

@@ -1,22 +1,16 @@
 """A view: the cluster as one scheduling decision sees it, at one generation of the state.
 
-A view is what plugins get to read. It is made for one item and covers the item's pool: the candidates that it can be
-placed on. This file uses these words:
+A view is what plugins get to read. It is made for one item, and has a row for each candidate in the item's pool. It
+leaves out the item itself, so that a reserved Pod that is checked again does not compete with itself. The view of a
+`Trial` also has an *overlay*, with the trial's what-if placements and removals.
 
-- A *row* is one candidate's index in the pool.
-- A *term* is anything in `Item.terms` through which a placed item affects others: an affinity term, a host port or a
-  claim. An item *bears* the terms that it has.
-- A *target* is a placed item, as far as its labels and terms go.
-- A *trial* is a set of what-if placements and removals. Its *overlay* applies them to a view.
-- A *facet* is a cached value that is computed from the labels, taints and other `traits` of all candidates.
+A *term* is anything in `Item.terms` through which a placed item affects others: an affinity term, a host port or a
+claim. A *target* is a placed item, as far as its labels and terms go.
 
-A view leaves out the item that is being placed: its resource usage, its reservation, and its role as a target. So a
-reserved Pod that is checked again does not compete with itself. A view is read-only and valid only until the next
-await.
+A view is read-only and valid only until the next await.
 """
 
-from collections import Counter
-from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from copy import copy
 from types import MappingProxyType
@@ -28,42 +22,31 @@ from numpy.typing import NDArray
 from berth_server.objects.assumptions import Assumption, ClaimKey
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.followed import OlderApi
-from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import FORBIDDEN, OLDER_API, UNDECODABLE, Related
 from berth_server.objects.selectors import SelectingTerm, Selector
-from berth_server.state.catalog import OwnedTerm
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
-from berth_server.state.hold_table import Wanted, kept_by
+from berth_server.state.held_amounts import sum_kept_capacity
 from berth_server.state.holds import HeldRow, Standing
 from berth_server.state.indexes import RelatedIndex
-from berth_server.state.occupancy import Occupancy, Place
+from berth_server.state.occupancy import Occupancy, Presence
 from berth_server.state.placed_terms import PlacedTerms
 from berth_server.state.pool import Columns, Int64s, Pool
-from berth_server.state.row_counts import Having, Query, Selected, row_counts
+from berth_server.state.row_counts import Having, Selected
+from berth_server.state.target_search import FoundTargets, TargetSearch
 from berth_server.state.targets import Target, Targets
 from berth_server.state.view_sources import Departed, Overlay, SharedState
+from berth_server.state.wanted import Wanted
 
 Rows = NDArray[np.intp]
-_TargetLayer = tuple[np.ufunc, Mapping[Place, Targets], Mapping[str, Target]]
-"""One source of counts: `np.add` or `np.subtract`, its targets, and the item's own among them by candidate UID."""
 _NO_TARGETS = Targets()
 T = TypeVar("T")
 Index = TypeVar("Index", bound=RelatedIndex)
 _MAX_FACETS = 256
 _NOWHERE: Mapping[str, Target] = MappingProxyType({})
 _NONE_REMOVED: Mapping[str, Item] = MappingProxyType({})
-
-
-class FoundTargets(Frozen):
-    """The result of a search for affinity targets."""
-
-    rows: Rows
-    """The rows of this pool that have a target, in ascending order."""
-    anywhere: bool
-    """Whether any known candidate has a target, in any pool of this kind and namespace."""
 
 
 class View:
@@ -83,7 +66,7 @@ class View:
         "_changed_in_trial",
         "_overlay",
         "_own_targets",
-        "_place",
+        "_scope",
         "_state",
         "_targets",
         "_uid",
@@ -110,25 +93,34 @@ class View:
         self._uid = item.uid
         self._changed_in_trial = besides
         self._overlay: Overlay | None = None
-        occupancy = state.occupancy
-        self._place = place = (item.kind, item.namespace)
+
+        self._scope = (item.kind, item.namespace)
         """The scope of the item's label selectors."""
-        presences = occupancy.where(item.uid)  # by candidate UID; empty unless the item is assigned or reserved
-        self._targets = occupancy.targets.get(place, _NO_TARGETS)
+        self._targets = state.occupancy.targets.get(self._scope, _NO_TARGETS)
         """The placed items of the item's own kind and namespace."""
         self._own_targets = _NOWHERE
         """The item's own entries in `_targets`, by candidate UID. Queries subtract them."""
         self.used: Int64s = columns.used
-        if presences:
-            self._own_targets = {uid: presence.target for uid, presence in presences.items() if presence.place == place}
-            if own_candidates := [uid for uid in presences if uid in columns.row_of_uid]:
-                self.used = _used_without(occupancy, columns, item.uid, own_candidates)
+        own_presences = state.occupancy.where(item.uid)
+        is_placed = bool(own_presences)  # assigned or reserved
+        if is_placed:
+            self._leave_out_item(own_presences)
+
         holds = state.holds
         self.nominees, self.nominated = holds.nominees_against(columns, item, besides)
         # An item that has its capacity already keeps it, so that a new standing reservation cannot fail a bind.
-        self.standings = holds.standings_against(item) if holds.standings and not presences else ()
+        self.standings = holds.standings_against(item) if holds.standings and not is_placed else ()
         self.is_owner = bool(holds.standings) and holds.is_owner(item.uid)
-        self.steers = bool(holds.all_standings) and not presences
+        self.steers = bool(holds.all_standings) and not is_placed
+
+    def _leave_out_item(self, presences: Mapping[str, Presence]) -> None:
+        """Hide what the item itself contributes to the candidates that it occupies. `presences` is by their UIDs."""
+        self._own_targets = {
+            uid: presence.target for uid, presence in presences.items() if presence.place == self._scope
+        }
+        candidates_in_pool = [uid for uid in presences if uid in self.columns.row_of_uid]
+        if candidates_in_pool:
+            self.used = _used_without(self._state.occupancy, self.columns, self._uid, candidates_in_pool)
 
     @property
     def shared(self) -> bool:
@@ -139,18 +131,27 @@ class View:
         """
         return self.used is self.columns.used and self.nominated is None and not self.is_owner
 
+    # --- capacity and holds ---------------------------------------------------------------------------------------
+
+    def free(self) -> Int64s:
+        """Return the capacity that is neither used nor held for nominated items, as int64[R, N]."""
+        free = self.columns.capacity - self.used
+        return free if self.nominated is None else free - self.nominated
+
     @property
     def holds(self) -> Sequence[HeldRow]:
         """The waiting items whose place this item must leave alone, each with its row. See `state.holds`."""
         if not self.standings:
             return self.nominees
-        return [*self.nominees, *self._state.holds.members_of(self.standings, self.columns, self._changed_in_trial)]
+        members = self._state.holds.members_of(self.standings, self.columns, besides=self._changed_in_trial)
+        return [*self.nominees, *members]
 
     def kept(self) -> Int64s:
         """Return the capacity that `standings` keep from the item, as int64[R, N]. The pool caches it."""
-        key = " ".join(("kept", *(standing.uid for standing in self.standings)))
+        owner_uids = [standing.uid for standing in self.standings]
+        key = " ".join(["kept", *owner_uids])
         if key not in self.pool.derived:
-            self.pool.derived[key] = kept_by(self.standings, self.columns)
+            self.pool.derived[key] = sum_kept_capacity(self.columns, self.standings)
         kept: Int64s = self.pool.derived[key]
         return kept
 
@@ -169,55 +170,22 @@ class View:
         own_nomination = item.uid if self._state.holds.is_nominee(item.uid) else ""
         return self._state.groups.priority_of(item), own_nomination
 
-    @property
-    def removed(self) -> Mapping[str, Item | Group]:
-        """The items and groups that a trial or a simulation treats as gone, by UID.
-
-        `used`, `counts` and `terms` already omit them. Related objects, such as claims and VolumeAttachments, still
-        name them, so a plugin that reads those must release what these held.
-        """
-        in_fork = self._state.removed
-        in_trial = _NONE_REMOVED if self._overlay is None else self._overlay.evicted
-        if in_fork and in_trial:
-            return {**in_fork, **in_trial}
-        return in_fork or in_trial  # at most one has entries, so no copy is needed
-
-    @property
-    def departed(self) -> Departed:
-        """The ended items whose volumes and devices a trial treats as released. None assumes no release."""
-        return None if self._overlay is None else self._overlay.departed
-
-    def free(self) -> Int64s:
-        """Return the capacity that is neither used nor held for nominated items, as int64[R, N]."""
-        free = self.columns.capacity - self.used
-        return free if self.nominated is None else free - self.nominated
+    # --- the placed items -----------------------------------------------------------------------------------------
 
     def targets(self, selector: Selector) -> FoundTargets:
         """Find the assigned or reserved items in the item's namespace that match `selector`."""
-        matching = self._targets.matching(selector, self._own_targets)
-        overlay = self._overlay
-        if overlay is not None and (removed := overlay.removed.get(self._place)) is not None:
-            matching -= self._emptied(removed, [Selected(selector, leaving=True)])
-        if overlay is not None and overlay.added_in_namespace is not None:
-            matching |= overlay.added_in_namespace.matching(selector, overlay.own_targets)
-        return self._as_found_targets(matching)
+        return self._search().find_by_selector(selector)
 
     def bearing(self, bears: Callable[[Any], bool]) -> FoundTargets:
         """Find the placed items in this item's namespace that have a term for which `bears` returns true."""
-        targets = self._targets.bearing(bears, self._own_targets)
-        overlay = self._overlay
-        if overlay is not None and (removed := overlay.removed.get(self._place)) is not None:
-            targets -= self._emptied(removed, [Having(term) for term in self._targets.terms() if bears(term)])
-        if overlay is not None and overlay.added_in_namespace is not None:
-            targets |= overlay.added_in_namespace.bearing(bears, overlay.own_targets)
-        return self._as_found_targets(targets)
+        return self._search().find_by_term(bears)
 
     def counts(self, selector: Selector, *namespaces: str, leaving: bool = True) -> Int64s:
         """Count, for each row, the assigned or reserved items of these namespaces that match `selector`.
 
         With `leaving`, terminating items count too.
         """
-        return self._count(Selected(selector, leaving), namespaces)
+        return self._search().count(Selected(selector, leaving), namespaces)
 
     def namespaces(self, selector: Selector) -> list[str]:
         """Return the namespaces in which `selector` may match an assigned or reserved item of this kind."""
@@ -226,12 +194,14 @@ class View:
         matching = occupancy.catalogs[kind].namespaces(selector)
         if matching is None:  # the selector requires no label value, so any namespace may have a match
             matching = [namespace for target_kind, namespace in occupancy.targets if target_kind == kind]
-        added = () if self._overlay is None else self._overlay.added
-        return sorted({*matching, *(namespace for target_kind, namespace in added if target_kind == kind)})
+        namespaces = set(matching)
+        if self._overlay is not None:
+            namespaces.update(namespace for target_kind, namespace in self._overlay.added if target_kind == kind)
+        return sorted(namespaces)
 
     def having(self, term: Hashable, namespace: str) -> Int64s:
         """Count, for each row, how often the assigned or reserved items of a namespace have a term."""
-        return self._count(Having(term), (namespace,))
+        return self._search().count(Having(term), (namespace,))
 
     def terms(self, term_type: type[T], bears: Callable[[T], bool]) -> list[tuple[T, Int64s]]:
         """Return each term of a type for which `bears` returns true, with its count on each row. Any namespace counts.
@@ -239,30 +209,12 @@ class View:
         For a SelectingTerm, which selects items by label as an affinity term does, use `terms_selecting`.
         """
         catalog = self._state.occupancy.catalogs[self.pool.key.kind]
-        return self._terms_with_counts(catalog.of_type(term_type), term_type, bears)
+        return self._search().count_terms(catalog.of_type(term_type), term_type, bears)
 
     def terms_selecting(self, item: Item, bears: Callable[[Any], bool]) -> list[tuple[Any, Int64s]]:
         """Like `terms`, for the SelectingTerms that may select an item. `bears` must check whether they do."""
         catalog = self._state.occupancy.catalogs[self.pool.key.kind]
-        return self._terms_with_counts(catalog.selecting(item.namespace, item.labels), SelectingTerm, bears)
-
-    def group(self, namespace: str, name: str) -> Group | None:
-        """Return the PodGroup with that name, or None."""
-        return self._state.groups.named(POD_GROUP, namespace, name)
-
-    def members(self, group: Group) -> AbstractSet[str]:
-        """Return the UIDs of a PodGroup's members."""
-        return self._state.groups.linked(group)
-
-    def is_placed(self, uid: str) -> bool:
-        """Whether an item is assigned or reserved, and has not finished. Ignores a trial's changes."""
-        return bool(self._state.occupancy.where(uid))
-
-    def leaving(self, row: int) -> list[str]:
-        """Return the UIDs of the terminating items on a row."""
-        occupancy = self._state.occupancy
-        candidate = self.columns.uids[row]
-        return [uid for uid in occupancy.ledger.items_on(candidate) if occupancy.where(uid)[candidate].target.leaving]
+        return self._search().count_terms(catalog.selecting(item.namespace, item.labels), SelectingTerm, bears)
 
     def placed_terms(self) -> PlacedTerms:
         """Return the terms of the other assigned or reserved items, row by row."""
@@ -270,9 +222,16 @@ class View:
         occupancy = self._state.occupancy
         if overlay is None:
             return PlacedTerms(self.pool, occupancy, added={}, removed={}, own=[self._own_targets])
-        return PlacedTerms(
-            self.pool, occupancy, overlay.added, overlay.removed, [self._own_targets, overlay.own_targets]
-        )
+        own = [self._own_targets, overlay.own_targets]
+        return PlacedTerms(self.pool, occupancy, overlay.added, overlay.removed, own)
+
+    @property
+    def bears(self) -> bool:
+        """Whether any placed item in the item's namespace has a term."""
+        if self._targets.bears:
+            return True
+        added = None if self._overlay is None else self._overlay.added_in_namespace
+        return added is not None and added.bears
 
     @property
     def bears_anywhere(self) -> bool:
@@ -285,21 +244,60 @@ class View:
             return False
         return any(targets.bears for (target_kind, _), targets in overlay.added.items() if target_kind == kind)
 
+    def _search(self) -> TargetSearch:
+        return TargetSearch(
+            self._state, self.pool, self.columns, self._overlay, self._scope, self._targets, self._own_targets
+        )
+
+    def is_placed(self, uid: str) -> bool:
+        """Whether an item is assigned or reserved, and has not finished. Ignores a trial's changes."""
+        return bool(self._state.occupancy.where(uid))
+
+    def leaving(self, row: int) -> list[str]:
+        """Return the UIDs of the terminating items on a row."""
+        occupancy = self._state.occupancy
+        candidate = self.columns.uids[row]
+        return [uid for uid in occupancy.ledger.items_on(candidate) if occupancy.where(uid)[candidate].target.leaving]
+
+    def has_lower_priority(self, priority: int) -> bool:
+        """Whether an assigned or reserved item of this kind has a lower priority. Ignores a trial's changes."""
+        own_kind, _namespace = self._scope
+        return any(
+            kind == own_kind and placed_priority < priority
+            for kind, placed_priority in self._state.occupancy.priorities
+        )
+
+    def group(self, namespace: str, name: str) -> Group | None:
+        """Return the PodGroup with that name, or None."""
+        return self._state.groups.named(POD_GROUP, namespace, name)
+
+    def members(self, group: Group) -> AbstractSet[str]:
+        """Return the UIDs of a PodGroup's members."""
+        return self._state.groups.linked(group)
+
+    # --- the candidates -------------------------------------------------------------------------------------------
+
+    def candidate_named(self, name: str) -> Candidate | None:
+        """Return the candidate with that name in any pool of this kind and namespace, or None."""
+        kind, namespace, _ = self.pool.key
+        uid = self._state.candidate_uids.get((kind, namespace, name))
+        return None if uid is None else self._state.candidates[uid]
+
     def domains(self, key: str) -> Domains:
         """Return the domains of a label key, by each candidate's own labels."""
         return self.facet(("label", key), lambda candidates: domains_of(candidates, key))
 
     def topology(self, key: str) -> Domains:
         """Return the topology domains of a label key. The label of a candidate's Node takes precedence over its own."""
-        return self.facet(
-            ("topology", key), lambda candidates: domains_by([self._domain(candidate, key) for candidate in candidates])
-        )
 
-    def _domain(self, candidate: Candidate, key: str) -> str | None:
-        return topology_value(candidate, key, self._state.related)
+        def compute(candidates: Sequence[Candidate]) -> Domains:
+            values = [topology_value(candidate, key, self._state.related) for candidate in candidates]
+            return domains_by(values)
+
+        return self.facet(("topology", key), compute)
 
     def facet(self, name: Hashable, compute: Callable[[Sequence[Candidate]], T]) -> T:
-        """Return `compute(candidates)`, cached under `name` until a candidate's `traits` change."""
+        """Return `compute(candidates)`, cached under `name` until a candidate's labels or other `traits` change."""
         facets = self.pool.facets
         cached: T | None = facets.get(name)
         if cached is None:
@@ -309,31 +307,7 @@ class View:
             cached = facets[name] = compute(self.pool.candidates())
         return cached
 
-    @property
-    def bears(self) -> bool:
-        """Whether any placed item in the item's namespace has a term."""
-        overlay = self._overlay
-        added = overlay is not None and overlay.added_in_namespace is not None and overlay.added_in_namespace.bears
-        return self._targets.bears or added
-
-    def with_overlay(self, overlay: Overlay) -> "View":
-        """Apply a trial's overlay to this view and return it. `shared` becomes false, so results must not be cached."""
-        self._overlay = overlay
-        if overlay.is_removed:
-            self._own_targets = _NOWHERE  # the trial's removals subtract them already
-        # `shared` compares identities, so `used` must not be the pool's own array.
-        self.used = overlay.used.view() if overlay.used is self.columns.used else overlay.used
-        return self
-
-    def detached(self) -> "View":
-        """Move this view to a snapshot of its pool and return it. The caller may then write to `used`.
-
-        Plugins that evaluate each row independently may use this view after an await.
-        """
-        self.pool = self.pool.snapshot()
-        self.columns = self.pool.columns()
-        self.used = self.used.copy()
-        return self
+    # --- related objects, such as claims and Services -------------------------------------------------------------
 
     def related(self, kind: str, namespace: str, name: str) -> Any:
         """Return the translated value of a related object, or None if there is no such object."""
@@ -370,9 +344,11 @@ class View:
             return self._state.assumed.of_plugin(plugin, excluded={self._uid})
         stored = self._state.assumed
         evicted_holders = stored.by_holder.keys() & self._overlay.evicted.keys()
-        assumptions = stored.of_plugin(plugin, excluded={self._uid, *evicted_holders})
+        in_state = stored.of_plugin(plugin, excluded={self._uid, *evicted_holders})
         in_trial = self._overlay.assumed.of_plugin(plugin, excluded={self._uid})
-        return {**assumptions, **in_trial} if assumptions and in_trial else in_trial or assumptions
+        if in_state and in_trial:
+            return {**in_state, **in_trial}
+        return in_trial or in_state  # at most one has entries, so no copy is needed
 
     def is_forbidden(self, kind: str) -> bool:
         """Whether Berth cannot list this kind of object, so that `related` finds none even if some exist."""
@@ -385,85 +361,53 @@ class View:
 
     def why_unlisted(self, kind: str) -> str:
         """Return the words to append to "cannot list ..." if an undecodable object is the cause, and else ""."""
-        return ", because one cannot be decoded" if self.related(FORBIDDEN, "", kind) == UNDECODABLE else ""
+        is_undecodable = self.related(FORBIDDEN, "", kind) == UNDECODABLE
+        return ", because one cannot be decoded" if is_undecodable else ""
 
     def older_api(self, kind: str) -> OlderApi | None:
         """Return how the cluster serves this kind of object, if it is too old to serve it as Berth declares it."""
         older: OlderApi | None = self.related(OLDER_API, "", kind)
         return older
 
-    def has_lower_priority(self, priority: int) -> bool:
-        """Whether an assigned or reserved item of this kind has a lower priority. Ignores a trial's changes."""
-        own_kind, _namespace = self._place
-        return any(
-            kind == own_kind and placed_priority < priority
-            for kind, placed_priority in self._state.occupancy.priorities
-        )
+    # --- trials and copies ----------------------------------------------------------------------------------------
 
-    def candidate_named(self, name: str) -> Candidate | None:
-        """Return the candidate with that name in any pool of this kind and namespace, or None."""
-        kind, namespace, _ = self.pool.key
-        uid = self._state.candidate_uids.get((kind, namespace, name))
-        return None if uid is None else self._state.candidates[uid]
+    @property
+    def removed(self) -> Mapping[str, Item | Group]:
+        """The items and groups that a trial or a simulation treats as gone, by UID.
 
-    def _terms_with_counts(
-        self, in_state: Iterable[OwnedTerm], term_type: type, bears: Callable[[Any], bool]
-    ) -> list[tuple[Any, Int64s]]:
-        """Count the terms that satisfy `bears`, among `in_state` and the trial's terms of a type."""
-        wanted = [(namespace, term) for namespace, term in in_state if bears(term)]
-        if self._overlay is not None:
-            for (kind, namespace), targets in self._overlay.added.items():
-                terms = targets.terms() if kind == self.pool.key.kind else ()
-                wanted += [(namespace, term) for term in terms if isinstance(term, term_type) and bears(term)]
-            wanted = list(dict.fromkeys(wanted))
-        counted = ((term, self.having(term, namespace)) for namespace, term in wanted)
-        return [(term, counts) for term, counts in counted if np.count_nonzero(counts)]
-
-    def _count(self, query: Query, namespaces: tuple[str, ...]) -> Int64s:
-        """Count a query's matches on each row: those of the state, plus a trial's placements, minus its removals.
-
-        The item's own entries are not counted.
+        `used`, `counts` and `terms` already omit them. Related objects, such as claims and VolumeAttachments, still
+        name them, so a plugin that reads those must release what these held.
         """
-        overlay = self._overlay
-        places = [(self.pool.key.kind, namespace) for namespace in namespaces]
-        layers: list[_TargetLayer] = [(np.add, self._state.occupancy.targets, self._own_targets)]
-        if overlay is not None:
-            layers += [(np.add, overlay.added, overlay.own_targets), (np.subtract, overlay.removed, _NOWHERE)]
-        counts = np.zeros(len(self.columns), np.int64)
-        for layer, (combine, by_place, own_targets) in enumerate(layers):
-            if sources := [by_place[place] for place in places if place in by_place]:
-                combine(counts, row_counts(self.pool, sources, query, cache_name=(namespaces, layer)), out=counts)
-            for uid, target in own_targets.items():
-                row = self.columns.row_of_uid.get(uid)
-                # Subtract the item itself only if its namespace was counted, and this layer has that namespace.
-                if row is not None and self._place in places and self._place in by_place:
-                    counts[row] -= query.weight(target)
-        return counts
+        in_fork = self._state.removed
+        in_trial = _NONE_REMOVED if self._overlay is None else self._overlay.evicted
+        if in_fork and in_trial:
+            return {**in_fork, **in_trial}
+        return in_fork or in_trial  # at most one has entries, so no copy is needed
 
-    def _emptied(self, removed: Targets, queries: Sequence[Query]) -> set[str]:
-        """Return the candidates on which the trial has removed the last of the state's matches of `queries`."""
-        left: Counter[str] = Counter()
-        for query in queries:
-            for counts in query.by_candidate(self._targets):
-                left.update(counts)
-            for counts in query.by_candidate(removed):
-                left.subtract(counts)
-            left.subtract({uid: query.weight(target) for uid, target in self._own_targets.items()})
-        return {uid for uid, count in left.items() if count <= 0}
+    @property
+    def departed(self) -> Departed:
+        """The ended items whose volumes and devices a trial treats as released. None assumes no release."""
+        return None if self._overlay is None else self._overlay.departed
 
-    def _as_found_targets(self, uids: set[str]) -> FoundTargets:
-        # Ignore targets on unknown candidates, because the item cannot be placed next to them. The first of a set of
-        # items with affinity to each other may go anywhere while no target exists, and these targets would deny that.
-        known = [uid for uid in uids if self._is_in_namespace(uid)]
-        row_of = self.columns.row_of_uid
-        rows = np.array(sorted(row_of[uid] for uid in known if uid in row_of), np.intp)
-        return FoundTargets(rows, bool(known))
+    def with_overlay(self, overlay: Overlay) -> "View":
+        """Apply a trial's overlay to this view and return it. `shared` becomes false, so results must not be cached."""
+        self._overlay = overlay
+        if overlay.is_removed:
+            self._own_targets = _NOWHERE  # the trial's removals subtract them already
+        self.used = overlay.used
+        if self.used is self.columns.used:
+            self.used = self.used.view()  # `shared` compares identities, so this must not be the pool's own array
+        return self
 
-    def _is_in_namespace(self, uid: str) -> bool:
-        """Whether the candidate with this UID is known, and its pool has the kind and namespace of this view's pool."""
-        candidate = self._state.candidates.get(uid)
-        key = self.pool.key
-        return candidate is not None and candidate.pool.kind == key.kind and candidate.pool.namespace == key.namespace
+    def detached(self) -> "View":
+        """Move this view to a snapshot of its pool and return it. The caller may then write to `used`.
+
+        Plugins that evaluate each row independently may use this view after an await.
+        """
+        self.pool = self.pool.snapshot()
+        self.columns = self.pool.columns()
+        self.used = self.used.copy()
+        return self
 
 
 def _used_without(occupancy: Occupancy, columns: Columns, item_uid: str, candidates: list[str]) -> Int64s:

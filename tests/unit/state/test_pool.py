@@ -239,7 +239,7 @@ def test_the_log_is_bounded(changes: int, *, known: bool) -> None:
     for number in range(changes):
         pool.show_use("a", {"runs": number % 2})
     assert (pool.changed_since(start) is not None) is known
-    assert len(pool._log) <= _LOG_BOUND
+    assert len(pool._log.rows) <= _LOG_BOUND
     last = pool.position()
     pool.show_use("a", {"runs": 1})
     assert pool.changed_since(last) == [0]

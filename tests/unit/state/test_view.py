@@ -9,7 +9,8 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import Related
 from berth_server.objects.selectors import EVERYTHING
-from berth_server.state.view import FoundTargets, View
+from berth_server.state.target_search import FoundTargets
+from berth_server.state.view import View
 from testkit.builders import RUN_POOL, avoids, candidate, item, seen_workspace, selector, state_of, term
 
 WEB = {"app": "web"}

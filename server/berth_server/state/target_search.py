@@ -1,0 +1,187 @@
+"""Finds and counts the placed items that a view sees, for affinity, topology spread, host ports and claims.
+
+A *target* is a placed item, as far as its labels and terms go. Every result has the same parts: the targets of the live
+state, plus those that a trial has placed, minus those that the trial has removed. The item that is being placed is left
+out, so that a reserved Pod with anti-affinity to its own labels does not reject its own Node.
+
+Plugins reach these queries through the methods of `View`.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.selectors import Selector
+from berth_server.state.catalog import OwnedTerm
+from berth_server.state.occupancy import Place
+from berth_server.state.pool import Columns, Int64s, Pool
+from berth_server.state.row_counts import Having, Query, Selected, row_counts
+from berth_server.state.targets import Target, Targets
+from berth_server.state.view_sources import Overlay, SharedState
+
+# The counts of each source are cached under a name of their own.
+_IN_STATE: Final = "in the state"
+_ADDED: Final = "added by a trial"
+_REMOVED: Final = "removed by a trial"
+
+
+class FoundTargets(Frozen):
+    """The result of a search for affinity targets."""
+
+    rows: NDArray[np.intp]
+    """The rows of this pool that have a target, in ascending order."""
+    anywhere: bool
+    """Whether any known candidate has a target, in any pool of this kind and namespace."""
+
+
+class TargetSearch(Frozen):
+    """The targets as one view sees them. "The item" is the one for which the view was made."""
+
+    state: SharedState
+    pool: Pool
+    columns: Columns
+    overlay: Overlay | None
+    """The changes of a trial, or None outside a trial."""
+    scope: Place
+    """The item's kind and namespace."""
+    targets_in_scope: Targets
+    """The state's targets of that kind and namespace."""
+    own_targets: Mapping[str, Target]
+    """The item's own entries in `targets_in_scope`, by candidate UID."""
+
+    # --- finding the candidates that have a target in the item's namespace ----------------------------------------
+
+    def find_by_selector(self, selector: Selector) -> FoundTargets:
+        """Find the targets that match `selector`."""
+        candidate_uids = self.targets_in_scope.matching(selector, self.own_targets)
+        overlay = self.overlay
+        if overlay is not None:
+            removed = overlay.removed.get(self.scope)
+            if removed is not None:
+                candidate_uids -= self._candidates_emptied_by(removed, [Selected(selector, leaving=True)])
+            if overlay.added_in_namespace is not None:
+                candidate_uids |= overlay.added_in_namespace.matching(selector, overlay.own_targets)
+        return self._as_found_targets(candidate_uids)
+
+    def find_by_term(self, is_relevant: Callable[[Any], bool]) -> FoundTargets:
+        """Find the targets that have a term for which `is_relevant` returns true."""
+        candidate_uids = self.targets_in_scope.bearing(is_relevant, self.own_targets)
+        overlay = self.overlay
+        if overlay is not None:
+            removed = overlay.removed.get(self.scope)
+            if removed is not None:
+                queries = [Having(term) for term in self.targets_in_scope.terms() if is_relevant(term)]
+                candidate_uids -= self._candidates_emptied_by(removed, queries)
+            if overlay.added_in_namespace is not None:
+                candidate_uids |= overlay.added_in_namespace.bearing(is_relevant, overlay.own_targets)
+        return self._as_found_targets(candidate_uids)
+
+    def _candidates_emptied_by(self, removed: Targets, queries: Sequence[Query]) -> set[str]:
+        """Return the candidates on which the trial has removed the last of the state's matches of `queries`."""
+        matches_left: Counter[str] = Counter()
+        for query in queries:
+            for counts in query.by_candidate(self.targets_in_scope):
+                matches_left.update(counts)
+            for counts in query.by_candidate(removed):
+                matches_left.subtract(counts)
+            for uid, target in self.own_targets.items():
+                matches_left[uid] -= query.weight(target)
+        return {uid for uid, count in matches_left.items() if count <= 0}
+
+    def _as_found_targets(self, candidate_uids: set[str]) -> FoundTargets:
+        # Ignore targets on unknown candidates, because the item cannot be placed next to them. The first of a set of
+        # items with affinity to each other may go anywhere while no target exists, and these targets would deny that.
+        known_uids = [uid for uid in candidate_uids if self._is_known_in_namespace(uid)]
+        row_of_uid = self.columns.row_of_uid
+        rows = sorted(row_of_uid[uid] for uid in known_uids if uid in row_of_uid)
+        return FoundTargets(np.array(rows, np.intp), anywhere=bool(known_uids))
+
+    def _is_known_in_namespace(self, candidate_uid: str) -> bool:
+        """Whether the candidate is known, and its pool has the kind and namespace of the view's pool."""
+        candidate = self.state.candidates.get(candidate_uid)
+        if candidate is None:
+            return False
+        return candidate.pool.kind == self.pool.key.kind and candidate.pool.namespace == self.pool.key.namespace
+
+    # --- counting the targets on each row -------------------------------------------------------------------------
+
+    def count(self, query: Query, namespaces: tuple[str, ...]) -> Int64s:
+        """Count a query's matches in these namespaces, for each row."""
+        counts = np.zeros(len(self.columns), np.int64)
+        in_state = self.state.occupancy.targets
+        self._apply_matches(counts, np.add, query, namespaces, in_state, _IN_STATE)
+        self._subtract_own(counts, query, namespaces, in_state, self.own_targets)
+
+        overlay = self.overlay
+        if overlay is not None:
+            self._apply_matches(counts, np.add, query, namespaces, overlay.added, _ADDED)
+            self._subtract_own(counts, query, namespaces, overlay.added, overlay.own_targets)
+            self._apply_matches(counts, np.subtract, query, namespaces, overlay.removed, _REMOVED)
+        return counts
+
+    def _apply_matches(
+        self,
+        counts: Int64s,
+        add_or_subtract: np.ufunc,
+        query: Query,
+        namespaces: tuple[str, ...],
+        source: Mapping[Place, Targets],
+        source_name: str,
+    ) -> None:
+        """Add the matches that one source has in these namespaces to `counts`, or subtract them."""
+        kind = self.pool.key.kind
+        searched = [source[kind, namespace] for namespace in namespaces if (kind, namespace) in source]
+        if searched:
+            matches = row_counts(self.pool, searched, query, cache_name=(namespaces, source_name))
+            add_or_subtract(counts, matches, out=counts)
+
+    def _subtract_own(
+        self,
+        counts: Int64s,
+        query: Query,
+        namespaces: tuple[str, ...],
+        source: Mapping[Place, Targets],
+        own_targets: Mapping[str, Target],
+    ) -> None:
+        """Take the item's own entries out of `counts`, if they were counted with the matches of `source`."""
+        if not own_targets:
+            return
+        own_kind, own_namespace = self.scope
+        was_counted = own_kind == self.pool.key.kind and own_namespace in namespaces and self.scope in source
+        if not was_counted:
+            return
+        for candidate_uid, target in own_targets.items():
+            row = self.columns.row_of_uid.get(candidate_uid)
+            if row is not None:
+                counts[row] -= query.weight(target)
+
+    def count_terms(
+        self, terms_in_state: Iterable[OwnedTerm], term_type: type, is_relevant: Callable[[Any], bool]
+    ) -> list[tuple[Any, Int64s]]:
+        """Return each relevant term that occurs in the pool, with its count on each row.
+
+        The terms to consider are `terms_in_state`, and those of type `term_type` that a trial has placed.
+        """
+        relevant = [(namespace, term) for namespace, term in terms_in_state if is_relevant(term)]
+        if self.overlay is not None:
+            relevant += self._terms_added_by(self.overlay, term_type, is_relevant)
+            relevant = list(dict.fromkeys(relevant))  # the state and the trial may have the same term
+
+        counted = []
+        for namespace, term in relevant:
+            counts = self.count(Having(term), (namespace,))
+            if np.count_nonzero(counts):
+                counted.append((term, counts))
+        return counted
+
+    def _terms_added_by(self, overlay: Overlay, term_type: type, is_relevant: Callable[[Any], bool]) -> list[OwnedTerm]:
+        added: list[OwnedTerm] = []
+        for (kind, namespace), targets in overlay.added.items():
+            if kind == self.pool.key.kind:
+                terms_of_type = (term for term in targets.terms() if isinstance(term, term_type))
+                added += [(namespace, term) for term in terms_of_type if is_relevant(term)]
+        return added
