@@ -63,7 +63,9 @@ def check_one(harness: Harness) -> None:
     assert len(holds) == len(service.reservations), "ONE: an item is reserved twice"
     assert service.state.reserved == holds
     binding = [each for each in service.reservations if each.state is State.BINDING]
-    assert len(binding) <= len(harness.service.binding.binder._writes), "LEAK: a reservation is BINDING without a write"
+    assert len(binding) <= len(list(harness.service.binding.assignment_writer.tasks)), (
+        "LEAK: a reservation is BINDING without a write"
+    )
 
 
 def check_judged(harness: Harness) -> None:
@@ -153,7 +155,7 @@ def check_nothing_left(harness: Harness) -> None:
         "attempts": list(service.attempts),
         "keys": list(service.queue.rows()),
         "events for attempts in flight": service.queue.inflight_events,
-        "writes": list(service.binding.binder._writes),
+        "writes": list(service.binding.assignment_writer.tasks),
         "slots of the writer": harness.writer._slots,
         "messages": [
             *service.writes.reconciler._work,

@@ -82,30 +82,43 @@ class PlacementService(Service):
         self.decisions = context.decisions
         self.telemetry = context.telemetry
 
-        # Each package builds its own parts, in its `parts.py`.
-        self.writes = writes = WriteParts(context)
-        self.cycle = cycle = CycleParts(context)
-        self.status = status = StatusParts(context, writes.reconciler, members=self._members)
-        self.binding = binding = BindingParts(context, writes.dispatcher, status.reporter, cycle.reserver, self._done)
-        self.queueing = QueueingParts(context, writes.dispatcher, status.reporter, binding.health)
-        self.preemption = PreemptionParts(context, writes, status.reporter, binding.health, cycle.rivals)
+        self._build_packages(context, given)
 
-        # After a failed cycle, claims whose allocation is in the way are freed first. Preemption runs only if there is
-        # no such claim.
-        self._post_filter = ClaimReleaser(self.reader, binding.claim_writer, given.log, self.preemption.post_filter)
-        self._planner = Planner(context, cycle, self._post_filter)
-        keys = self.queueing.keys  # maintains the queue keys of trees
-        self.standing = StandingKeeper(context, binding.health)
+    def _build_packages(self, context: ContextParts, given: Dependencies) -> None:
+        """Have each package build its own objects, after the packages that it uses."""
+        # The way of an item from the queue to its candidate.
+        self.writes = WriteParts(context)
+        dispatcher = self.writes.dispatcher
+        self.cycle = CycleParts(context)
+        self.status = StatusParts(context, self.writes.reconciler, members=self._waiting_members)
+        reporter = self.status.reporter
+        self.binding = BindingParts(context, dispatcher, reporter, self.cycle.reserver, self._end_attempt)
+        health = self.binding.health
+        self.queueing = QueueingParts(context, dispatcher, reporter, health)
+        tree_keys = self.queueing.keys
+
+        # PostFilter, which runs if an item does not fit. Claims whose allocation is in the way are freed first.
+        # Preemption runs only if there is no such claim.
+        self.preemption = PreemptionParts(context, self.writes, reporter, health, self.cycle.rivals)
+        claim_writer = self.binding.claim_writer
+        self._post_filter = ClaimReleaser(self.reader, claim_writer, given.log, self.preemption.post_filter)
+        self._planner = Planner(context, self.cycle, self._post_filter)
+
         # A gang's PostFilter also notes where some of its members already fit, for the standing reservations.
-        for_groups = Gatherer(self.standing, self._post_filter)
+        self.standing = StandingKeeper(context, health)
+        group_post_filter = Gatherer(self.standing, self._post_filter)
         self.groups = GroupParts(
-            context, cycle, for_groups, decided=status.group_reporter.decided, report=keys.report_later
+            context,
+            self.cycle,
+            group_post_filter,
+            decided=self.status.group_reporter.decided,
+            report=tree_keys.report_later,
         )
 
         self.callers = CallerParts(
-            context, cycle.quota, self.groups.holds, status.reporter, binding, self.queueing.work, self.preemption
+            context, self.cycle.quota, self.groups.holds, reporter, self.binding, self.queueing.work, self.preemption
         )
-        self.recovery = RecoveryParts(context, writes, cycle, self.groups, keys)
+        self.recovery = RecoveryParts(context, self.writes, self.cycle, self.groups, tree_keys)
 
     # --- callbacks, with which a package reaches one that is built after it -----------------------------------------
 
@@ -123,11 +136,11 @@ class PlacementService(Service):
     def _lease_expired(self, attempt: Attempt) -> None:
         self.queueing.requeuer.lose(attempt)
 
-    def _members(self, uid: str) -> list[Item]:
+    def _waiting_members(self, uid: str) -> list[Item]:
         """Return the waiting members of the tree whose root has this UID."""
         return self.queueing.keys.waiting(uid)
 
-    async def _done(self, attempt_id: str) -> None:
+    async def _end_attempt(self, attempt_id: str) -> None:
         await self.queueing.work.done(attempt_id)
 
     # --- the service ----------------------------------------------------------------------------------------------
@@ -194,7 +207,8 @@ class PlacementService(Service):
     async def plan_batch(
         self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool = False
     ) -> Sequence[results.PlanResult | results.Failure]:
-        with self._as_leader(writes=any(isinstance(request, PlanRequest) and not request.dry_run for request in batch)):
+        reserves = any(isinstance(request, PlanRequest) and not request.dry_run for request in batch)
+        with self._as_leader(writes=reserves):
             plans = await self._planner.plan_batch(batch, independent=independent)
             for request, plan in zip(batch, plans, strict=True):
                 if isinstance(request, PlanRequest) and not isinstance(plan, results.Failure):
@@ -219,13 +233,13 @@ class PlacementService(Service):
 
     @override
     async def bind_group(self, request: BindGroupRequest) -> BindGroupResult:
-        self._begin()
+        self._begin_call()
         try:
             result = await self.binding.group_binder.bind(request)
             self.callers.answers.raise_if_hold_was_lost(request, result)
         except PlacementError as error:
             self.reader.require_leader()  # if the Lease is lost, that error replaces this one
-            raise self.callers.answers.explained(error, request) from None
+            raise self.callers.answers.add_cause(error, request) from None
         if not self.reader.replica.leader:
             return self.callers.answers.after_lost_lease(result)
         return result
@@ -234,7 +248,7 @@ class PlacementService(Service):
     async def release_group(self, request: ReleaseGroupRequest) -> int:
         with self._as_leader():
             # This ends the caller's turn in the queue as well as its reservations.
-            return await self.callers.line.release_group(request)
+            return await self.callers.giving_up.release_group(request)
 
     @override
     async def reserve(self, request: ReserveRequest) -> results.ReserveResult:
@@ -266,21 +280,22 @@ class PlacementService(Service):
     @override
     async def release(self, request: ReleaseRequest) -> bool:
         with self._as_leader():
-            if request.item is not None:
-                # The request names an item in place of an ID. End the item's turn in line, and look up the ID.
-                request = replace(request, reservation_id=await self.callers.line.give_up_item(request, request.item))
-            return await self.cycle.reserver.release(request)
+            if request.item is None:
+                return await self.cycle.reserver.release(request)
+            # The request names an item in place of an ID. End the item's turn in line, and look up the ID.
+            reservation_id = await self.callers.giving_up.give_up_item(request, request.item)
+            return await self.cycle.reserver.release(replace(request, reservation_id=reservation_id))
 
     @override
     async def bind(self, request: BindRequest) -> results.BindResult:
-        self._begin()
+        self._begin_call()
         try:
             return await self.binding.binder.bind(request)
         except PlacementError as error:
             self.reader.require_leader()
             # `what` is a reservation's ID, or an item with a candidate. If the ID has ended, the error gets the cause.
             reservation_id = request.what if isinstance(request.what, str) else ""
-            raise self.callers.losses.explained(error, reservation_id, request.owner) from None
+            raise self.callers.losses.add_cause(error, reservation_id, request.owner) from None
 
     @override
     def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
@@ -294,7 +309,7 @@ class PlacementService(Service):
 
     @override
     async def done(self, attempt_id: str) -> None:
-        self._begin()
+        self._begin_call()
         await self.queueing.work.done(attempt_id)
 
     @override
@@ -308,7 +323,7 @@ class PlacementService(Service):
         The process may be frozen in between, and lose the Lease. Only the next leader can then grant or end a hold.
         Bind and BindGroup do not use this: they report a successful write even after leadership is lost.
         """
-        self._begin(writes=writes)
+        self._begin_call(writes=writes)
         try:
             yield
         except PlacementError:
@@ -316,7 +331,7 @@ class PlacementService(Service):
             raise
         self.reader.require_leader()
 
-    def _begin(self, *, writes: bool = True) -> None:
+    def _begin_call(self, *, writes: bool = True) -> None:
         """Require leadership. If the call may write, run the due timers first, so that no expired hold counts."""
         self.reader.require_leader()
         if writes:

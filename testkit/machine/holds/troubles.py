@@ -6,8 +6,10 @@ Each history ends with one of them, on a Node of its own, beside whatever the hi
 from collections import Counter
 from typing import Final
 
-from berth_server.placement.binding.health import MOST_FAILURES, MOST_STALLED, PROBE_SECONDS
+from berth_server.placement.binding.brake_lines import PROBE_SECONDS
+from berth_server.placement.binding.health import MOST_FAILURES
 from berth_server.placement.binding.retries import HOLD_SECONDS
+from berth_server.placement.binding.scope_records import MOST_STALLED_OF_WORKLOAD
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
 from berth_server.queue.backoff import LIMIT
 from testkit.machine.fault_rules import REFUSALS
@@ -49,7 +51,7 @@ def refusals(world: HoldsWorld) -> None:
 
 
 def stalls(world: HoldsWorld) -> None:
-    names = [f"slow{number}" for number in range(MOST_STALLED[0])]
+    names = [f"slow{number}" for number in range(MOST_STALLED_OF_WORKLOAD)]
     world.network.held = True
     _create(world, *names)
     world.loop.run_for(1)

@@ -40,7 +40,7 @@ async def test_the_holder_gets_the_same_places_or_the_cause(fenced, is_free, wan
 
     async def change_the_leader(*_):
         monkeypatch.setattr(EmbeddedStore, "bind", bind)
-        monkeypatch.setattr(Losses, "_ending", lambda *_: None)
+        monkeypatch.setattr(Losses, "_find_ending", lambda *_: None)
         cluster.client.release_group(pod)
         if not is_free:
             cluster.create(pod_json("other", cpu="4", on="n1"))
@@ -65,7 +65,7 @@ async def test_the_rest_is_released_if_the_answer_of_the_new_leader_is_lost(monk
 
     async def change_the_leader(*_):
         monkeypatch.setattr(EmbeddedStore, "bind", bind)
-        monkeypatch.setattr(Losses, "_ending", lambda *_: None)
+        monkeypatch.setattr(Losses, "_find_ending", lambda *_: None)
         cluster.client.release_group(pod)
         client.reserve_group = lose_the_answer
         return True

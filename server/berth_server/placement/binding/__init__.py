@@ -3,15 +3,18 @@
 The bind:
 
 - `binder`: binds one item. Start here.
-- `group_binder`: binds the members of a tree of groups.
+- `group_binder`, `hold_binder`: bind the members of a tree of groups.
+- `assignment_writer`: runs the write in a task, and records its outcome.
 - `assign`: the write itself, and what to do after a conflict.
+- `bind_errors`: the errors that clients get.
 - `settle`: finds out whether a write with an unknown outcome was applied.
 - `parts`: builds the objects of this package.
 
 Volumes and devices, which must be ready before the bind:
 
-- `pre_bind`: runs the PreBind plugins, and waits for the claims.
-- `claim_writer`: sends their writes.
+- `pre_bind`: has the claims written, and waits until they are ready.
+- `pre_bind_plugins`: asks the plugins for their next steps.
+- `claim_writer`: sends the plugins' writes.
 - `changes`: lets a task wait until a claim changes.
 - `releaser`: frees a claim whose allocation keeps its item from fitting.
 
@@ -20,5 +23,7 @@ After a failed bind:
 - `retries`: keeps the item's place for a few retries.
 - `refused_candidates`: ranks a candidate last if binds to it keep failing.
 - `health`: the brake, which pauses a workload whose binds keep failing or hanging.
+- `scope_records`: counts such binds by workload, by namespace and by kind.
+- `brake_lines`: keeps the paused keys, and activates them again.
 - `failures`: classifies the errors, and has the messages for them.
 """

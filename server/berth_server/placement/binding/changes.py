@@ -24,7 +24,8 @@ class Changes:
         """Wake the tasks that wait for a changed item or related object. Subscribe this to `Ingest`."""
         if not self._waiting:
             return
-        if item := update.after or update.before:
+        item = update.after or update.before
+        if item is not None:
             self.notify(item.uid)
         for event in update.events:
             if event.change is ChangeKind.RELATED_CHANGED:

@@ -15,6 +15,8 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.workload import Tenant, Workload
 from berth_server.queue.wait import Wait, WaitReason
 
+_NO_ANSWER: Final = 0
+"""The `code` of a RefusedError if the API server has not answered."""
 _MOST_NAMED: Final = 3
 """How many namespaces or causes one message lists."""
 _CULPRITS: Final = {
@@ -43,28 +45,40 @@ def status_of(error: KubeError) -> str:
 
     Return "" if it has not answered, or if another try may succeed.
     """
-    if isinstance(error, RefusedError) and error.code:  # code 0 means that there was no answer
+    if isinstance(error, RefusedError) and error.code != _NO_ANSWER:
         status = f"{error.code} {error.reason}"
     elif isinstance(error, OutcomeUnknownError) and error.status:  # an answer such as 500
         status = error.status
     else:
         return ""
-    matches = [match for pattern in _CULPRITS if (match := re.search(pattern, str(error)))]
+
+    culprit = _find_culprit(str(error))
+    return f"{status}, {culprit}" if culprit else status
+
+
+def _find_culprit(error_text: str) -> str:
+    """Return Berth's words for the webhook, policy or right that an error names, or "" if it names none."""
+    matches = []
+    for pattern in _CULPRITS:
+        match = re.search(pattern, error_text)
+        if match is not None:
+            matches.append(match)
     if not matches:
-        return status
+        return ""
+
     # The API server's own words come first. A webhook's message follows them, and may quote anything.
-    first = min(matches, key=re.Match.start)
-    culprit = _CULPRITS[first.re.pattern].format(*first.groups())
-    return f"{status}, {culprit}"
+    first_match = min(matches, key=re.Match.start)
+    template = _CULPRITS[first_match.re.pattern]
+    return template.format(*first_match.groups())
 
 
 def is_transient(error: KubeError) -> bool:
     """Whether the failure is temporary, so that the same write may succeed later.
 
-    Of the refusals, that is true for 401, because an expired token is replaced, and for code 0, which is no answer.
+    A refusal is temporary if there was no answer, or if it is a 401, because an expired token is replaced.
     """
     if isinstance(error, RefusedError):
-        return error.code in {0, HTTPStatus.UNAUTHORIZED}
+        return error.code in {_NO_ANSWER, HTTPStatus.UNAUTHORIZED}
     return not isinstance(error, NotFoundError)
 
 
@@ -75,44 +89,54 @@ def refused(status: str, what: str = "the assignment") -> Wait:
     return Wait(WaitReason.BIND_REFUSED, f"the API server refuses {what}: {status}")
 
 
-def refusing(kind: str, where: str, cause: BindFailure) -> str:
+def describe_refusals(kind: str, where: str, cause: BindFailure) -> str:
     """Return the message of a brake after refused binds. `where` names the workload or the namespaces."""
-    problem = f"the API server keeps refusing to bind {kind}s of {where} ({cause.status})"
     if cause == UNREACHABLE:
         problem = f"Berth cannot connect to bind {kind}s of {where}"
+    else:
+        problem = f"the API server keeps refusing to bind {kind}s of {where} ({cause.status})"
     return f"{problem}: check {cause.remedy}; one bind is tried every few seconds"
 
 
-def stalling(count: int, where: str) -> str:
-    """Return the message of a brake after `count` binds that hang. `where` is as for `refusing`."""
+def describe_stalls(count: int, where: str) -> str:
+    """Return the message of a brake after `count` binds that hang. `where` names the workload or the namespaces."""
     return (
         f"{count} writes of {where} are slow or have an unknown outcome:"
         " check the admission webhooks and the connection to the API server"
     )
 
 
-def of_workload(workload: Workload) -> str:
+def describe_workload(workload: Workload) -> str:
     """Name a workload in a brake's message. Its `revision` is the direct owner of its items, or "" without one."""
     namespace = f"namespace {workload.tenant.namespace}"
     return f"{workload.revision} in {namespace}" if workload.revision else namespace
 
 
-def of_tenants(causes: Mapping[Tenant, BindFailure], stalled: Mapping[Tenant, int]) -> str:
+def describe_brakes(causes: Mapping[Tenant, BindFailure], stall_counts: Mapping[Tenant, int]) -> str:
     """Return one message for all brakes. A tenant is the items of one kind in one namespace.
 
-    `causes` has the failure of each tenant whose binds are refused. `stalled` has the number of binds that hang.
+    `causes` has the failure of each tenant whose binds are refused. `stall_counts` has the number of binds that hang.
     """
-    alike: defaultdict[tuple[str, BindFailure], list[Tenant]] = defaultdict(list)
+    tenants_by_kind_and_cause: defaultdict[tuple[str, BindFailure], list[Tenant]] = defaultdict(list)
     for tenant, cause in causes.items():
-        alike[tenant.kind, cause].append(tenant)
-    reasons = sorted(refusing(kind, _namespaces(tenants), cause) for (kind, cause), tenants in alike.items())
-    if stalled:
-        reasons.append(stalling(sum(stalled.values()), _namespaces(stalled)))
-    return "; ".join(reasons[:_MOST_NAMED])
+        tenants_by_kind_and_cause[tenant.kind, cause].append(tenant)
+
+    messages = []
+    for (kind, cause), tenants in tenants_by_kind_and_cause.items():
+        messages.append(describe_refusals(kind, _describe_namespaces(tenants), cause))
+    messages.sort()
+
+    if stall_counts:
+        total = sum(stall_counts.values())
+        messages.append(describe_stalls(total, _describe_namespaces(stall_counts)))
+    return "; ".join(messages[:_MOST_NAMED])
 
 
-def _namespaces(tenants: Iterable[Tenant]) -> str:
+def _describe_namespaces(tenants: Iterable[Tenant]) -> str:
+    """Return, for example, `namespace a`, or `namespaces a, b, c and 2 more`."""
     names = sorted({tenant.namespace for tenant in tenants})
-    more = f" and {len(names) - _MOST_NAMED} more" if len(names) > _MOST_NAMED else ""
     noun = "namespaces" if len(names) > 1 else "namespace"
-    return f"{noun} {', '.join(names[:_MOST_NAMED])}{more}"
+    listed = ", ".join(names[:_MOST_NAMED])
+    if len(names) > _MOST_NAMED:
+        return f"{noun} {listed} and {len(names) - _MOST_NAMED} more"
+    return f"{noun} {listed}"

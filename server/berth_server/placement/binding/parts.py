@@ -2,12 +2,15 @@
 
 from collections.abc import Awaitable, Callable
 
+from berth_server.placement.binding.assignment_writer import AssignmentWriter
 from berth_server.placement.binding.binder import Binder
 from berth_server.placement.binding.changes import Changes
 from berth_server.placement.binding.claim_writer import ClaimWriter
 from berth_server.placement.binding.group_binder import GroupBinder
 from berth_server.placement.binding.health import BindHealth
+from berth_server.placement.binding.hold_binder import HoldBinder
 from berth_server.placement.binding.pre_bind import PreBinder
+from berth_server.placement.binding.pre_bind_plugins import PreBindPlugins
 from berth_server.placement.binding.retries import keep_place
 from berth_server.placement.binding.settle import Settler
 from berth_server.placement.context.parts import ContextParts
@@ -48,47 +51,53 @@ class BindingParts:
         self.claim_writer = ClaimWriter(ingest, dispatcher, changes, telemetry.log, jitter)
         ingest.subscribe_rewound(self.claim_writer.rewound)  # called after etcd was restored from a backup
         self.pre_binder = PreBinder(
-            reader, reservations, attempts, self.claim_writer, changes, reporter, telemetry, self.health.places, done
+            reader,
+            reservations,
+            attempts,
+            PreBindPlugins(reader, self.claim_writer, telemetry.log),
+            self.claim_writer,
+            changes,
+            reporter,
+            telemetry,
+            self.health.refused_candidates,
+            done,
         )
 
-        # The binder writes the assignment. It gives each write of unknown outcome to the settler.
+        # The bind of one item. The writer gives each write of unknown outcome to the settler.
         self.settler = Settler(
             reader,
             reservations,
             dispatcher,
             telemetry,
             jitter,
-            self._landed,
-            status_of=lambda uid: self.health.failures(uid).status,
+            self._count_late_success,
+            last_status_of=lambda uid: self.health.failures(uid).status,
+        )
+        self.assignment_writer = AssignmentWriter(
+            reader, reservations, attempts, dispatcher, self.health, telemetry, self.settler.take
         )
         self.binder = Binder(
-            reader,
-            reservations,
-            attempts,
-            dispatcher,
-            self.health,
-            telemetry,
-            reserver,
-            self.pre_binder,
-            self.settler.take,
+            reader, reservations, attempts, telemetry, reserver, self.pre_binder, self.assignment_writer
         )
 
+        # The bind of a tree.
         trees = Trees(reader)
         holds = GroupHolds(reader, reservations, telemetry, trees)
-        self.group_binder = GroupBinder(
+        self.hold_binder = HoldBinder(
             reader, reservations, attempts, trees, holds, self.binder, self.pre_binder, dispatcher
         )
+        self.group_binder = GroupBinder(reader, reservations, attempts, trees, holds, self.hold_binder)
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """Clean up after a bind, however it has ended."""
-        # The watch has shown that a write with an unknown outcome was applied.
         if end is End.HANDED_OVER and reservation.state is State.UNCONFIRMED:
-            self._landed(reservation)
-        self.health.answered(reservation.item)  # its write no longer counts as stalled
-        self.pre_binder.ended(reservation, end)
+            # The watch has shown that a write with an unknown outcome was applied.
+            self._count_late_success(reservation)
+        self.health.end_stall(reservation.item)
+        self.pre_binder.reservation_ended(reservation, end)
         # If the write has failed, keep the candidate for the item's retry.
         keep_place(self._context.reader, self._context.ingest, self.health, reservation, end)
 
-    def _landed(self, reservation: Reservation) -> None:
+    def _count_late_success(self, reservation: Reservation) -> None:
         """Count a bind that has turned out to be a success after its outcome was unknown."""
-        self.binder.count_scheduled(reservation)
+        self.assignment_writer.count_scheduled(reservation)

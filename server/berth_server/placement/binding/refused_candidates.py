@@ -4,9 +4,9 @@ For example, a Pod's volume cannot be provisioned on node-1. That Node stays emp
 retry would choose it again. `state.refusals` has the records that move it to the end of the ranking, and this module
 decides when to *publish* one there:
 
-- `unusable`: a provisioner, a device driver or a kubelet has failed. That concerns one place, so it counts at once.
-- `refused`: the API server has refused a bind. That can have any reason, so only several refusals in a row suggest a
-  policy that guards the candidate.
+- A provisioner, a device driver or a kubelet has failed. That concerns one candidate, so it is published at once.
+- The API server has refused a bind. That can have any reason, so only several refusals in a row suggest a policy that
+  guards the candidate.
 
 A *tenant* is the items of one kind in one namespace. A *revision* is the items of one direct owner, such as a
 ReplicaSet.
@@ -16,7 +16,7 @@ from collections import OrderedDict
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import count
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from berth_server.kinds.pod.eligibility import is_rejected_by_kubelet
 from berth_server.objects.candidate import PoolKey
@@ -39,14 +39,20 @@ MOST_OF_A_TENANT: Final = 256
 """The limit on a tenant's records, and on the subjects and devices of each. The oldest are forgotten."""
 
 
+class _RecordKey(NamedTuple):
+    tenant: Tenant
+    name: str
+    """For refused binds, the candidate's UID. For an unusable candidate, its UID followed by the revision."""
+
+
 class _Record(Mutable):
-    """The failures on one candidate: all refused binds of a tenant, or else the `unusable` ones of one revision."""
+    """The failures on one candidate: either the refused binds of a tenant, or the other failures of one revision."""
 
     place: RefusedPlace
     """What is published: the candidate, and who avoids it. Its `subjects` name controllers and claims."""
-    binds: int = 0
+    refusal_count: int = 0
     """The refused binds since the last successful one."""
-    is_retested: bool = False
+    had_second_chance: bool = False
     """Whether the record was withdrawn once, because a similar item was bound on another candidate."""
 
 
@@ -55,54 +61,57 @@ class RefusedCandidates:
 
     def __init__(self, reader: Reader, ingest: Ingest, timers: Timers) -> None:
         self._reader = reader
-        self._tenants: OrderedDict[Tenant, OrderedDict[str, _Record]] = OrderedDict()
-        """Tenant -> a record's name -> the record. Both levels have the least recently used first.
+        self._records_by_tenant: OrderedDict[Tenant, OrderedDict[str, _Record]] = OrderedDict()
+        """Tenant -> a record's name -> the record. Both levels have the least recently used first."""
+        self._expiries = timers.deadlines(self._forget)
+        self._versions = count(1)
+        ingest.subscribe(self._record_kubelet_rejection)
 
-        The name is the candidate's UID. For `unusable`, the revision follows it.
-        """
-        self._expiry = timers.deadlines(self._forget)
-        self._serial = count(1)
-        ingest.subscribe(self._updated)
+    def record_refusal(self, item: Item, candidate_uid: str) -> None:
+        """Record a bind that the API server has refused."""
+        key = _RecordKey(tenant_of(item), name=candidate_uid)
+        record = self._renew_record(key, candidate_uid)
+        record.refusal_count += 1
 
-    def refused(self, item: Item, candidate_uid: str) -> None:
-        """Record a refused bind."""
-        record = self._renewed(tenant_of(item), candidate_uid, candidate_uid)
-        record.binds += 1
+        place = record.place
         if item.owners:
-            record.place = replace(record.place, subjects=_latest(record.place.subjects, [revision_name(item)]))
+            record.place = replace(place, subjects=_append_bounded(place.subjects, [revision_name(item)]))
         else:
             # Items without a controller count as similar if they have the same labels.
-            record.place = replace(record.place, labels=_latest(record.place.labels, [item.labels]))
-        if record.binds >= IN_A_ROW:
-            self._publish(tenant_of(item), candidate_uid, record)
+            record.place = replace(place, labels=_append_bounded(place.labels, [item.labels]))
 
-    def bound(self, item: Item, candidate_uid: str) -> None:
+        if record.refusal_count >= IN_A_ROW:
+            self._publish(key, record)
+
+    def record_success(self, item: Item, candidate_uid: str) -> None:
         """Record a successful bind. It ends the tenant's refusals there, and gives other candidates a second chance."""
-        if not self._tenants:
+        if not self._records_by_tenant:
             return
         tenant = tenant_of(item)
-        records = self._tenants.get(tenant, OrderedDict())
+        records = self._records_by_tenant.get(tenant, OrderedDict())
         for name, record in list(records.items()):
             if name == candidate_uid:
-                self._forget((tenant, name))
-            elif _deserves_retest(record, item):
+                self._forget(_RecordKey(tenant, name))
+            elif _deserves_second_chance(record, item):
                 # The refusals there may have had a general cause that is now fixed. So withdraw the record, but let one
                 # more refusal publish it again.
-                record.binds = min(record.binds, IN_A_ROW - 1)
-                record.is_retested = True
-                self._withdraw(tenant, name)
+                record.refusal_count = min(record.refusal_count, IN_A_ROW - 1)
+                record.had_second_chance = True
+                self._withdraw(_RecordKey(tenant, name))
 
-    def unusable(self, item: Item, candidate_uid: str, devices: Sequence[DeviceName] = ()) -> None:
+    def record_unusable(self, item: Item, candidate_uid: str, devices: Sequence[DeviceName] = ()) -> None:
         """Record that an item's claims did not become ready on a candidate, or that the candidate did not start it."""
-        name = f"{candidate_uid} {revision_name(item)}"
-        claims = item.claim_names
-        record = self._renewed(tenant_of(item), name, candidate_uid)
-        subjects = _latest(record.place.subjects, [*claims, revision_name(item)])
-        record.place = replace(record.place, subjects=subjects, devices=_latest(record.place.devices, devices))
-        self._publish(tenant_of(item), name, record)
+        revision = revision_name(item)
+        key = _RecordKey(tenant_of(item), name=f"{candidate_uid} {revision}")
+        record = self._renew_record(key, candidate_uid)
 
-    def _updated(self, change: Update) -> None:
-        """Record each Pod that its kubelet has rejected."""
+        all_subjects = _append_bounded(record.place.subjects, [*item.claim_names, revision])
+        all_devices = _append_bounded(record.place.devices, devices)
+        record.place = replace(record.place, subjects=all_subjects, devices=all_devices)
+        self._publish(key, record)
+
+    def _record_kubelet_rejection(self, change: Update) -> None:
+        """If a watch event shows that a kubelet has rejected its Pod, record the Node as unusable."""
         before = change.before
         after = change.after
         if before is None or after is None or before.stage is after.stage:
@@ -110,47 +119,60 @@ class RefusedCandidates:
         if is_rejected_by_kubelet(before, after):
             candidate = self._reader.state.candidate_named(after.pool, after.assigned_name)
             if candidate is not None:
-                self.unusable(after, candidate.uid)
+                self.record_unusable(after, candidate.uid)
 
-    def _renewed(self, tenant: Tenant, name: str, candidate_uid: str) -> _Record:
-        """Return the record with this name, which is created if needed and is now the newest. Enforce the limits."""
-        records = self._tenants.setdefault(tenant, OrderedDict())
-        record = records.setdefault(name, _Record(RefusedPlace(candidate_uid)))
-        records.move_to_end(name)
-        self._tenants.move_to_end(tenant)
-        self._expiry.set((tenant, name), self._reader.clock.monotonic() + MEMORY_SECONDS)
+    # --- the records ----------------------------------------------------------------------------------------------
+
+    def _renew_record(self, key: _RecordKey, candidate_uid: str) -> _Record:
+        """Find or create a record, make it the most recently used one, and restart its expiry."""
+        records = self._records_by_tenant.setdefault(key.tenant, OrderedDict())
+        record = records.setdefault(key.name, _Record(RefusedPlace(candidate_uid)))
+        records.move_to_end(key.name)
+        self._records_by_tenant.move_to_end(key.tenant)
+        self._expiries.set(key, self._reader.clock.monotonic() + MEMORY_SECONDS)
+
         if len(records) > MOST_OF_A_TENANT:
-            self._forget((tenant, next(iter(records))))
-        if len(self._tenants) > MOST_TENANTS:
-            oldest, names = next(iter(self._tenants.items()))
-            for other in list(names):
-                self._forget((oldest, other))
+            oldest_name = next(iter(records))
+            self._forget(_RecordKey(key.tenant, oldest_name))
+        if len(self._records_by_tenant) > MOST_TENANTS:
+            self._forget_oldest_tenant()
         return record
 
-    def _forget(self, key: tuple[Tenant, str]) -> None:
-        tenant, name = key
-        del self._tenants[tenant][name]
-        if not self._tenants[tenant]:
-            del self._tenants[tenant]
-        self._expiry.cancel(key)
-        self._withdraw(tenant, name)
+    def _forget_oldest_tenant(self) -> None:
+        tenant = next(iter(self._records_by_tenant))
+        for name in list(self._records_by_tenant[tenant]):
+            self._forget(_RecordKey(tenant, name))
 
-    def _publish(self, tenant: Tenant, name: str, record: _Record) -> None:
+    def _forget(self, key: _RecordKey) -> None:
+        records = self._records_by_tenant[key.tenant]
+        del records[key.name]
+        if not records:
+            del self._records_by_tenant[key.tenant]
+        self._expiries.cancel(key)
+        self._withdraw(key)
+
+    def _publish(self, key: _RecordKey, record: _Record) -> None:
         """Store the record in the state, as a related object of the kind REFUSAL."""
-        near = PoolKey(tenant.kind, namespace="", name="")
-        version = next(self._serial)
-        refusal = Related(near, REFUSAL, tenant.namespace, name, uid="", version=version, value=record.place)
+        tenant = key.tenant
+        pool = PoolKey(tenant.kind, namespace="", name="")
+        version = next(self._versions)
+        refusal = Related(pool, REFUSAL, tenant.namespace, key.name, uid="", version=version, value=record.place)
         self._reader.state.put_related(refusal)
 
-    def _withdraw(self, tenant: Tenant, name: str) -> None:
-        self._reader.state.remove_related((tenant.kind, REFUSAL, tenant.namespace, name))
+    def _withdraw(self, key: _RecordKey) -> None:
+        """Undo `_publish`."""
+        self._reader.state.remove_related((key.tenant.kind, REFUSAL, key.tenant.namespace, key.name))
 
 
-def _deserves_retest(record: _Record, bound: Item) -> bool:
-    """Whether the record counts refused binds of items like `bound`, and has not had its second chance yet."""
-    return record.binds > 0 and not record.is_retested and record.place.concerns(bound, {revision_name(bound)})
+def _deserves_second_chance(record: _Record, bound_item: Item) -> bool:
+    """Whether the record counts refused binds of items like `bound_item`, and has not had its second chance yet."""
+    if record.refusal_count == 0 or record.had_second_chance:
+        return False
+    return record.place.concerns(bound_item, {revision_name(bound_item)})
 
 
-def _latest(known: tuple[K, ...], new: Sequence[K]) -> tuple[K, ...]:
-    """Add or move `new` to the end, and drop the oldest beyond the limit."""
-    return (*(entry for entry in known if entry not in new), *new)[-MOST_OF_A_TENANT:]
+def _append_bounded(known: tuple[K, ...], new: Sequence[K]) -> tuple[K, ...]:
+    """Add or move `new` to the end, and drop the oldest entries beyond the limit."""
+    older = [entry for entry in known if entry not in new]
+    entries = (*older, *new)
+    return entries[-MOST_OF_A_TENANT:]

@@ -4,7 +4,7 @@ For example, a claim's devices were allocated on node-1, but the bind failed, an
 claim ties the Pod to node-1 until its allocation is removed. This runs before preemption, because it evicts nobody.
 """
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
@@ -36,46 +36,66 @@ class ClaimReleaser(PostFilter):
     @override
     async def run(self, request: PostFilterRequest) -> PostFilterResult:
         """Free at most one claim for each waiting item. The writes are not awaited: their watch events wake the key."""
-        subject = request.preemptor  # the item or tree that has found no place
-        suffix = ""  # the text to append to its status message; not empty once a claim is being freed
-        items: Iterable[Item] = (
-            [subject] if isinstance(subject, Item) else (item for leaf in leaves(subject.tree) for item in leaf.pending)
-        )
-        for item in items:
-            if self._reader.profile_of(item, request.profile).may_release(item):
-                try:
-                    suffix = self._release(item, request.profile) or suffix
-                except PluginError:
-                    self._log.exception("internal error while freeing claims", item=item.title, run_uid=item.uid)
-                await request.pause()
-        if suffix or self._next is None:
+        freed_claim = None
+        for item in _waiting_items(request):
+            if not self._reader.profile_of(item, request.profile).may_release(item):
+                continue
+            try:
+                freed_claim = self._free_one_claim(item, request.profile) or freed_claim
+            except PluginError:
+                self._log.exception("internal error while freeing claims", item=item.title, run_uid=item.uid)
+            await request.pause()
+
+        # The text of a result is appended to the status message of the waiting items.
+        if freed_claim is not None:
             # A freed claim concerns this key alone, so the other keys of its class must not share that result.
-            return PostFilterResult(suffix, shared=not suffix)
+            return PostFilterResult(f"; freeing {freed_claim}", shared=False)
+        if self._next is None:
+            return PostFilterResult("", shared=True)
         return await self._next.run(request)
 
     @override
     def class_key(self, uid: str) -> Hashable:
         return None if self._next is None else self._next.class_key(uid)
 
-    def _release(self, item: Item, profile: str) -> str:
-        """Start to free one claim of an item. Return the text to add to its message, or "" if there is none to free."""
+    def _free_one_claim(self, item: Item, profile: str) -> str | None:
+        """Start to free one claim of an item. Return the claim's title, or None if there is none to free."""
         state = self._reader.state
         if item.uid not in state.items or state.occupancy.where(item.uid):
-            return ""  # it was deleted, reserved or assigned during a pause
+            return None  # it was deleted, reserved or assigned during a pause
+
         cycle = self._reader.new_cycle(state.items[item.uid], profile)
-        # Each filter comes with the last rejection code of the filters before it, and its result of PreFilter.
-        for plugin, offset, prepared in cycle.cycle_state.filters:
+        for plugin, last_earlier_code, pre_filter_result in cycle.cycle_state.filters:
             # Only a plugin that allocates in this profile may free an allocation.
-            if plugin in cycle.profile.reservers and isinstance(plugin, Releaser):
-                reached = partial(_reached, cycle, offset)
-                # `guarded` calls the plugin's method, and turns an exception into a PluginError.
-                if writes := guarded(plugin.NAME, plugin.release, prepared, cycle.view, reached):
-                    self._writer.undo(writes)
-                    return f"; freeing {writes[0].title}"
-        return ""
+            if plugin not in cycle.profile.reservers or not isinstance(plugin, Releaser):
+                continue
+            find_rows = partial(_rows_passing_earlier_filters, cycle, last_earlier_code)
+            # `guarded` calls the plugin's method, and turns an exception into a PluginError.
+            writes = guarded(plugin.NAME, plugin.release, pre_filter_result, cycle.view, find_rows)
+            if writes:
+                self._writer.undo(writes)
+                claim_title: str = writes[0].title
+                return claim_title
+        return None
 
 
-def _reached(cycle: Cycle, offset: int) -> Rows:
-    """Return the rows that pass all filters before a plugin. Those filters have the rejection codes up to `offset`."""
-    codes = cycle.filter()  # for each row, the code of its first rejection, or 0 if it is feasible
-    return np.flatnonzero((codes == 0) | (codes > offset))
+def _waiting_items(request: PostFilterRequest) -> Iterator[Item]:
+    """Yield the item that has found no place, or the waiting members of the tree that has found none."""
+    subject = request.preemptor
+    if isinstance(subject, Item):
+        yield subject
+    else:
+        for leaf in leaves(subject.tree):
+            yield from leaf.pending
+
+
+def _rows_passing_earlier_filters(cycle: Cycle, last_earlier_code: int) -> Rows:
+    """Return the rows that pass all filters before a plugin.
+
+    The reasons for a rejection are numbered in the order of the filters. So the filters before the plugin have the
+    codes from 1 to `last_earlier_code`.
+    """
+    codes = cycle.filter()  # for each row, the code of its first rejection
+    is_feasible = codes == 0
+    is_rejected_later = codes > last_earlier_code
+    return np.flatnonzero(is_feasible | is_rejected_later)

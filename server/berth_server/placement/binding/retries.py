@@ -6,6 +6,7 @@ bound, and a Pod whose volume was made for one Node would lose that Node.
 
 from typing import Final
 
+from berth_server.objects.item import Item
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
@@ -19,26 +20,38 @@ _FAILED_WRITES: Final = frozenset({End.REFUSED, End.INVALIDATED, End.PRE_BIND_FA
 
 def keep_place(reader: Reader, ingest: Ingest, health: BindHealth, reservation: Reservation, end: End) -> None:
     """Replace a driver's reservation by a hold if its write has failed. Outside callers retry by themselves."""
-    item = reader.state.items.get(reservation.item.uid)
-    is_drivers_failed_write = end in _FAILED_WRITES and reservation.attempt_id
-    if not is_drivers_failed_write:
+    if end not in _FAILED_WRITES or not reservation.attempt_id:
         return
+    item = reader.state.items.get(reservation.item.uid)
     if item is None or not reader.kind(item).eligibility.is_queued(item):
         return  # there will be no retry
-    failures = health.failed(reservation, in_pre_bind=end is End.PRE_BIND_FAILED)
-    # Under the brake (see `health`), another item is the probe each time, so the workload's holds would never end. Then
-    # keep a place only for a member of a gang or an item with claims, which may find no other.
-    has_written_claims = bool(reservation.pre_bound)  # PreBind has begun for its volumes or devices
-    is_tied = item.group or has_written_claims or item.claim_names
+
+    failures = health.record_failure(reservation, in_pre_bind=end is End.PRE_BIND_FAILED)
+    has_no_retries_left = failures.is_persistent
+    # While a workload is paused after refused binds (see `health`), another of its items is tried each time. The
+    # workload's holds would then never end, so keep a place only for an item that may find no other.
+    is_paused = health.refusal_for(item) is not None
+    must_yield_place = is_paused and not _may_find_no_other_place(item, reservation)
+
     # The state stores a hold as a related object.
     hold = Hold(reservation.candidate.name).related(item)
-    is_braked = health.refusal_for(item) is not None
-    has_no_retries_left = failures.is_persistent
-    if has_no_retries_left or (is_braked and not is_tied):
+    if has_no_retries_left or must_yield_place:
         reader.state.remove_related(hold.key)
-    else:
-        ingest.put_own(hold, HOLD_SECONDS)
-        if has_written_claims and reader.state.holds.is_preempting(item.uid):
-            # A preemptor's nomination overrides a retry hold. But the claims may now tie the item to this candidate, so
-            # move the nomination here.
-            ingest.put_own(Hold(reservation.candidate.name, HoldCause.PREEMPTION).related(item))
+        return
+    ingest.put_own(hold, HOLD_SECONDS)
+
+    if _has_written_claims(reservation) and reader.state.holds.is_preempting(item.uid):
+        # A preemptor's nomination overrides a retry hold. But the claims may now tie the item to this candidate, so
+        # move the nomination here.
+        nomination = Hold(reservation.candidate.name, HoldCause.PREEMPTION).related(item)
+        ingest.put_own(nomination)
+
+
+def _may_find_no_other_place(item: Item, reservation: Reservation) -> bool:
+    """Whether the item is the member of a group, or has claims."""
+    return bool(item.group or _has_written_claims(reservation) or item.claim_names)
+
+
+def _has_written_claims(reservation: Reservation) -> bool:
+    """Whether PreBind has begun for the item's volumes or devices."""
+    return bool(reservation.pre_bound)

@@ -1,10 +1,14 @@
-"""Resolves binds whose outcome is unknown, using a conditional write.
+"""Finds out whether a bind was applied, after its write has ended without a clear answer, such as by a time-out.
 
 A read is not enough, because it can show the item as unassigned while the bind is still in flight. So the settler
-changes one byte of the item's status, conditional on the resourceVersion that was sent with the bind. If this write
-succeeds, the bind can never be applied: a caller's reservation is held again, and any other is released. If this write
-conflicts, something else changed the item first, and a read shows whether that was the bind. The capacity stays
-reserved, with no timeout, until the outcome is known.
+*invalidates* the bind: it changes one byte of the item's status, conditional on the resourceVersion that was sent with
+the bind. Only one of the two writes can succeed.
+
+- If the invalidation succeeds, the bind can never be applied. A caller's reservation is held again, and any other is
+  released.
+- If it conflicts, something else has changed the item first, and a read shows whether that was the bind.
+
+The capacity stays reserved, with no timeout, until the outcome is known.
 """
 
 import asyncio
@@ -12,7 +16,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ThrottledError
-from berth_server.placement.binding.assign import assigned_at
+from berth_server.placement.binding.assign import read_assigned_version
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
@@ -27,7 +31,7 @@ Sleep = Callable[[float], Awaitable[None]]
 
 
 class Settler:
-    """Settles the reservations passed to `take` while `run` is running. Calls `landed` if a bind had succeeded."""
+    """Settles the reservations passed to `take` while `run` is running. Calls `on_applied` for each success."""
 
     def __init__(
         self,
@@ -36,19 +40,19 @@ class Settler:
         dispatcher: Dispatcher,
         telemetry: Telemetry,
         jitter: Jitter,
-        landed: Callable[[Reservation], None],
+        on_applied: Callable[[Reservation], None],
         *,
-        status_of: Callable[[str], str],
+        last_status_of: Callable[[str], str],
         sleep: Sleep = asyncio.sleep,
     ) -> None:
-        """`status_of` returns how the API server has answered the last bind of the item with a UID, if it has."""
-        self._status_of = status_of
+        """`last_status_of` returns how the API server has answered the last bind of the item with a UID, if it has."""
+        self._last_status_of = last_status_of
         self._reader = reader
         self._reservations = reservations
         self._dispatcher = dispatcher
         self._telemetry = telemetry
         self._jitter = jitter
-        self._landed = landed
+        self._on_applied = on_applied
         self._sleep = sleep
         self._taken: asyncio.Queue[tuple[Reservation, int]] = asyncio.Queue()
         """(reservation, the resourceVersion that its bind was sent with)."""
@@ -61,61 +65,62 @@ class Settler:
         """Settle reservations until cancelled. Cancellation abandons those that are still unsettled."""
         async with asyncio.TaskGroup() as tasks:
             while True:
-                reservation, sent = await self._taken.get()
-                tasks.create_task(self._settle(reservation, sent), name=f"settle {reservation.item.uid}")
+                reservation, sent_version = await self._taken.get()
+                tasks.create_task(self._settle(reservation, sent_version), name=f"settle {reservation.item.uid}")
 
-    async def _settle(self, reservation: Reservation, sent: int) -> None:
-        failures = 0
-        while self._is_unsettled(reservation, sent):
-            pause = 0.0
+    async def _settle(self, reservation: Reservation, sent_version: int) -> None:
+        """Try with backoff until the outcome is known."""
+        failure_count = 0
+        while self._is_unsettled(reservation, sent_version):
+            least_pause = 0.0
             try:
-                await self._try(reservation, sent)
+                await self._try_to_settle(reservation, sent_version)
             except KubeError as error:
-                failures += 1
-                # After a 429, wait at least as long as the API server asks.
-                pause = error.retry_after if isinstance(error, ThrottledError) else 0.0
-                if failures == 1:
+                failure_count += 1
+                if isinstance(error, ThrottledError):
+                    least_pause = error.retry_after
+                if failure_count == 1:
                     self._log_unsettled(reservation, str(error))
-            except Exception as error:
-                failures = _BUG_PAUSE_FAILURES
+            except Exception as bug:
+                failure_count = _BUG_PAUSE_FAILURES
+                item = reservation.item
                 self._telemetry.log.exception(
-                    "internal error while settling a bind",
-                    item=reservation.item.title,
-                    run_uid=reservation.item.uid,
-                    reason=repr(error),
+                    "internal error while settling a bind", item=item.title, run_uid=item.uid, reason=repr(bug)
                 )
             else:
                 return
-            await self._sleep(max(backoff(failures, self._jitter), pause))
+            await self._sleep(max(backoff(failure_count, self._jitter), least_pause))
 
-    async def _try(self, reservation: Reservation, sent: int) -> None:
+    async def _try_to_settle(self, reservation: Reservation, sent_version: int) -> None:
         """Try once to settle the reservation. Raises KubeError if the outcome is still unknown."""
-        item = self._reader.state.items[reservation.item.uid]
-        # The message of a caller's item stores its reservation for the next leader, so keep it.
-        is_renewed_by_caller = reservation.outlasts_bind
-        kept_message = item.message if is_renewed_by_caller else ""
-        # This write replaces the item's message at each retry, so it must name the cause too.
-        write = self._reader.kind(item).writes.invalidate(sent, kept_message, self._status_of(item.uid))
-        try:
-            await self._dispatcher.send(invalidate_bind(reservation.item, sent, write), Lane.BIND)
-        except (ConflictError, NotFoundError):
-            # `version` is the one at which the item is assigned to the reserved candidate, or 0 if it is not.
-            version = await assigned_at(self._dispatcher, self._reader.kind(reservation.item), reservation)
-        else:
-            version = 0  # the invalidation has succeeded, so the bind was not applied
-        if not self._is_unsettled(reservation, sent):
-            # A watch event has settled it meanwhile.
-            return
-        if version:
-            self._landed(reservation)
-            self._reservations.succeeded(reservation, version)
+        assigned_version = await self._invalidate_or_read(reservation, sent_version)
+        if not self._is_unsettled(reservation, sent_version):
+            return  # a watch event has settled it meanwhile
+
+        if assigned_version:
+            self._on_applied(reservation)
+            self._reservations.succeeded(reservation, assigned_version)
         else:
             self._reservations.not_written(reservation, End.INVALIDATED)
 
-    def _is_unsettled(self, reservation: Reservation, sent: int) -> bool:
-        """Whether the write at version `sent` is unsettled. A caller may have sent another since."""
+    async def _invalidate_or_read(self, reservation: Reservation, sent_version: int) -> int | None:
+        """Return the resourceVersion at which the bind was applied, or None if it was not and never will be."""
+        item = self._reader.state.items[reservation.item.uid]
+        kind = self._reader.kind(item)
+        # The invalidation replaces the item's status message, so the new message must name the cause of the failure.
+        # But the message of a caller's item stores its reservation for the next leader, and is kept.
+        kept_message = item.message if reservation.outlasts_bind else ""
+        write = kind.writes.invalidate(sent_version, kept_message, self._last_status_of(item.uid))
+        try:
+            await self._dispatcher.send(invalidate_bind(reservation.item, sent_version, write), Lane.BIND)
+        except (ConflictError, NotFoundError):
+            return await read_assigned_version(self._dispatcher, kind, reservation)
+        return None
+
+    def _is_unsettled(self, reservation: Reservation, sent_version: int) -> bool:
+        """Whether the bind that was sent at this version is unsettled. A caller may have sent another since."""
         is_unconfirmed = self._reservations.get(reservation.id) is not None and reservation.state is State.UNCONFIRMED
-        return is_unconfirmed and reservation.version == sent
+        return is_unconfirmed and reservation.version == sent_version
 
     def _log_unsettled(self, reservation: Reservation, why: str) -> None:
         item = reservation.item

@@ -7,7 +7,10 @@ reservation must be renewable, must survive a change of leader, and must report 
 Getting a reservation:
 
 - `line`: WaitForReservation, which waits in the queue.
+- `wait_subjects`: looks up the item or tree of such a call, and its reservations.
+- `wait_reasons`: explains a call that has timed out.
 - `turns`: keeps a caller's place in the queue between two such calls.
+- `giving_up`: ends a turn together with its reservations.
 - `new_claims`: waits for the claims of a Pod that was just created.
 - `answers`: what Plan, ReserveGroup and BindGroup do in addition for a caller.
 
@@ -25,7 +28,8 @@ Passing it to another item:
 Through a change of leader:
 
 - `records`: stores a hold in the status of its Pods.
-- `inheritance`: restores the stored holds.
+- `stored_holds`: reads the stored holds.
+- `inheritance`: restores them.
 
 `parts` builds all of these.
 """

@@ -15,8 +15,9 @@ from berth_server.api.requests import (
     ReserveGroupRequest,
     existing,
 )
+from berth_server.objects.group import Group
 from berth_server.objects.item import is_waiting
-from berth_server.placement.binding.group_binder import nothing_held
+from berth_server.placement.binding.bind_errors import nothing_held
 from berth_server.placement.callers.losses import Losses
 from berth_server.placement.callers.turns import Turns
 from berth_server.placement.context.parts import ContextParts
@@ -45,18 +46,20 @@ class CallerAnswers:
         For example, a gang runs at its minimum of 4, and the hold for 2 more members has expired. BindGroup then finds
         only members that are already bound, which looks like a success.
         """
-        # Losses are recorded only for callers, so a driver's attempt has no root to look up.
-        root_uid = "" if request.attempt_id else self._root_of(request.what)
+        if request.attempt_id:
+            return  # losses are recorded only for callers
+        root_uid = self._root_uid_of(request.what)
         if not self._losses.was_lost(root_uid, request.owner):
             return
-        # A member whose bind has failed has no `outcome`.
-        outcomes = {getattr(member.result, "outcome", None) for member in result.members}
-        if outcomes != {results.BindOutcome.ALREADY_BOUND}:
-            return
+        if _all_were_already_bound(result) and self._has_unreserved_waiting_member(root_uid):
+            raise nothing_held(request)
+
+    def _has_unreserved_waiting_member(self, root_uid: str) -> bool:
         state = self._reader.state
         root = state.groups.get(root_uid)
-        if root and any(is_waiting(item) and item.uid not in state.reserved for item in self._holds.members(root)):
-            raise nothing_held(request)
+        if root is None:
+            return False
+        return any(is_waiting(item) and item.uid not in state.reserved for item in self._holds.members(root))
 
     def after_lost_lease(self, result: BindGroupResult) -> BindGroupResult:
         """Return the result of a BindGroup during which this replica has lost its Lease.
@@ -64,49 +67,66 @@ class CallerAnswers:
         Only the successful binds are reported. The next leader may have the reservations of the other members, so their
         failures tell the caller to repeat the call.
         """
-        refusal = self._reader.replica.not_leader()
+        not_leader = self._reader.replica.not_leader()
         if all(isinstance(member.result, results.Failure) for member in result.members):
-            raise refusal
-        # KEPT in the metadata says that the member's reservation stays.
-        ask_again = results.Failure(refusal.reason, refusal.message, {KEPT: "true"})
-        return BindGroupResult(
-            [
-                MemberBound(member.item, ask_again) if isinstance(member.result, results.Failure) else member
-                for member in result.members
-            ]
-        )
+            raise not_leader
 
-    def explained(self, error: PlacementError, request: BindGroupRequest) -> PlacementError:
+        # KEPT in the metadata says that the member's reservation stays.
+        ask_again = results.Failure(not_leader.reason, not_leader.message, {KEPT: "true"})
+        members = []
+        for member in result.members:
+            if isinstance(member.result, results.Failure):
+                members.append(MemberBound(member.item, ask_again))
+            else:
+                members.append(member)
+        return BindGroupResult(members)
+
+    def add_cause(self, error: PlacementError, request: BindGroupRequest) -> PlacementError:
         """Return the error of a BindGroup, with the cause if the hold has ended."""
-        return self._losses.explained(error, self._root_of(request.what), request.owner)
+        return self._losses.add_cause(error, self._root_uid_of(request.what), request.owner)
 
     def report_plan(self, request: PlanRequest, plan: results.PlanResult) -> None:
         """If a caller's Plan has found no place, write that to the item's status, where autoscalers see it."""
         reserves_for_caller = not (request.attempt_id or request.dry_run)
         if not reserves_for_caller or not isinstance(plan.result, results.Unschedulable):
             return
-        if item := self._reader.state.items.get(existing(request.item).uid):
+        item = self._reader.state.items.get(existing(request.item).uid)
+        if item is not None:
             self._reporter.waits(item, plan.diagnosis.message)
 
     def report_group_plan(self, request: ReserveGroupRequest, plan: PlanGroupResult) -> None:
         """Like `report_plan`, for ReserveGroup. If the call has reserved, remember the member that it has named."""
         if request.attempt_id:
             return
-        root = self._root_of(request.what)
+        root_uid = self._root_uid_of(request.what)
         if plan.blocked_message:  # the tree needs a member that no candidate could take
-            self._reporter.group_waits(root, plan.blocked_message, reason=MEMBER_BLOCKED)
+            self._reporter.group_waits(root_uid, plan.blocked_message, reason=MEMBER_BLOCKED)
         elif plan.outcome is GroupOutcome.UNSCHEDULABLE:
-            self._reporter.group_waits(root, plan.message)
+            self._reporter.group_waits(root_uid, plan.message)
         else:
             # A Job may replace that Pod, and the caller must still be able to bind the tree by the Pod's name.
-            self._turns.remember_member(root, self._trees.member(request.what))
+            self._turns.remember_member(root_uid, self._trees.member(request.what))
 
-    def _root_of(self, what: GroupRef | ExistingItem) -> str:
+    def _root_uid_of(self, what: GroupRef | ExistingItem) -> str:
         """Return the UID of the tree's root, or that of `what` if the tree is gone."""
-        state = self._reader.state
+        root = self._find_root(what)
+        return what.uid if root is None else root.uid
+
+    def _find_root(self, what: GroupRef | ExistingItem) -> Group | None:
+        """Return the root of the tree that a request names by a member, or by a group's UID or name."""
         member = self._trees.member(what)
         if member is not None:
-            return (self._trees.root_of_member(member) or what).uid
-        group = state.groups.get(what.uid) or state.groups.named(what.kind, what.namespace, what.name)
-        root = self._trees.root(group) if group else None
-        return (root or what).uid
+            return self._trees.root_of_member(member)
+        groups = self._reader.state.groups
+        group = groups.get(what.uid) or groups.named(what.kind, what.namespace, what.name)
+        return self._trees.root(group) if group else None
+
+
+def _all_were_already_bound(result: BindGroupResult) -> bool:
+    """Whether the result has members, and the call has neither bound one nor failed to."""
+    for member in result.members:
+        if isinstance(member.result, results.Failure):
+            return False
+        if member.result.outcome is not results.BindOutcome.ALREADY_BOUND:
+            return False
+    return bool(result.members)

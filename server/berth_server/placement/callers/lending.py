@@ -44,22 +44,22 @@ class Lending:
             return
         if old.evicted_priority is not None and old.evicted_priority >= item.priority:
             raise _refusal(old, item, f"priority {old.evicted_priority} was evicted for it")
-        if (priority := await self._overtaken(old, item, assumed)) is not None:
-            raise _refusal(old, item, f"priority {priority} was waiting for it")
+        overtaken_priority = await self._find_overtaken_priority(old, item, assumed)
+        if overtaken_priority is not None:
+            raise _refusal(old, item, f"priority {overtaken_priority} was waiting for it")
 
     def overrides_standing(self, old: Reservation, item: Item) -> bool:
         """Whether `old` has taken capacity that was kept for a priority which `item` could not override.
 
         A standing reservation blocks equal and lower priorities. It must be older than `old`, on the same candidate.
         """
-        return any(
-            item.priority <= standing.priority < old.item.priority
-            and old.candidate.uid in standing.kept
-            and standing.created_at <= old.created_at
-            for standing in self._reader.state.holds.standings
-        )
+        for standing in self._reader.state.holds.standings:
+            blocks_only_the_item = item.priority <= standing.priority < old.item.priority
+            if blocks_only_the_item and old.candidate.uid in standing.kept and standing.created_at <= old.created_at:
+                return True
+        return False
 
-    async def _overtaken(self, old: Reservation, item: Item, assumed: Assumptions) -> int | None:
+    async def _find_overtaken_priority(self, old: Reservation, item: Item, assumed: Assumptions) -> int | None:
         """Return the priority of a key that was waiting when `old` was reserved, and would lose its place to `item`.
 
         Each such key is evaluated twice: as if `old` were released, and as if it were transferred. The key loses if
@@ -67,49 +67,62 @@ class Lending:
         """
         state = self._reader.state
         pause = ShortSteps(self._reader.clock)
-        keys = (row.key for row in self._queue.rows())
-        higher_keys = [key for key in keys if key.priority > item.priority and key.arrival <= old.created_at]
-        released = Trial(state, without=[old.item.uid])
-        transferred = Trial(state, without=[old.item.uid])
-        transferred.place(item, old.candidate.uid, assumed)
-        for key in higher_keys:
+        all_keys = (row.key for row in self._queue.rows())
+        keys_ahead = [key for key in all_keys if key.priority > item.priority and key.arrival <= old.created_at]
+
+        if_released = Trial(state, without=[old.item.uid])
+        if_transferred = Trial(state, without=[old.item.uid])
+        if_transferred.place(item, old.candidate.uid, assumed)
+
+        for key in keys_ahead:
             await pause()
             if key.uid == old.item.uid:
                 continue
-            tree = await self._to_place(key.uid, pause)
+            tree = await self._tree_to_place(key.uid, pause)
             if tree is None:
                 continue
-            placed = await self._count_placed(tree, released, pause)
-            if placed and await self._count_placed(tree, transferred, pause) < placed:
+            placed_if_released = await self._count_placed(tree, if_released, pause)
+            if placed_if_released == 0:
+                continue
+            placed_if_transferred = await self._count_placed(tree, if_transferred, pause)
+            if placed_if_transferred < placed_if_released:
                 return key.priority
         return None
 
-    async def _to_place(self, uid: str, pause: Pause) -> Tree | None:
-        """Return what an attempt on a key would try to place, or None if it would not try."""
+    async def _tree_to_place(self, key_uid: str, pause: Pause) -> Tree | None:
+        """Return what the driver's attempt on a key would try to place, or None if it would not try."""
+        root = self._reader.state.groups.get(key_uid)
+        if root is None:
+            return self._single_item_as_tree(key_uid)
+
+        assembled = await self._trees.assembled_in_steps(root, pause)
+        if not isinstance(assembled, ReadyTree):
+            return None  # the tree is incomplete or invalid
+        members = [member for leaf in leaves(assembled.tree) for member in leaf.pending]
+        if why_left_to_caller(self._reader, [*assembled.objects.values(), *members]):
+            return None  # it is left to a caller, which is not waiting in line
+        return assembled.tree
+
+    def _single_item_as_tree(self, uid: str) -> Tree | None:
+        """Return a group of one, or None if the driver would not try the item."""
         reader = self._reader
-        if root := reader.state.groups.get(uid):
-            ready = await self._trees.assembled_in_steps(root, pause)
-            if not isinstance(ready, ReadyTree):
-                return None  # the tree is incomplete or invalid
-            members = [member for leaf in leaves(ready.tree) for member in leaf.pending]
-            # The driver must leave the key alone if it is left to a caller that is not waiting in line.
-            return None if why_left_to_caller(reader, [*ready.objects.values(), *members]) else ready.tree
         item = reader.state.items.get(uid)
         if item is None or uid in reader.state.reserved:
             return None  # it needs no place
         if reader.ineligibility(item) or why_left_to_caller(reader, [item]):
             return None  # the driver may not place it now
-        # A single item is evaluated as a group of one.
         return Leaf(item.name, minimum=1, pending=(item,))
 
     async def _count_placed(self, tree: Tree, trial: Trial, pause: Pause) -> int:
+        """Return how many members of the tree would be placed in the trial."""
         reader = self._reader
         context = PlacementContext(reader.state, reader.engines_of(profile=""), reader.kinds, trial, pause)
         try:
             # `skip` saves the work on topology domains that cannot win. The placements are the same.
-            return len((await evaluate(context, tree, skip=True)).placed)
+            outcome = await evaluate(context, tree, skip=True)
         except PluginError:
             return 0  # its own attempt fails too
+        return len(outcome.placed)
 
 
 def _refusal(old: Reservation, item: Item, because: str) -> PlacementError:

@@ -3,9 +3,9 @@
 A caller learns of an end only at its next call, when the reservation no longer exists. "Unknown reservation" would not
 tell it whether the hold has expired, was revoked or was bound. So the error gets the metadata `cause`.
 
-For a reservation of an earlier leader, this process has no memory. The ID then leads to the item (see
-`state.reservation_ids`). The item is either bound as the ID says, or has the cause in its status. If neither is so, the
-cause is `NewLeader`.
+This process has no memory of the reservations of an earlier leader. But a reservation's ID contains digits that stand
+for its item, its candidate and its owner (see `state.reservation_ids`). So the ID leads to the item, which is either
+bound as the ID says, or has the cause in its status. If neither is so, the cause is `NewLeader`.
 """
 
 from collections import OrderedDict
@@ -15,7 +15,6 @@ from typing import Final, NamedTuple
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.groups.model.rank import rank_of
-from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import unknown_reservation
 from berth_server.placement.groups.trees import Trees
@@ -66,112 +65,137 @@ LOSSES: Final[Mapping[End, Loss]] = {
 
 
 class _Ending(NamedTuple):
+    """How one reservation, or the hold of one tree, has ended."""
+
     loss: Loss
-    root: str = ""
-    """The UID of the root of the reservation's tree, or ""."""
-    heir: str = ""
+    root_uid: str = ""
+    """The UID of the root of the reservation's tree, or "" if the item was reserved alone."""
+    heir_id: str = ""
     """After a transfer: the ID of the reservation that has taken the place."""
 
 
 class Losses:
     """The causes of recent losses. Only the owner of a reservation learns how it ended.
 
-    A key is the ID of a reservation, or the UID of the root of its tree.
+    A `key` is the ID of a reservation, or the UID of the root of its tree.
     """
 
     def __init__(self, reader: Reader, reservations: Reservations) -> None:
         self._reader = reader
         self._reservations = reservations
-        self._ends: OrderedDict[tuple[str, str], _Ending] = OrderedDict()
+        self._endings: OrderedDict[tuple[str, str], _Ending] = OrderedDict()
         """By (key, owner), the oldest first."""
 
-    def began(self, reservation: Reservation) -> None:
-        """Forget how the previous hold of a tree ended."""
-        self._ends.pop((reservation.group, reservation.owner), None)
+    # --- remembering ----------------------------------------------------------------------------------------------
 
-    def ended(self, reservation_id: str, root: str, owner: str, end: End) -> None:
-        """Remember the end of a reservation under its ID, and under the root of its tree.
+    def ended(self, reservation_id: str, root_uid: str, owner: str, end: End) -> None:
+        """Remember the end of a reservation under its ID, and under the root of its tree if it has one."""
+        ending_of_tree = self._endings.get((root_uid, owner))
+        if ending_of_tree is not None and ending_of_tree.loss is not _BOUND and end is End.ITEM_CHANGED:
+            # The earlier loss of another member has left the group below its minimum, so that is the real cause.
+            ending = ending_of_tree
+        else:
+            ending = _Ending(LOSSES[end], root_uid)
+        self._endings[reservation_id, owner] = ending
 
-        The tree keeps an earlier cause if this member was bound, so that one bind does not hide the loss of the others.
-        """
-        ending = _Ending(LOSSES[end], root)
-        earlier = self._ends.get((root, owner))
-        if earlier and earlier.loss is not _BOUND and end is End.ITEM_CHANGED:
-            # The earlier loss has left the group below its minimum, so it is the real cause of this end too.
-            ending = earlier
-        self._ends[reservation_id, owner] = ending
-        is_bound = end is End.HANDED_OVER
-        if root and not (earlier and is_bound):
-            self._ends[root, owner] = ending
-        while len(self._ends) > _REMEMBERED:
-            self._ends.popitem(last=False)
+        # The bind of one member must not hide from the caller that another member was lost.
+        tree_keeps_its_ending = ending_of_tree is not None and end is End.HANDED_OVER
+        if root_uid and not tree_keeps_its_ending:
+            self._endings[root_uid, owner] = ending
 
-    def transferred(self, old: Reservation, heir: Reservation) -> None:
+        while len(self._endings) > _REMEMBERED:
+            self._endings.popitem(last=False)
+
+    def record_transfer(self, old: Reservation, heir: Reservation) -> None:
         """Remember which reservation has taken the place of one that has just ended."""
-        self._ends[old.id, old.owner] = _Ending(LOSSES[End.TRANSFERRED], heir=heir.id)
+        self._endings[old.id, old.owner] = _Ending(LOSSES[End.TRANSFERRED], heir_id=heir.id)
+
+    def forget_loss_of_tree(self, new_reservation: Reservation) -> None:
+        """Forget how the previous hold of a tree has ended, because the tree has a new one."""
+        self._endings.pop((new_reservation.group, new_reservation.owner), None)
+
+    # --- questions ------------------------------------------------------------------------------------------------
 
     def heir_of(self, reservation_id: str, owner: str) -> str:
         """Return the ID of the new reservation if this leader has transferred the given one, or else ""."""
-        ending = self._ends.get((reservation_id, owner))
-        return "" if ending is None else ending.heir
+        ending = self._endings.get((reservation_id, owner))
+        return "" if ending is None else ending.heir_id
 
     def was_lost(self, key: str, owner: str) -> bool:
         """Whether the reservation is known to have ended for another cause than a bind or a failed bind."""
-        ending = self._ends.get((key, owner))
+        ending = self._endings.get((key, owner))
         return ending is not None and ending.loss not in (_BOUND, _BIND_FAILED)
 
-    def root_of_bound(self, reservation_id: str, owner: str) -> str:
+    def root_of_bound_member(self, reservation_id: str, owner: str) -> str:
         """Return the UID of the root if the ID is that of a member which was bound, or else ""."""
-        ending = self._ending(reservation_id, owner)
-        return ending.root if ending is not None and ending.loss is _BOUND else ""
+        ending = self._find_ending(reservation_id, owner)
+        if ending is None or ending.loss is not _BOUND:
+            return ""
+        return ending.root_uid
 
-    def unknown(self, reservation_id: str, owner: str) -> PlacementError:
-        """Return the error for an ID that no reservation has, with the cause.
-
-        The ID of a bound member stands for the rest of its tree, so the cause is then why the rest has ended.
-        """
-        root = self.root_of_bound(reservation_id, owner)
+    def unknown_id_error(self, reservation_id: str, owner: str) -> PlacementError:
+        """Return the error for an ID that no reservation has, with the cause."""
         error = unknown_reservation(reservation_id)
-        if ending := self._ends.get((root, owner)):
-            return _with_cause(error, ending.loss)
-        group = self._reader.state.groups.get(root)
-        # A tree has another rank than FRESH if it has scheduled members, but fewer than its minimum.
-        if group and rank_of(self._reader.state, self._reader.kinds, group) is not Rank.FRESH:
-            return _with_cause(error, NEW_LEADER)  # the previous leader has bound only a part
-        return self.explained(error, reservation_id, owner)
 
-    def explained(self, error: PlacementError, key: str, owner: str) -> PlacementError:
-        """Return the error of a call, with the cause if the reservation has ended. The reason stays."""
-        ending = None if self._reservations.of_key(key) else self._ending(key, owner)
+        # The ID of a bound member stands for the rest of its tree, so the cause is then why the rest has ended.
+        root_uid = self.root_of_bound_member(reservation_id, owner)
+        ending_of_tree = self._endings.get((root_uid, owner))
+        if ending_of_tree is not None:
+            return _with_cause(error, ending_of_tree.loss)
+        if self._is_partly_bound(root_uid):
+            return _with_cause(error, NEW_LEADER)  # the previous leader did not get to the rest
+
+        return self.add_cause(error, reservation_id, owner)
+
+    def add_cause(self, error: PlacementError, key: str, owner: str) -> PlacementError:
+        """Return the error of a call, with the cause if the reservation has ended. The error's reason stays."""
+        if self._reservations.of_key(key):
+            return error  # it has not ended
+        ending = self._find_ending(key, owner)
         return error if ending is None else _with_cause(error, ending.loss)
 
-    def _ending(self, key: str, owner: str) -> _Ending | None:
-        """Return how a reservation has ended, or None if that is unknown. For an earlier leader's ID, ask its item."""
-        is_of_other_leader = ID_PATTERN.match(key) and not key.startswith(self._reservations.id_prefix)
-        if (key, owner) in self._ends or not is_of_other_leader:
-            return self._ends.get((key, owner))
-        # An ID contains digits that stand for its item, and others that stand for its candidate and owner.
-        item = self._reader.state.items.get(self._item_uids.get(key[ITEM_DIGITS], ""))
+    def _is_partly_bound(self, root_uid: str) -> bool:
+        """Whether a tree has scheduled members, but fewer than its minimum. Any other tree has the rank FRESH."""
+        state = self._reader.state
+        root = state.groups.get(root_uid)
+        return root is not None and rank_of(state, self._reader.kinds, root) is not Rank.FRESH
+
+    def _find_ending(self, key: str, owner: str) -> _Ending | None:
+        """Return how a reservation has ended, or None if that is unknown."""
+        remembered = self._endings.get((key, owner))
+        if remembered is None and self._is_id_of_earlier_leader(key):
+            return self._infer_ending_from_item(key, owner)
+        return remembered
+
+    # --- the reservations of earlier leaders ----------------------------------------------------------------------
+
+    def _is_id_of_earlier_leader(self, key: str) -> bool:
+        return ID_PATTERN.match(key) is not None and not key.startswith(self._reservations.id_prefix)
+
+    def _infer_ending_from_item(self, reservation_id: str, owner: str) -> _Ending:
+        item_uid = self._item_uids_by_digits.get(reservation_id[ITEM_DIGITS], "")
+        item = self._reader.state.items.get(item_uid)
         if item is None:
             return _Ending(NEW_LEADER)
-        is_bound_as_reserved = is_id_of(key, item.uid, item.assigned_name, owner)
-        if not is_bound_as_reserved:
-            return _Ending(_shown_by(item, key) or NEW_LEADER)
-        root = Trees(self._reader).root_of_member(item)
-        return _Ending(_BOUND, root.uid if root else "")
+
+        is_bound_as_reserved = is_id_of(reservation_id, item.uid, item.assigned_name, owner)
+        if is_bound_as_reserved:
+            root = Trees(self._reader).root_of_member(item)
+            return _Ending(_BOUND, root.uid if root else "")
+
+        # The earlier leader may have written the cause for this very reservation to the item's status.
+        for loss in LOSSES.values():
+            if item.message == loss.status_message(reservation_id):
+                return _Ending(loss)
+        return _Ending(NEW_LEADER)
 
     @cached_property
-    def _item_uids(self) -> dict[str, str]:
+    def _item_uids_by_digits(self) -> dict[str, str]:
         """The digits that stand for an item in a reservation ID -> the item's UID.
 
         It is built once. Any item that an earlier leader has reserved exists by then, or is gone for good.
         """
         return {item_digits(uid): uid for uid in self._reader.state.items}
-
-
-def _shown_by(item: Item, reservation_id: str) -> Loss | None:
-    """Return the cause that an earlier leader has written to the item's status for this very reservation, if any."""
-    return next((loss for loss in LOSSES.values() if item.message == loss.status_message(reservation_id)), None)
 
 
 def _with_cause(error: PlacementError, loss: Loss) -> PlacementError:

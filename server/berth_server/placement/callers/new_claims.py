@@ -39,12 +39,15 @@ class NewClaims:
         """Wait for the claims of one item. Raises the PlacementErrors of `Reader.locate`."""
         # Nothing is reserved for a manifest, or for an item that is named without its UID.
         if isinstance(ref, ExistingItem) and ref.uid:
-            await self._wait([await self._reader.locate(ref, read)], read)
+            item = await self._reader.locate(ref, read)
+            await self._wait_for_claims([item], read)
 
     async def wait_for_tree(self, what: GroupRef | ExistingItem, read: ReadOptions) -> None:
         """Wait for the claims of all members of a tree. Raises the PlacementErrors of `Trees.find`."""
-        if root := self._trees.root(await self._trees.find(what, read)):
-            await self._wait(self._holds.members(root), read)
+        group = await self._trees.find(what, read)
+        root = self._trees.root(group)
+        if root is not None:
+            await self._wait_for_claims(self._holds.members(root), read)
 
     @contextmanager
     def transient_while_claims_are_missing(self, ref: ExistingItem) -> Iterator[None]:
@@ -58,16 +61,20 @@ class NewClaims:
                 error.mark_passing()
             raise
 
-    async def _wait(self, items: list[Item], read: ReadOptions) -> None:
-        lacking = [item.uid for item in items if self._lacks_claim(item.uid)]
-        if not lacking:
+    async def _wait_for_claims(self, items: list[Item], read: ReadOptions) -> None:
+        """Wait until no item lacks a claim. If the time is up first, return without an error."""
+        uids_lacking_claims = [item.uid for item in items if self._lacks_claim(item.uid)]
+        if not uids_lacking_claims:
             return
         with suppress(TimeoutError):
             async with asyncio.timeout(self._reader.patience(read, PATIENCE_SECONDS)):
-                for uid in lacking:
-                    while self._lacks_claim(uid):
-                        self._changed.clear()
-                        await self._changed.wait()
+                for uid in uids_lacking_claims:
+                    await self._wait_until_claims_exist(uid)
+
+    async def _wait_until_claims_exist(self, uid: str) -> None:
+        while self._lacks_claim(uid):
+            self._changed.clear()
+            await self._changed.wait()
 
     def _lacks_claim(self, uid: str) -> bool:
         """Whether a waiting item lacks a claim that Kubernetes has yet to make, of a kind that Berth watches."""

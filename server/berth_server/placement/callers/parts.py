@@ -3,6 +3,7 @@
 from berth_server.kinds.pod.devices.reserved import devices_in
 from berth_server.placement.binding.parts import BindingParts
 from berth_server.placement.callers.answers import CallerAnswers
+from berth_server.placement.callers.giving_up import GivingUp
 from berth_server.placement.callers.inheritance import Inheritance
 from berth_server.placement.callers.line import Line
 from berth_server.placement.callers.losses import Losses
@@ -12,6 +13,7 @@ from berth_server.placement.callers.renewal import Renewer
 from berth_server.placement.callers.suspects import Suspects
 from berth_server.placement.callers.transfer import Transfers
 from berth_server.placement.callers.turns import Turns
+from berth_server.placement.callers.wait_subjects import WaitSubjects
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.cycle.validity import fingerprint_of
@@ -40,70 +42,77 @@ class CallerParts:
         self._health = binding.health
         self._preemption = preemption
         self._has_taken_over = False
-        self.losses = losses = Losses(context.reader, context.reservations)
-        self.records = records = ReservationRecords(context, reporter)
+
+        self.losses = Losses(context.reader, context.reservations)
+        self.records = ReservationRecords(context, reporter)
         self.turns = Turns(context, holds, work.groups, reporter, preemption)
-        self.answers = CallerAnswers(context, reporter, holds, losses, self.turns)
-        self.renewer = Renewer(context, holds, losses)
-        self.line = Line(context, quota, holds, work, self.turns)
+        self.answers = CallerAnswers(context, reporter, holds, self.losses, self.turns)
+        self.renewer = Renewer(context, holds, self.losses)
+        subjects = WaitSubjects(context, holds)
+        self.line = Line(context, quota, subjects, work, self.turns)
+        self.giving_up = GivingUp(context, holds, subjects, self.turns)
         self.new_claims = NewClaims(context.reader, holds)
-        self.transfers = Transfers(context, quota, losses, records, self.new_claims)
-        self._suspects = Suspects(context, item_changed=records.store_soon)
+        self.transfers = Transfers(context, quota, self.losses, self.records, self.new_claims)
+        self._suspects = Suspects(context, on_new_fingerprint=self.records.store_soon)
         """Marks the reservations that the next renewal must check."""
 
         context.ingest.subscribe(self._suspects.updated)
         context.ingest.subscribe(self.line.updated)
         context.ingest.subscribe(self.turns.updated)
         context.ingest.subscribe(self.new_claims.updated)
-        context.reservations.began = self._began
-        context.reservations.held_again = self._held_again
-        context.reservations.term_changed = records.store_soon
-        binding.group_binder.store = records.store_now
+        context.reservations.began = self._reservation_began
+        context.reservations.held_again = self._reservation_held_again
+        context.reservations.term_changed = self.records.store_soon
+        binding.hold_binder.store = self.records.store_now
 
     def take_over(self) -> None:
         """Restore the reservations and the turns of the previous leader. Call it before this replica decides anything.
 
         It runs once, and does nothing until this replica leads and has read the cluster.
         """
-        if self._has_taken_over or not (self._context.reader.replica.leader and self._context.ingest.synced):
+        is_ready = self._context.reader.replica.leader and self._context.ingest.synced
+        if self._has_taken_over or not is_ready:
             return
         self._has_taken_over = True
         Inheritance(self._context, self.records, self.losses).restore()
         self.turns.expect_callers()
 
-    def _began(self, reservation: Reservation) -> None:
+    def _reservation_began(self, reservation: Reservation) -> None:
         """Handle the start of any reservation. For a caller's, note what later checks and the next leader need."""
         if reservation.owner == EXTENDER:
             # A Pod of another scheduler is being bound, and may be in the way of a caller's reservation.
-            self._suspects.arrived(reservation.item, End.TAKEN)
+            self._suspects.mark_neighbours_of(reservation.item, End.TAKEN)
         if not reservation.is_callers:
             return
-        if not reservation.is_inherited:
-            # A checksum of the item, which reveals later changes. An inherited reservation has these from its record.
-            reservation.fingerprint = fingerprint_of(reservation.item)
-            reservation.devices = devices_in(self._context.state.assumed.of_holder(reservation.item.uid))
-            reservation.evicted_priority = self._evicted_for(reservation)
+        if not reservation.is_inherited:  # an inherited reservation has these facts from its record
+            self._note_initial_facts(reservation)
             self.records.store_soon(reservation)
-        self.losses.began(reservation)
-        self._suspects.began(reservation)
+        self.losses.forget_loss_of_tree(reservation)
+        self._suspects.start_watching(reservation)
 
-    def _evicted_for(self, reservation: Reservation) -> int | None:
-        """Return the highest priority that the item's preemption has removed for this place, or None."""
-        ongoing = self._preemption.ongoing(reservation.item.uid)
-        plan = ongoing.plan if ongoing else None
-        return evicted_priority(self._context.state, reservation.item, reservation.candidate.uid, plan)
+    def _note_initial_facts(self, reservation: Reservation) -> None:
+        """Note on a new reservation what is true at its start, and could not be found out later."""
+        state = self._context.state
+        item = reservation.item
+        reservation.fingerprint = fingerprint_of(item)  # a checksum, which reveals later changes of the item
+        reservation.devices = devices_in(state.assumed.of_holder(item.uid))
 
-    def _held_again(self, reservation: Reservation) -> None:
+        # The highest priority that the item's preemption has removed for this place, if any.
+        preemption = self._preemption.ongoing(item.uid)
+        plan = preemption.plan if preemption else None
+        reservation.evicted_priority = evicted_priority(state, item, reservation.candidate.uid, plan)
+
+    def _reservation_held_again(self, reservation: Reservation) -> None:
         """Start a new term for a reservation that stays after its bind has failed for a temporary reason."""
         self._context.reservations.renew(reservation, self._context.reader.clock.monotonic() + reservation.term)
-        self._health.answered(reservation.item)  # its write no longer counts as stalled
+        self._health.end_stall(reservation.item)
         self.records.store_soon(reservation)
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """Follow the end of any reservation."""
         # Do this for every reservation. If a driver's attempt has taken over a caller's, `is_callers` has become False.
-        self._suspects.ended(reservation)
+        self._suspects.stop_watching(reservation)
         if reservation.is_callers:
             self.losses.ended(reservation.id, reservation.group, reservation.owner, end)
-            self.records.ended(reservation, end)
+            self.records.reservation_ended(reservation, end)
             self.turns.reservation_ended(reservation)

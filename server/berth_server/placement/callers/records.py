@@ -68,27 +68,30 @@ class ReservationRecords:
         self._reservations = context.reservations
         self._log = context.telemetry.log
         self._reporter = reporter
-        self._due = context.timers.deadlines(self._record)
+        self._due_records = context.timers.deadlines(self._request_writes)
         """When to record each hold, by `Reservation.key`: the UID of a tree's root, or a single reservation's ID."""
 
     def store_soon(self, reservation: Reservation) -> None:
         """Record a new or changed reservation in a second, unless it has been bound or has ended by then."""
         if reservation.item.kind == POD:
-            self._due.set_earliest(reservation.key, self._reader.clock.monotonic() + NOMINATE_SECONDS)
+            self._due_records.set_earliest(reservation.key, self._reader.clock.monotonic() + NOMINATE_SECONDS)
 
-    async def store_now(self, held: Sequence[Reservation]) -> None:
+    async def store_now(self, reservations: Sequence[Reservation]) -> None:
         """Write the pending records and removals for these reservations now, and wait. A failure is retried later."""
-        for key in dict.fromkeys(reservation.key for reservation in held):
-            if key in self._due:
-                self._due.cancel(key)
-                self._record(key)
-        # `owed` has the UIDs of the Pods whose nomination is still to be written. `confirm` writes one at once.
-        owed = set(self._reporter.owed())
-        await for_each([member.item.uid for member in held if member.item.uid in owed], self._reporter.confirm)
+        hold_keys = dict.fromkeys(reservation.key for reservation in reservations)
+        for key in hold_keys:
+            if key in self._due_records:
+                self._due_records.cancel(key)
+                self._request_writes(key)
 
-    def ended(self, reservation: Reservation, end: End) -> None:
+        # The reporter *owes* a Pod a write until its status is as requested. `confirm` sends that write at once.
+        owed_uids = set(self._reporter.owed())
+        uids_to_write = [reservation.item.uid for reservation in reservations if reservation.item.uid in owed_uids]
+        await for_each(uids_to_write, self._reporter.confirm)
+
+    def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """Remove the record, and with it the nomination, which would keep the capacity."""
-        self._due.cancel(reservation.id)
+        self._due_records.cancel(reservation.id)
         # The nomination of a Pod that is preempting is the preemption's, and must stay.
         if not self._reader.state.holds.is_preempting(reservation.item.uid):
             self.withdraw(reservation.item, LOSSES[end], reservation.id)
@@ -97,42 +100,61 @@ class ReservationRecords:
         """Replace an item's record by the cause of its end."""
         self._reporter.withdraw(item.uid, loss.status_message(reservation_id), "ReservationEnded")
 
-    def _record(self, key: str) -> None:
-        """Have the records of the hold with this `Reservation.key` written, unless a bind has been sent."""
-        state = self._reader.state
-        held = self._reservations.of_key(key)
-        if not all(member.item.kind == POD and member.is_callers and member.state.is_unsent for member in held):
-            return
-        placed = placed_members(state, key)
-        for member in held:
-            record = StoredReservation(
-                id=member.id,
-                owner=member.owner,
-                node_uid=member.candidate.uid,
-                created_at=member.created_at,
-                profile=member.profile,
-                group_uid=member.group,
-                members=len(held),
-                placed=placed,
-                term=ceil(member.term) or MAX_HOLD,  # a reservation that was made for one bind has the term 0
-                fingerprint=member.fingerprint,
-                devices=member.devices,
-                evicted_priority=member.evicted_priority,
-            )
-            message = RECORD_PREFIX + msgspec.json.encode(record).decode()
-            if not state.items[member.item.uid].message.endswith(message):
-                self._reporter.reserved(member.item.uid, member.candidate.name, message, RESERVED_BY_CALLER)
-
     async def hand_over(self) -> None:
         """Write all pending records and removals, because this process ends. Give up after a few seconds."""
-        self._due.pass_time(inf)  # runs `_record` now for all holds that are scheduled
+        self._due_records.pass_time(inf)  # makes all scheduled records due now
         try:
             async with asyncio.timeout(_HAND_OVER_SECONDS):
-                while self._reader.replica.leader and (owed := self._reporter.owed()):
-                    await for_each(owed, self._reporter.confirm)
-                    await asyncio.sleep(_AGAIN_SECONDS if self._reporter.owed() else 0)
+                await self._send_owed_writes()
         except TimeoutError:
             self._log.warning("some reservations do not pass to the next leader", pods=len(self._reporter.owed()))
+
+    async def _send_owed_writes(self) -> None:
+        """Send the reporter's pending writes until none is left, or this replica no longer leads."""
+        while self._reader.replica.leader:
+            owed_uids = self._reporter.owed()
+            if not owed_uids:
+                return
+            await for_each(owed_uids, self._reporter.confirm)
+            some_have_failed = bool(self._reporter.owed())
+            await asyncio.sleep(_AGAIN_SECONDS if some_have_failed else 0)
+
+    def _request_writes(self, hold_key: str) -> None:
+        """Have the reporter write the records of the hold with this `Reservation.key`."""
+        state = self._reader.state
+        members = self._reservations.of_key(hold_key)
+        if not all(_can_be_recorded(member) for member in members):
+            return
+
+        placed_count = placed_members(state, hold_key)
+        for member in members:
+            message = _record_as_message(member, hold_size=len(members), placed_count=placed_count)
+            is_already_written = state.items[member.item.uid].message.endswith(message)
+            if not is_already_written:
+                self._reporter.reserved(member.item.uid, member.candidate.name, message, RESERVED_BY_CALLER)
+
+
+def _can_be_recorded(reservation: Reservation) -> bool:
+    """Whether this is a caller's reservation of a Pod, whose bind has not been sent."""
+    return reservation.item.kind == POD and reservation.is_callers and reservation.state.is_unsent
+
+
+def _record_as_message(reservation: Reservation, *, hold_size: int, placed_count: int) -> str:
+    record = StoredReservation(
+        id=reservation.id,
+        owner=reservation.owner,
+        node_uid=reservation.candidate.uid,
+        created_at=reservation.created_at,
+        profile=reservation.profile,
+        group_uid=reservation.group,
+        members=hold_size,
+        placed=placed_count,
+        term=ceil(reservation.term) or MAX_HOLD,  # a reservation that was made for one bind has the term 0
+        fingerprint=reservation.fingerprint,
+        devices=reservation.devices,
+        evicted_priority=reservation.evicted_priority,
+    )
+    return RECORD_PREFIX + msgspec.json.encode(record).decode()
 
 
 def placed_members(state: ClusterState, root_uid: str) -> int:
@@ -140,4 +162,8 @@ def placed_members(state: ClusterState, root_uid: str) -> int:
     root = state.groups.get(root_uid)
     if root is None:
         return 0
-    return sum(state.items[uid].assigned or uid in state.reserved for uid in members_below(state, root))
+    count = 0
+    for uid in members_below(state, root):
+        if state.items[uid].assigned or uid in state.reserved:
+            count += 1
+    return count

@@ -27,8 +27,8 @@ from berth_server.state.reservations import UNCHECKED, End, Reservation, State
 
 _ROUTINE_SHARE: Final = 0.02
 """The share of the time for checking holds that are no suspects. One check costs more than a hundred renewals."""
-_LAST_CHECK: Final = attrgetter("checked_generation")
-"""Reads the state's generation at which the filters last accepted a reservation. A suspect has UNCHECKED, or -1."""
+
+_ErrorsById = dict[str, PlacementError]
 
 
 class Renewer:
@@ -47,117 +47,168 @@ class Renewer:
 
     async def renew(self, request: RenewRequest) -> results.ReservationInfo:
         """Extend one hold, and run its filters."""
-        held = self._own(request.reservation_id, request.owner)
+        reservation = self._require_own(request.reservation_id, request.owner)
         if request.authorize:
-            await request.authorize(held.item.namespace)
+            await request.authorize(reservation.item.namespace)
         if request.hold:  # GetReservation passes 0, and only checks
-            self._extend(held, request.hold)
-        await self._check(held)
-        return reservation_info(self._reader.clock, self._own(request.reservation_id, request.owner))
+            self._extend_hold(reservation, request.hold)
+        await self._end_if_invalid(reservation)
+
+        # Look the reservation up again, which raises if the check has ended it.
+        current = self._require_own(request.reservation_id, request.owner)
+        return reservation_info(self._reader.clock, current)
 
     async def renew_batch(self, request: RenewBatchRequest) -> Mapping[str, results.Failure]:
         """Extend all holds, check some, and return the failure of each ID that has one."""
-        errors: dict[str, PlacementError] = {}
         pause = ShortSteps(self._reader.clock)
-        renewed = await self._extend_all(request, errors, pause)
-        suspects = [held for held in renewed if held.checked_generation == UNCHECKED]
-        others = [held for held in renewed if held.checked_generation != UNCHECKED]
-        async for held in pause.each(suspects):
-            await self._check_in_batch(held)
-        began = self._reader.clock.monotonic()
-        if others and began >= self._next_routine_check:
-            await self._check_in_batch(min(others, key=_LAST_CHECK))
-            # For example, after a check of 1 ms, the next one may begin 50 ms after this one.
-            duration = self._reader.clock.monotonic() - began
-            self._next_routine_check = began + duration / _ROUTINE_SHARE
-        errors = self._ended(request) | errors
-        return {key: results.Failure.of(error) for key, error in errors.items()}
+        extended, refusals = await self._extend_batch(request, pause)
 
-    async def _check_in_batch(self, held: Reservation) -> None:
-        # A broken plugin or a removed profile must not fail the other renewals. The bind of this hold reports it.
-        with suppress(PluginError, PlacementError):
-            await self._check(held)
+        suspects = [reservation for reservation in extended if reservation.checked_generation == UNCHECKED]
+        others = [reservation for reservation in extended if reservation.checked_generation != UNCHECKED]
+        async for suspect in pause.each(suspects):
+            await self._check_in_batch(suspect)
+        await self._run_routine_check(others)
 
-    def _ended(self, request: RenewBatchRequest) -> dict[str, PlacementError]:
-        """Return the error for each ID that has ended. One check can end a whole gang, or a weaker hold nearby."""
-        errors = {}
-        for renewal in request.renewals:
-            for reservation_id in renewal.reservation_ids:
-                if self._find(reservation_id, renewal.owner) is None:
-                    errors[reservation_id] = self._losses.unknown(reservation_id, renewal.owner)
-        return errors
+        errors = self._errors_of_ended(request)
+        errors.update(refusals)
+        return {reservation_id: results.Failure.of(error) for reservation_id, error in errors.items()}
 
-    async def _extend_all(
-        self, request: RenewBatchRequest, errors: dict[str, PlacementError], pause: ShortSteps
-    ) -> list[Reservation]:
-        """Extend the holds, and return the least recently checked member of each. Put failures into `errors` by ID."""
-        renewed = []
+    # --- the steps of a batch -------------------------------------------------------------------------------------
+
+    async def _extend_batch(
+        self, request: RenewBatchRequest, pause: ShortSteps
+    ) -> tuple[list[Reservation], _ErrorsById]:
+        """Extend the holds. Return the least recently checked member of each, and the errors of the refused IDs."""
+        extended = []
+        refusals: _ErrorsById = {}
         allowed_namespaces = set[str]()
         clock = self._reader.clock
         for renewal in request.renewals:
             for reservation_id in renewal.reservation_ids:
                 try:
-                    held = self._own(reservation_id, renewal.owner)
-                    if request.authorize and held.item.namespace not in allowed_namespaces:
-                        await request.authorize(held.item.namespace)
-                        allowed_namespaces.add(held.item.namespace)
-                        held = self._own(reservation_id, renewal.owner)  # it may have ended during the await
+                    reservation = self._require_own(reservation_id, renewal.owner)
+                    namespace = reservation.item.namespace
+                    if request.authorize and namespace not in allowed_namespaces:
+                        await request.authorize(namespace)
+                        allowed_namespaces.add(namespace)
+                        reservation = self._require_own(reservation_id, renewal.owner)  # it may have ended meanwhile
                 except PlacementError as error:
-                    errors[reservation_id] = error
+                    refusals[reservation_id] = error
                     continue
-                # A shortcut of `_extend` for the usual case of a single item.
-                if not held.group and held.state is State.HELD:
-                    self._reservations.start_term(held, renewal.hold, clock.monotonic())
-                    renewed.append(held)
-                elif members := self._extend(held, renewal.hold):
-                    renewed.append(min(members, key=_LAST_CHECK))
-                    await pause()
-        return list(dict.fromkeys(renewed))
 
-    def _find(self, reservation_id: str, owner: str) -> Reservation | None:
+                if not reservation.group and reservation.state is State.HELD:
+                    # The usual case is a single item, which needs none of the lookups of `_extend_hold`.
+                    self._reservations.start_term(reservation, renewal.hold, clock.monotonic())
+                    extended.append(reservation)
+                    continue
+                members = self._extend_hold(reservation, renewal.hold)
+                if members:
+                    extended.append(_least_recently_checked(members))
+                    await pause()
+
+        without_duplicates = list(dict.fromkeys(extended))
+        return without_duplicates, refusals
+
+    async def _run_routine_check(self, reservations: Sequence[Reservation]) -> None:
+        """Check the hold that has gone unchecked for longest, unless such checks have used up their share of time."""
+        clock = self._reader.clock
+        began = clock.monotonic()
+        if not reservations or began < self._next_routine_check:
+            return
+        await self._check_in_batch(_least_recently_checked(reservations))
+
+        # For example, after a check of 1 ms, the next one may begin 50 ms after this one.
+        duration = clock.monotonic() - began
+        self._next_routine_check = began + duration / _ROUTINE_SHARE
+
+    async def _check_in_batch(self, reservation: Reservation) -> None:
+        # A broken plugin or a removed profile must not fail the other renewals. The bind of this hold reports it.
+        with suppress(PluginError, PlacementError):
+            await self._end_if_invalid(reservation)
+
+    def _errors_of_ended(self, request: RenewBatchRequest) -> _ErrorsById:
+        """Return the error for each ID that has ended. One check can end a whole gang, or a weaker hold nearby."""
+        errors = {}
+        for renewal in request.renewals:
+            for reservation_id in renewal.reservation_ids:
+                if self._find_reservation(reservation_id, renewal.owner) is None:
+                    errors[reservation_id] = self._losses.unknown_id_error(reservation_id, renewal.owner)
+        return errors
+
+    # --- one hold -------------------------------------------------------------------------------------------------
+
+    def _require_own(self, reservation_id: str, owner: str) -> Reservation:
+        """Return the reservation of an ID. Raises PlacementError if it has ended, or is another owner's."""
+        reservation = self._find_reservation(reservation_id, owner)
+        if reservation is None:
+            raise self._losses.unknown_id_error(reservation_id, owner)
+        check_owner(reservation, owner)
+        return reservation
+
+    def _find_reservation(self, reservation_id: str, owner: str) -> Reservation | None:
         """Return the reservation of an ID. If that member is bound, return one of its tree that is not."""
-        if held := self._reservations.get(reservation_id):
-            return held
-        root = self._reader.state.groups.get(self._losses.root_of_bound(reservation_id, owner))
+        reservation = self._reservations.get(reservation_id)
+        if reservation is not None:
+            return reservation
+
+        root_uid = self._losses.root_of_bound_member(reservation_id, owner)
+        root = self._reader.state.groups.get(root_uid)
         if root is None:
             return None
-        return next((held for held in self._holds.unbound(root) if held.owner == owner), None)
+        for member in self._holds.unbound(root):
+            if member.owner == owner:
+                return member
+        return None
 
-    def _own(self, reservation_id: str, owner: str) -> Reservation:
-        """Like `_find`, but raise PlacementError if the reservation has ended, or is another owner's."""
-        held = self._find(reservation_id, owner)
-        if held is None:
-            raise self._losses.unknown(reservation_id, owner)
-        check_owner(held, owner)
-        return held
-
-    def _hold_of(self, held: Reservation) -> Sequence[Reservation]:
+    def _members_of_hold(self, reservation: Reservation) -> Sequence[Reservation]:
         """Return the reservations that are renewed with this one. There are none while they are being bound."""
-        members = self._reservations.of_key(held.key)
-        return members if members and members[0].state is State.HELD and members[0].owner == held.owner else ()
+        members = self._reservations.of_key(reservation.key)
+        if not members:
+            return ()
+        first_member = members[0]
+        if first_member.state is not State.HELD or first_member.owner != reservation.owner:
+            return ()
+        return members
 
-    def _extend(self, held: Reservation, term: float) -> Sequence[Reservation]:
-        members = self._hold_of(held)
+    def _extend_hold(self, reservation: Reservation, term: float) -> Sequence[Reservation]:
+        """Start a new term for all members of the reservation's hold, and return them."""
+        members = self._members_of_hold(reservation)
         now = self._reader.clock.monotonic()
         for member in members:
             self._reservations.start_term(member, term, now)
         return members
 
-    async def _check(self, held: Reservation) -> None:
-        """End the hold if it could not be bound now."""
-        state = self._reader.state
-        members = self._hold_of(held)
+    async def _end_if_invalid(self, reservation: Reservation) -> None:
+        """Run the filters, and end the reservation's hold if it could not be bound now."""
+        members = self._members_of_hold(reservation)
         if not members:
             return
-        # Clear the marks of `Suspects` first, so that a mark which is set during the check stays. Do not clear them
-        # with the current generation: the check would take that as proof that nothing has changed, and run no filter.
-        for member in members:
-            member.checked_generation = max(member.checked_generation, state.generation - 1)
-        if root := state.groups.get(held.group):
+        # Do this before the check, so that a mark which is set during the check stays.
+        self._clear_suspicion(members)
+
+        root = self._reader.state.groups.get(reservation.group)
+        if root is not None:
             with suppress(PlacementError):
                 # If the hold is invalid, this drops it and raises. The renewal then finds that it has ended.
                 await self._holds.confirm(root, members, stage="reserve")
-        elif held.group:  # the root was deleted
+        elif reservation.group:  # the root was deleted
             self._reservations.drop_all(members, End.ITEM_GONE)
-        elif invalid := invalidity(self._reader, self._reservations, held):
-            self._reservations.drop(held, invalid.end)
+        else:
+            invalid = invalidity(self._reader, self._reservations, reservation)
+            if invalid is not None:
+                self._reservations.drop(reservation, invalid.end)
+
+    def _clear_suspicion(self, members: Sequence[Reservation]) -> None:
+        """Remove the mark of a suspect, which is `checked_generation = UNCHECKED`.
+
+        The current generation must not replace the mark. A check would take that as proof that the cluster has not
+        changed, and run no filter.
+        """
+        previous_generation = self._reader.state.generation - 1
+        for member in members:
+            member.checked_generation = max(member.checked_generation, previous_generation)
+
+
+def _least_recently_checked(reservations: Sequence[Reservation]) -> Reservation:
+    """Return the reservation that the filters accepted longest ago. A suspect comes first, as UNCHECKED is negative."""
+    return min(reservations, key=attrgetter("checked_generation"))

@@ -14,7 +14,7 @@ The mark is `checked_generation = UNCHECKED`. A reservation gets it when one of 
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.framework.contracts import PluginError
 from berth_server.kinds.pod.model.objects import POD
@@ -30,146 +30,207 @@ from berth_server.placement.cycle.validity import fingerprint_of, has_changed, m
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import UNCHECKED, End, Reservation
 
-_OF_CANDIDATE: Final = frozenset(
+_CHANGES_OF_CANDIDATE: Final = frozenset(
     {ChangeKind.CANDIDATE_UNAVAILABLE, ChangeKind.CANDIDATE_CAPACITY, ChangeKind.CANDIDATE_CHANGED}
 )
-_Source = tuple[str, str]
-"""(namespace, selector) of related objects that filters read.
+_CLUSTER_SCOPED: Final = ""
+"""The namespace of an object that has none."""
+_KINDS_BEHIND_DEVICES: Final = ("ResourceSlice", "DeviceClass", "DeviceTaintRule")
 
-The selector is one `Kind/name`, a whole kind such as `ResourceSlice`, or `Run` for all objects that affect Runs.
-"""
+
+class _FilterInput(NamedTuple):
+    """Related objects that the filters read for a reservation."""
+
+    namespace: str
+    selector: str
+    """One `Kind/name`, a whole kind such as `ResourceSlice`, or `Run` for all objects that affect Runs."""
+
+
+class _WatchedReservations:
+    """The callers' reservations, indexed by what can affect them. Each index has only reservations of `inputs_of`."""
+
+    def __init__(self) -> None:
+        self.inputs_of: dict[Reservation, set[_FilterInput]] = {}
+        """All watched reservations, each with what its filters read."""
+        self.with_anti_affinity: set[Reservation] = set()
+        self._by_input: dict[tuple[str, str], set[Reservation]] = {}
+
+    def add(self, reservation: Reservation, inputs: set[_FilterInput]) -> None:
+        self.inputs_of[reservation] = inputs
+        for filter_input in inputs:
+            self._by_input.setdefault(filter_input, set()).add(reservation)
+        if _may_have_anti_affinity(reservation.item):
+            self.with_anti_affinity.add(reservation)
+
+    def discard(self, reservation: Reservation) -> None:
+        self.with_anti_affinity.discard(reservation)
+        for filter_input in self.inputs_of.pop(reservation, ()):
+            self._by_input[filter_input].remove(reservation)
+            if not self._by_input[filter_input]:
+                del self._by_input[filter_input]
+
+    def depending_on(self, namespace: str, selectors: Iterable[str]) -> set[Reservation]:
+        """Return the reservations whose filters read one of these inputs."""
+        reservations = set[Reservation]()
+        for selector in selectors:
+            reservations.update(self._by_input.get((namespace, selector), ()))
+        return reservations
 
 
 class Suspects:
-    """The reservations that the next renewal must check.
+    """Marks the reservations that the next renewal must check.
 
     Berth's own placements mark nothing, because their filters have seen every reservation.
     """
 
-    def __init__(self, context: ContextParts, item_changed: Callable[[Reservation], None]) -> None:
-        """`item_changed` is called with a reservation that has a new fingerprint."""
+    def __init__(self, context: ContextParts, on_new_fingerprint: Callable[[Reservation], None]) -> None:
         self._reader = context.reader
         self._state = context.state
         self._reservations = context.reservations
         self._trees = Trees(context.reader)
-        self._item_changed = item_changed
-        self._all: dict[Reservation, set[_Source]] = {}
-        """Each caller's reservation, with the sources that its filters read. `_readers` is the reverse."""
-        self._repelling: set[Reservation] = set()
-        """The reservations whose items may keep others away from further candidates. See `_repels`."""
-        self._readers: dict[_Source, set[Reservation]] = {}
+        self._on_new_fingerprint = on_new_fingerprint
+        self._watched = _WatchedReservations()
 
-    def began(self, reservation: Reservation) -> None:
+    def start_watching(self, reservation: Reservation) -> None:
         """Start watching a caller's reservation."""
-        self._all[reservation] = set(_sources(reservation, self._state.assumed.of_holder(reservation.item.uid)))
-        for source in self._all[reservation]:
-            self._readers.setdefault(source, set()).add(reservation)
-        if _repels(reservation.item):
-            self._repelling.add(reservation)
+        assumed = self._state.assumed.of_holder(reservation.item.uid)
+        self._watched.add(reservation, set(_filter_inputs(reservation, assumed)))
 
-    def ended(self, reservation: Reservation) -> None:
-        """Stop watching a reservation."""
-        self._repelling.discard(reservation)
+    def stop_watching(self, reservation: Reservation) -> None:
+        """Stop watching a reservation, if it is watched."""
+        self._watched.discard(reservation)
         self._reader.newcomers.pop(reservation.id, None)
-        for source in self._all.pop(reservation, ()):
-            self._readers[source].remove(reservation)
-            if not self._readers[source]:
-                del self._readers[source]
 
     def updated(self, change: Update) -> None:
-        """Subscribe this to `Ingest`."""
-        if not self._all:
+        """Mark the reservations that a change may affect. Subscribe this to `Ingest`."""
+        if not self._watched.inputs_of:
             return
-        if item := change.after or change.before:
-            self._item_updated(item, change)
-        if group := self._state.groups.get(change.group):
-            self._mark_tree(self._trees.root(group))
-        elif change.group:
-            _mark(held for held in self._all if held.group)  # a deleted group no longer shows its tree
+        item = change.after or change.before
+        if item is not None:
+            self._check_own_reservation(item)
+            self._mark_neighbours_if_affected(item, change)
+        if change.group:
+            self._mark_for_group(change.group)
         if change.related is not None:
             # For example, ("Pod", "ResourceClaim", "ml", "gpu-0"). The object matches all three sorts of selector.
             item_kind, kind, namespace, name = change.related
-            _mark(self._reading(namespace, [item_kind, kind, f"{kind}/{name}"]))
+            _mark(self._watched.depending_on(namespace, [item_kind, kind, f"{kind}/{name}"]))
         for event in change.events:
-            if event.change in _OF_CANDIDATE:
-                _mark(self._on(event.subject))  # the subject is the candidate's UID
+            if event.change in _CHANGES_OF_CANDIDATE:
+                _mark(self._watched_on(candidate_uid=event.subject))
 
-    def arrived(self, item: Item, end_if_blamed: End) -> None:
+    # --- a change of the reservation's own item or tree -----------------------------------------------------------
+
+    def _check_own_reservation(self, item: Item) -> None:
+        reservation = self._reservations.of_item(item.uid)
+        if reservation is None:
+            if item.group:  # an unreserved member also counts toward the minimum of its tree
+                self._mark_tree(self._trees.root_of_member(item))
+        elif reservation.state.is_unsent and has_changed(reservation, item):
+            reservation.checked_generation = UNCHECKED
+            self._accept_change_if_harmless(reservation, item)
+
+    def _accept_change_if_harmless(self, reservation: Reservation, item: Item) -> None:
+        """If a changed item still fits, update its fingerprint, the checksum by which `has_changed` sees a change.
+
+        A changed item loses any conflict. Checking at once keeps a later conflict from being blamed on this change.
+        """
+        with suppress(PluginError):  # the next renewal reports that
+            if misfit(self._reader, reservation) is None:
+                reservation.fingerprint = fingerprint_of(item)
+                self._on_new_fingerprint(reservation)
+
+    def _mark_for_group(self, group_uid: str) -> None:
+        group = self._state.groups.get(group_uid)
+        if group is not None:
+            self._mark_tree(self._trees.root(group))
+        else:
+            # A deleted group no longer shows which tree it was in, so mark all trees.
+            _mark(reservation for reservation in self._watched.inputs_of if reservation.group)
+
+    def _mark_tree(self, root: Group | None) -> None:
+        """Mark the hold of a tree. One member is enough, because a renewal checks them all."""
+        if root is None:
+            return
+        members = self._reservations.of_group(root.uid)
+        if members and members[0] in self._watched.inputs_of:
+            members[0].checked_generation = UNCHECKED
+
+    # --- a change of another item ---------------------------------------------------------------------------------
+
+    def _mark_neighbours_if_affected(self, item: Item, change: Update) -> None:
+        before = change.before
+        was_placed = before is not None and before.holds_capacity
+        has_new_requests = before is not None and before.requests != item.requests
+        # TARGET_ADDED says that other items' rules now see this item, because it was placed or relabelled.
+        is_new_target = any(event.change is ChangeKind.TARGET_ADDED for event in change.events)
+        if not has_new_requests and not is_new_target:
+            return
+
+        if was_placed and has_new_requests:
+            self.mark_neighbours_of(item, End.RESIZED)
+        elif item.holds_capacity and not was_placed:
+            self.mark_neighbours_of(item, End.TAKEN)  # another scheduler has placed it
+        else:
+            self.mark_neighbours_of(item, End.CROWDED)
+
+    def mark_neighbours_of(self, item: Item, end_if_blamed: End) -> None:
         """Mark the reservations that an item may be in the way of, now that it is placed, resized or relabelled.
 
         `end_if_blamed` is the end to report for a reservation that this item turns out to displace.
         """
-        # A conflict across candidates needs anti-affinity on one of the two sides.
-        others = self._all if _repels(item) else self._repelling
-        affected = {held for held in others if may_repel(item, self._state.items.get(held.item.uid, held.item))}
+        neighbours = self._conflicting_by_anti_affinity(item)
         for candidate_uid in self._state.occupancy.where(item.uid):
-            affected |= self._on(candidate_uid)
-        affected |= self._reading(item.namespace, item.claim_names)
-        # For each reservation, note the items that have arrived since its last check. They explain a later loss.
-        newcomers = self._reader.newcomers
-        for held in affected:
-            if held.checked_generation != UNCHECKED:
-                newcomers.pop(held.id, None)  # a check has found the earlier ones harmless
-            newcomers.setdefault(held.id, {}).setdefault(item.uid, end_if_blamed)
-        _mark(affected)
+            neighbours |= self._watched_on(candidate_uid)
+        neighbours |= self._watched.depending_on(item.namespace, item.claim_names)
 
-    def _item_updated(self, item: Item, change: Update) -> None:
-        held = self._reservations.of_item(item.uid)
-        # `has_changed` compares the item with its *fingerprint*, a checksum from when it last fitted.
-        if held is not None and held.state.is_unsent and has_changed(held, item):
-            self._accept_if_harmless(held, item)
-        elif held is None and item.group:
-            self._mark_tree(self._trees.root_of_member(item))  # an unreserved member also counts toward the minimum
-        before = change.before
-        # TARGET_ADDED says that other items' rules now see this item, because it was placed or relabelled.
-        has_new_presence = any(event.change is ChangeKind.TARGET_ADDED for event in change.events)
-        has_new_requests = before is not None and before.requests != item.requests
-        was_placed = before is not None and before.holds_capacity
-        if was_placed and has_new_requests:
-            self.arrived(item, End.RESIZED)
-        elif has_new_presence or has_new_requests:
-            # Another scheduler has taken the place, or else the item is in the way for another reason.
-            is_newly_placed = item.holds_capacity and not was_placed
-            self.arrived(item, End.TAKEN if is_newly_placed else End.CROWDED)
+        for reservation in neighbours:
+            self._note_newcomer(reservation, item, end_if_blamed)
+        _mark(neighbours)
 
-    def _accept_if_harmless(self, held: Reservation, item: Item) -> None:
-        """Check a reservation whose own item has changed. If it still fits, take the new fingerprint.
+    def _conflicting_by_anti_affinity(self, item: Item) -> set[Reservation]:
+        """Return the reservations that may conflict with an item, on whichever candidate they are."""
+        # Such a conflict needs anti-affinity on one of the two sides.
+        others = self._watched.inputs_of if _may_have_anti_affinity(item) else self._watched.with_anti_affinity
+        conflicting = set()
+        for reservation in others:
+            reserved_item = self._state.items.get(reservation.item.uid, reservation.item)
+            if may_repel(item, reserved_item):
+                conflicting.add(reservation)
+        return conflicting
 
-        A changed item loses any conflict. Checking at once keeps a later conflict from being blamed on this change.
-        """
-        held.checked_generation = UNCHECKED
-        with suppress(PluginError):  # its next renewal reports that
-            if misfit(self._reader, held) is None:
-                held.fingerprint = fingerprint_of(item)
-                self._item_changed(held)
-
-    def _reading(self, namespace: str, names: Iterable[str]) -> set[Reservation]:
-        """Return the reservations that depend on one of these sources in the namespace."""
-        return {held for name in names for held in self._readers.get((namespace, name), ())}
-
-    def _on(self, candidate_uid: str) -> set[Reservation]:
+    def _watched_on(self, candidate_uid: str) -> set[Reservation]:
         """Return the callers' reservations on a candidate."""
-        on_candidate = map(self._reservations.of_item, self._state.occupancy.ledger.items_on(candidate_uid))
-        return self._all.keys() & on_candidate
+        item_uids = self._state.occupancy.ledger.items_on(candidate_uid)
+        reservations = map(self._reservations.of_item, item_uids)
+        return self._watched.inputs_of.keys() & reservations
 
-    def _mark_tree(self, root: Group | None) -> None:
-        """Mark the hold of a tree. One member is enough, because a renewal checks them all."""
-        if root is not None:
-            _mark(self._all.keys() & self._reservations.of_group(root.uid)[:1])
+    def _note_newcomer(self, reservation: Reservation, item: Item, end_if_blamed: End) -> None:
+        """Add an item to those that have arrived since the reservation's last check. They explain a later loss."""
+        newcomers = self._reader.newcomers
+        if reservation.checked_generation != UNCHECKED:
+            newcomers.pop(reservation.id, None)  # a check has found the earlier ones harmless
+        ends_by_item_uid = newcomers.setdefault(reservation.id, {})
+        ends_by_item_uid.setdefault(item.uid, end_if_blamed)
 
 
-def _sources(reservation: Reservation, assumed: Assumptions) -> Iterator[_Source]:
-    """Yield the sources that the filters read for a reservation. The namespace "" is for cluster-scoped objects."""
+def _filter_inputs(reservation: Reservation, assumed: Assumptions) -> Iterator[_FilterInput]:
+    """Yield what the filters read for a reservation. `assumed` has the volumes and devices that were chosen for it."""
     item = reservation.item
     if item.kind != POD:
-        yield item.namespace, item.kind
-    yield from ((item.namespace, name) for name in item.claim_names)
-    for choice in (assumption.value for assumption in assumed):
+        yield _FilterInput(item.namespace, item.kind)
+    for claim_name in item.claim_names:
+        yield _FilterInput(item.namespace, claim_name)
+
+    for assumption in assumed:
+        choice = assumption.value
         if isinstance(choice, VolumeChoice) and choice.volume:
-            yield "", f"PersistentVolume/{choice.volume}"
+            yield _FilterInput(_CLUSTER_SCOPED, f"PersistentVolume/{choice.volume}")
+
     for device in reservation.devices:
-        yield item.namespace, f"ResourceClaim/{device.claim}"
-        yield from (("", kind) for kind in ("ResourceSlice", "DeviceClass", "DeviceTaintRule"))
+        yield _FilterInput(item.namespace, f"ResourceClaim/{device.claim}")
+        for kind in _KINDS_BEHIND_DEVICES:
+            yield _FilterInput(_CLUSTER_SCOPED, kind)
 
 
 def _mark(reservations: Iterable[Reservation]) -> None:
@@ -177,6 +238,8 @@ def _mark(reservations: Iterable[Reservation]) -> None:
         reservation.checked_generation = UNCHECKED
 
 
-def _repels(item: Item) -> bool:
+def _may_have_anti_affinity(item: Item) -> bool:
     """Whether a Pod has required anti-affinity, or a Run has any term."""
-    return bool(needs_of(item).affinities.repelled if item.kind == POD else item.terms)
+    if item.kind == POD:
+        return bool(needs_of(item).affinities.repelled)
+    return bool(item.terms)

@@ -55,64 +55,93 @@ class Transfers:
         self._lending = Lending(context)
 
     async def transfer(self, request: TransferRequest) -> results.ReservationInfo:
-        """Transfer, and return the new reservation. First wait briefly until it is stored for the next leader."""
-        reader = self._reader
+        """Transfer, and return the new reservation."""
         await self._new_claims.wait_for_item(request.item, request.read)
         with self._new_claims.transient_while_claims_are_missing(request.item):
-            item = await reader.locate(request.item, request.read)
-            old = self._movable(request)
-            # An item that is reserved already wins no place here: see `_merge`.
-            if old and not self._reservations.of_item(item.uid):
-                assumed = self._fit(old, item)
-                await self._lending.check(old, item, assumed)
-            # That check may have paused, so look at both again. From here on, nothing can get in between.
-            item = reader.find(request.item)
-            old = self._movable(request)
-            if old is None:
-                return reservation_info(reader.clock, self._transferred_earlier(item, request))
-            new = self._replace(old, item, request)
-        if new is not old:  # they are the same if the request names the stand-in itself
-            self._losses.transferred(old, new)
-        # The caller cannot renew before it has the ID, so slow writes must use up neither its term nor its deadline.
-        with suppress(TimeoutError):
-            async with asyncio.timeout(reader.patience(request.read, request.hold / 2)):
-                await asyncio.shield(self._records.store_now([new, old]))
-        return reservation_info(reader.clock, new)
+            await self._check_priority(request)
 
-    def _movable(self, request: TransferRequest) -> Reservation | None:
+            # That check may have paused, so look up both sides again. From here on, nothing can get in between.
+            item = self._reader.find(request.item)
+            old = self._find_old_reservation(request)
+            if old is None:
+                return reservation_info(self._reader.clock, self._find_earlier_transfer(item, request))
+            new = self._pass_place(old, item, request)
+
+        if new is not old:  # they are the same if the request names the stand-in itself
+            self._losses.record_transfer(old, new)
+        await self._store_for_next_leader([new, old], request)
+        return reservation_info(self._reader.clock, new)
+
+    async def _check_priority(self, request: TransferRequest) -> None:
+        """Raise PlacementError if the item does not fit, or its priority could not have won the place."""
+        item = await self._reader.locate(request.item, request.read)
+        old = self._find_old_reservation(request)
+        if old is None or self._reservations.of_item(item.uid) is not None:
+            return  # the item wins no place by this call
+        assumed = self._require_fit(old, item)
+        await self._lending.check(old, item, assumed)
+
+    def _find_old_reservation(self, request: TransferRequest) -> Reservation | None:
         """Return the reservation to pass on, or None if it has ended. Raises PlacementError if it may not pass."""
         old = self._reservations.get(request.reservation_id)
-        if old is not None:
-            check_owner(old, request.owner)
-            check_single(old)  # raises for the reservation of a group's member
-            if old.state is not State.HELD:
-                raise in_progress(old)
+        if old is None:
+            return None
+        check_owner(old, request.owner)
+        check_single(old)  # raises for the reservation of a group's member
+        if old.state is not State.HELD:
+            raise in_progress(old)
         return old
 
-    def _transferred_earlier(self, item: Item, request: TransferRequest) -> Reservation:
-        """Answer a call that is repeated because its answer was lost, with what has become of the new reservation."""
-        error = self._losses.unknown(request.reservation_id, request.owner)
-        held = self._reservations.of_item(item.uid)
-        # The heir is the reservation that the earlier call has made. Its ID has digits that stand for its item.
-        if heir_id := self._losses.heir_of(request.reservation_id, request.owner):
-            if heir_id[ITEM_DIGITS] != item_digits(item.uid):
-                raise error  # it has passed to another item
-            if held is None or held.id != heir_id:
-                raise self._losses.unknown(heir_id, request.owner)  # the heir has ended too
-        # A new leader cannot tell to which item the previous one has passed the place.
-        may_have_passed = error.metadata.get("cause") in {LOSSES[End.TRANSFERRED].cause, NEW_LEADER.cause}
-        if held is None or held.owner != request.owner or not may_have_passed:
-            raise error
-        if held.state is State.HELD:
-            self._reservations.start_term(held, request.hold, self._reader.clock.monotonic())
-        return held
+    async def _store_for_next_leader(self, reservations: list[Reservation], request: TransferRequest) -> None:
+        """Start the writes that store the transfer, and wait briefly for them.
 
-    def _replace(self, old: Reservation, item: Item, request: TransferRequest) -> Reservation:
+        The caller cannot renew before it has the ID, so slow writes must use up neither its term nor its deadline.
+        """
+        seconds = self._reader.patience(request.read, request.hold / 2)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await asyncio.shield(self._records.store_now(reservations))
+
+    # --- a repeated call ------------------------------------------------------------------------------------------
+
+    def _find_earlier_transfer(self, item: Item, request: TransferRequest) -> Reservation:
+        """Return and renew the reservation that an earlier call has made, whose answer was lost.
+
+        Raises PlacementError if the old reservation has not passed to this item, or the new one has ended too.
+        """
+        old_has_ended = self._losses.unknown_id_error(request.reservation_id, request.owner)
+        current = self._reservations.of_item(item.uid)
+
+        # If this leader has made the transfer, it knows the ID of the new reservation, the heir.
+        heir_id = self._losses.heir_of(request.reservation_id, request.owner)
+        if heir_id:
+            is_heir_of_this_item = heir_id[ITEM_DIGITS] == item_digits(item.uid)
+            if not is_heir_of_this_item:
+                raise old_has_ended
+            if current is None or current.id != heir_id:
+                raise self._losses.unknown_id_error(heir_id, request.owner)
+
+        # A new leader cannot tell to which item the previous one has passed the place. It accepts any reservation that
+        # the same owner has for this item.
+        may_have_passed = old_has_ended.metadata.get("cause") in {LOSSES[End.TRANSFERRED].cause, NEW_LEADER.cause}
+        if not may_have_passed or current is None or current.owner != request.owner:
+            raise old_has_ended
+
+        if current.state is State.HELD:
+            self._reservations.start_term(current, request.hold, self._reader.clock.monotonic())
+        return current
+
+    # --- passing the place ----------------------------------------------------------------------------------------
+
+    def _pass_place(self, old: Reservation, item: Item, request: TransferRequest) -> Reservation:
         """End `old`, and reserve its candidate for the item. On PlacementError, `old` stays."""
-        if existing := self._reservations.of_item(item.uid):
+        existing = self._reservations.of_item(item.uid)
+        if existing is not None:
             return self._merge(old, existing)
-        assumed = self._fit(old, item)
+
+        assumed = self._require_fit(old, item)
         self._quota.check([item], request.owner, replaced=old.item.uid)
+
         self._reservations.drop(old, End.TRANSFERRED)
         clock = self._reader.clock
         new = self._reservations.hold(
@@ -122,7 +151,7 @@ class Transfers:
             attempt_id="",
             held_until=clock.monotonic() + request.hold,
             wall=clock.wall(),
-            profile=self._profile(old, item),
+            profile=self._choose_profile(old, item),
             assumed=assumed,
             term=request.hold,
         )
@@ -143,43 +172,62 @@ class Transfers:
             self._reservations.drop(old, End.TRANSFERRED)
         return existing
 
-    def _profile(self, old: Reservation, item: Item) -> str:
-        """Return the profile that the caller has named, or else the item's own."""
-        is_named = old.profile != self._reader.profile_of(old.item).name
-        return old.profile if is_named else self._reader.profile_of(item).name
+    def _choose_profile(self, old: Reservation, item: Item) -> str:
+        """Return the profile that the caller has named for the stand-in, or else the item's own."""
+        caller_named_profile = old.profile != self._reader.profile_of(old.item).name
+        return old.profile if caller_named_profile else self._reader.profile_of(item).name
 
-    def _fit(self, old: Reservation, item: Item) -> Assumptions:
-        """Run the filters for the item without the stand-in, and choose its volumes and devices.
+    # --- whether the item fits ------------------------------------------------------------------------------------
+
+    def _require_fit(self, old: Reservation, item: Item) -> Assumptions:
+        """Run the filters for the item without the stand-in, and return the volumes and devices that it would get.
 
         Raises PlacementError if it does not fit.
         """
-        reader = self._reader
-        profile = self._profile(old, item)
-        trial = Trial(reader.state, without=[old.item.uid])
-        cycle = reader.new_cycle(item, profile, trial)
-        # `unjudged` objects to an item with a constraint that Berth cannot evaluate.
-        if why := reader.ineligibility(item) or unjudged(reader.kind(item), item, cycle.view, cycle.profile):
-            raise not_eligible(item, why)
-        row = row_of(cycle, old.candidate.ref, reader.kind(item))
-        code = cycle.filter_one(row)  # the reason of the rejection, or 0 if the item fits
-        # The rejection may come from the hold of a waiting item. If the stand-in is in that item's way just as much,
-        # the transfer takes nothing more from it, so filter again without the holds. The exception is a stand-in that
-        # needed its higher priority to get past a standing reservation.
-        if code and self._takes_no_more(old, cycle, row, trial) and not self._lending.overrides_standing(old, item):
-            cycle = Cycle(cycle.profile, item, trial.view(above_holds(item)))
-            code = cycle.filter_one(row)
-        if code:
-            raise conflict(item, old.candidate.name, rejection_at(cycle, row, code))
+        profile = self._choose_profile(old, item)
+        without_stand_in = Trial(self._reader.state, without=[old.item.uid])
+        cycle = self._reader.new_cycle(item, profile, without_stand_in)
+        self._require_eligible(item, cycle)
+
+        row = row_of(cycle, old.candidate.ref, self._reader.kind(item))
+        rejection_code = cycle.filter_one(row)  # 0 if the item fits
+        if rejection_code and self._may_ignore_holds(old, item, cycle, row, without_stand_in):
+            cycle = Cycle(cycle.profile, item, without_stand_in.view(above_holds(item)))
+            rejection_code = cycle.filter_one(row)
+        if rejection_code:
+            raise conflict(item, old.candidate.name, rejection_at(cycle, row, rejection_code))
         return reserve_preferring(cycle, row, old.devices)
 
-    def _takes_no_more(self, old: Reservation, cycle: Cycle, row: int, trial: Trial) -> bool:
-        """Whether the item requests no more than the stand-in, and has no rejection that the stand-in lacks.
+    def _require_eligible(self, item: Item, cycle: Cycle) -> None:
+        ineligibility = self._reader.ineligibility(item)
+        if ineligibility:
+            raise not_eligible(item, ineligibility)
+        unsupported_constraint = unjudged(self._reader.kind(item), item, cycle.view, cycle.profile)
+        if unsupported_constraint:
+            raise not_eligible(item, unsupported_constraint)
 
-        For this comparison, the stand-in gets the item's priority.
+    def _may_ignore_holds(self, old: Reservation, item: Item, cycle: Cycle, row: int, trial: Trial) -> bool:
+        """Whether the item may be filtered as if no capacity were kept for waiting items.
+
+        If the stand-in is in the way of those items just as much, the transfer takes nothing more from them. The
+        exception is a stand-in that needed its higher priority to get past a standing reservation.
         """
         stand_in = self._reader.state.items[old.item.uid]
-        requested = dict(stand_in.requests)
-        if any(amount > requested.get(resource, 0) for resource, amount in cycle.item.requests):
+        if _requests_more(cycle.item, than=stand_in):
             return False
-        of_stand_in = Cycle(cycle.profile, stand_in, trial.view(replace(stand_in, priority=cycle.item.priority)))
-        return set(cycle.filter_all(row)) <= set(of_stand_in.filter_all(row))
+
+        # Compare the rejections of the two, with the stand-in at the item's priority.
+        stand_in_view = trial.view(replace(stand_in, priority=cycle.item.priority))
+        stand_in_cycle = Cycle(cycle.profile, stand_in, stand_in_view)
+        rejections_of_item = set(cycle.filter_all(row))
+        rejections_of_stand_in = set(stand_in_cycle.filter_all(row))
+        if not rejections_of_item.issubset(rejections_of_stand_in):
+            return False
+
+        return not self._lending.overrides_standing(old, item)
+
+
+def _requests_more(item: Item, *, than: Item) -> bool:
+    """Whether the item requests more of any resource than the other item."""
+    other_requests = dict(than.requests)
+    return any(amount > other_requests.get(resource, 0) for resource, amount in item.requests)

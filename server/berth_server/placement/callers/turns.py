@@ -16,7 +16,7 @@ calls themselves.
 """
 
 from collections.abc import Sequence
-from dataclasses import InitVar, dataclass
+from typing import Final
 
 from berth_server.groups.model.outcome import Placed
 from berth_server.kinds.pod.writes import shows_rejection
@@ -35,75 +35,126 @@ from berth_server.placement.status.reporter import Reporter
 from berth_server.state.holds import Hold
 from berth_server.state.reservations import End, Reservation
 
+UNKNOWN_OWNER: Final = ""
+"""The owner of a turn that began at the previous leader, until its caller has found this one."""
 
-@dataclass(eq=False)
+
+def may_be_turn_of(turn: Waiter, owner: str) -> bool:
+    """Whether a turn is this owner's, or its owner is not known."""
+    return turn.owner in {owner, UNKNOWN_OWNER}
+
+
 class Turns:
     """The only writer of `Reader.waiters`. Each `uid` is that of a queue key: an item, or the root of a tree."""
 
-    context: InitVar[ContextParts]
-    _holds: GroupHolds
-    _keys: GroupKeys
-    _reporter: Reporter
-    _preemption: PreemptionParts
-
-    def __post_init__(self, context: ContextParts) -> None:
+    def __init__(
+        self, context: ContextParts, holds: GroupHolds, keys: GroupKeys, reporter: Reporter, preemption: PreemptionParts
+    ) -> None:
         self._context = context
         self._reader = context.reader
         self._reservations = context.reservations
         self._waiters = context.reader.waiters
         self._trees = Trees(context.reader)
-        self._returns = context.timers.deadlines(self.end)
+        self._holds = holds
+        self._keys = keys
+        self._reporter = reporter
+        self._preemption = preemption
+        self._return_deadlines = context.timers.deadlines(self.end)
         """For each expected caller: when its turn ends, unless it has come back."""
+
+    # --- the life of a turn ---------------------------------------------------------------------------------------
 
     def begin(self, uid: str, waiter: Waiter) -> None:
         """Start a turn, or continue the one that the key has."""
-        is_new = uid not in self._waiters
+        is_new_turn = uid not in self._waiters
         self._waiters.present[uid] = waiter
         self._waiters.expected.pop(uid, None)
-        self._returns.cancel(uid)
+        self._return_deadlines.cancel(uid)
+
         self.remember_member(uid, waiter.member)
-        if is_new:
-            self._show_turn(uid)
-        self._activate(uid)
+        if is_new_turn:
+            self._update_statuses(uid)
+        self._activate_key(uid)
 
-    def served(self, uid: str) -> None:
-        """End a turn whose caller has got its reservations."""
-        del self._waiters.present[uid]
-        self._free_capacity(uid, "it is reserved for its caller", "scheduled")
-        self._show_turn(uid)  # a gang may have more members than were reserved
-
-    def interrupted(self, uid: str) -> None:
+    def interrupt(self, uid: str) -> None:
         """Handle a call that has ended unserved: expect its caller back, and keep the places that it has won.
 
         If the key has no label, the turn ends instead, and the driver places the key.
         """
-        if not self._is_left_to_caller(uid):
+        if not self._has_placed_by_label(uid):
             self.end(uid)
             return
         waiter = self._waiters.present.pop(uid)
-        self._expect(uid, waiter)
-        undelivered = self._undelivered(waiter)
-        places = [Placed(held.item, held.candidate.uid) for held in undelivered]
-        ongoing = self._preemption.ongoing(uid)
-        if ongoing is not None and ongoing.is_writing:  # a preemption for this key is still sending its writes
-            # Call off the evictions that are still to come. What the earlier ones free stays the caller's.
-            places = places or list(ongoing.plan.placed)
-            self._preemption.end(uid, "its caller has no call open", "cancelled")
-            self._activate(uid)
+        self._expect_back(uid, waiter)
+
+        undelivered = self._undelivered_reservations(waiter)
+        reserved_places = [Placed(reservation.item, reservation.candidate.uid) for reservation in undelivered]
+        preempted_places = self._call_off_evictions(uid)
+
         # Replace the reservations by holds, which keep equal and lower priorities out until the caller is due back.
-        keep_places(self._context, places, waiter.back_by)
+        keep_places(self._context, reserved_places or preempted_places, waiter.back_by)
         self._reservations.drop_all(undelivered, End.RELEASED)
+
+    def end_served(self, uid: str) -> None:
+        """End a turn whose caller has got its reservations."""
+        del self._waiters.present[uid]
+        self._preemption.end(uid, "it is reserved for its caller", "scheduled")
+        self._free_kept_capacity(uid)
+        self._update_statuses(uid)  # a gang may have more members than were reserved
 
     def end(self, uid: str) -> None:
         """End a turn unserved. Unless the driver may place the key, nothing more is evicted or kept for it."""
-        waiter = self._waiters.present.pop(uid, None) or self._waiters.expected.pop(uid)
-        self._returns.cancel(uid)
-        self._reservations.drop_all(self._undelivered(waiter), End.RELEASED)
-        if self._is_left_to_caller(uid):
-            self._free_capacity(uid, "its caller no longer waits", "cancelled")
-        self._show_turn(uid)
-        self._forget_name(uid)
-        self._activate(uid)
+        waiter = self._waiters.present.pop(uid, None)
+        if waiter is None:
+            waiter = self._waiters.expected.pop(uid)
+        self._return_deadlines.cancel(uid)
+
+        self._reservations.drop_all(self._undelivered_reservations(waiter), End.RELEASED)
+        if self._has_placed_by_label(uid):
+            self._preemption.end(uid, "its caller no longer waits", "cancelled")
+            self._free_kept_capacity(uid)
+
+        self._update_statuses(uid)
+        self._forget_member(uid)
+        self._activate_key(uid)
+
+    def _expect_back(self, uid: str, waiter: Waiter) -> None:
+        waiter.back_by = self._reader.clock.monotonic() + RETURN_SECONDS
+        self._waiters.expected[uid] = waiter
+        self._return_deadlines.set(uid, waiter.back_by)
+
+    def _undelivered_reservations(self, waiter: Waiter) -> list[Reservation]:
+        """Return what an attempt has reserved just before the call ended. The caller has never learnt of it."""
+        existing = [reservation for reservation in waiter.reserved if self._reservations.get(reservation.id)]
+        # A reservation can be taken back only if no bind has been sent for it or its tree.
+        return [reservation for reservation in existing if self._reservations.is_revocable(reservation)]
+
+    def _call_off_evictions(self, uid: str) -> list[Placed]:
+        """End the key's preemption if it is still sending its writes, and return the places that it had chosen.
+
+        The capacity that its earlier evictions free in those places should stay the caller's.
+        """
+        preemption = self._preemption.ongoing(uid)
+        if preemption is None or not preemption.is_writing:
+            return []
+        places = list(preemption.plan.placed)
+        self._preemption.end(uid, "its caller has no call open", "cancelled")
+        self._activate_key(uid)
+        return places
+
+    def _free_kept_capacity(self, uid: str) -> None:
+        """End the key's standing reservation, and the holds that kept its places between two calls."""
+        state = self._reader.state
+        standing = state.holds.standing(uid)
+        if standing is not None:
+            state.remove_related(standing.related.key)
+        for item in self._waiting_items(uid):
+            # The state stores a hold as a related object. Its key does not depend on the candidate, so any name does.
+            hold = Hold("").related(item)
+            state.remove_related(hold.key)
+        self._context.ingest.flush_events()
+
+    # --- the words NO_CALLER in the status ------------------------------------------------------------------------
 
     def expect_callers(self) -> None:
         """Give callers time to reconnect after a change of leader.
@@ -111,31 +162,34 @@ class Turns:
         A new leader does not know who was waiting. It assumes a caller for each labelled key whose status shows a
         rejection without the words NO_CALLER.
         """
-        waiting = filter(is_waiting, self._reader.state.items.values())
-        rejected = filter(shows_rejection, waiting)
-        for uid in filter(self._is_left_to_caller, dict.fromkeys(map(self._keys.key_of, rejected))):
-            if uid not in self._waiters and not self._shows_no_caller(uid):
-                self._expect(uid, Waiter())  # its owner is not known
-                self._show_turn(uid)
+        for uid in self._keys_of_rejected_items():
+            if not self._has_placed_by_label(uid) or uid in self._waiters:
+                continue
+            if not self._status_says_no_caller(uid):
+                self._expect_back(uid, Waiter(UNKNOWN_OWNER))
+                self._update_statuses(uid)
 
-    def _shows_no_caller(self, uid: str) -> bool:
+    def _keys_of_rejected_items(self) -> list[str]:
+        """Return, without duplicates, the keys of the waiting items whose status shows a rejection."""
+        waiting = [item for item in self._reader.state.items.values() if is_waiting(item)]
+        uids = [self._keys.key_of(item) for item in waiting if shows_rejection(item)]
+        return list(dict.fromkeys(uids))
+
+    def _status_says_no_caller(self, uid: str) -> bool:
         """Whether the status of all rejected, labelled items of a key ends with NO_CALLER.
 
         One item is not enough, because a leader may have crashed halfway through the writes for a gang.
         """
-        labelled = filter(self._trees.is_labelled, self._waiting_items(uid))
-        marks = [item.message.endswith(NO_CALLER) for item in labelled if shows_rejection(item)]
-        return bool(marks) and all(marks)
+        labelled = [item for item in self._waiting_items(uid) if self._trees.is_labelled(item)]
+        rejected = [item for item in labelled if shows_rejection(item)]
+        if not rejected:
+            return False
+        return all(item.message.endswith(NO_CALLER) for item in rejected)
 
-    def _show_turn(self, uid: str) -> None:
+    def _update_statuses(self, uid: str) -> None:
         """Add or remove the words NO_CALLER in the status of the key's items."""
         for item in self._waiting_items(uid):
             self._reporter.correct_turn(item)
-
-    def remember_member(self, uid: str, member: Item | None) -> None:
-        """Remember the member by which a caller has named the tree that it waits for or holds."""
-        if member is not None and (uid in self._waiters or self._reservations.of_group(uid)):
-            self._waiters.named_by[uid] = member
 
     def updated(self, change: Update) -> None:
         """Correct a status that was on its way when a turn began or ended. Subscribe this to `Ingest`."""
@@ -147,60 +201,57 @@ class Turns:
 
         A brief reservation is never written to the status, which then still lacks NO_CALLER from the time of the wait.
         """
-        if item := self._reader.state.items.get(reservation.item.uid):
+        item = self._reader.state.items.get(reservation.item.uid)
+        if item is not None:
             self._reporter.correct_turn(item)
-        self._forget_name(reservation.group)
+        self._forget_member(reservation.group)
 
-    def _expect(self, uid: str, waiter: Waiter) -> None:
-        waiter.back_by = self._reader.clock.monotonic() + RETURN_SECONDS
-        self._waiters.expected[uid] = waiter
-        self._returns.set(uid, waiter.back_by)
+    # --- the member by which a caller names a tree ----------------------------------------------------------------
 
-    def _undelivered(self, waiter: Waiter) -> list[Reservation]:
-        """Return what an attempt has reserved just before the call ended. The caller has never learnt of it."""
-        existing = (held for held in waiter.reserved if self._reservations.get(held.id))
-        # A reservation can be taken back only if no bind has been sent for it or its tree.
-        return list(filter(self._reservations.is_revocable, existing))
+    def remember_member(self, uid: str, member: Item | None) -> None:
+        """Remember the member by which a caller has named the tree that it waits for or holds.
 
-    def _free_capacity(self, uid: str, why: str, result: str) -> None:
-        """End the key's preemption, its standing reservation and the places that were kept between two calls.
-
-        `why` and `result` are for the preemption's message and metric.
+        A Job may replace that Pod, and the caller must still be able to bind or release the tree by the Pod's name.
         """
-        state = self._reader.state
-        self._preemption.end(uid, why, result)
-        if standing := state.holds.standing(uid):
-            state.remove_related(standing.related.key)
-        for item in self._waiting_items(uid):
-            # The key of a hold does not depend on its candidate, so any name will do.
-            state.remove_related(Hold("").related(item).key)
-        self._context.ingest.flush_events()
+        if member is None:
+            return
+        if uid in self._waiters or self._reservations.of_group(uid):
+            self._waiters.named_by[uid] = member
 
-    def _forget_name(self, uid: str) -> None:
-        """Forget the member by which a caller has named a tree, unless the caller may still need that name."""
+    def _forget_member(self, uid: str) -> None:
+        """Undo `remember_member`, unless the caller may still need that name."""
         member = self._waiters.named_by.get(uid)
         if member is None or uid in self._waiters:
             return
-        state = self._reader.state
-        root = state.groups.get(uid)
-        # A BindGroup that has failed for some members is repeated under the same name.
-        is_deleted = member.uid not in state.items  # otherwise the state can still resolve the name
-        is_still_needed = is_deleted and root is not None and self._holds.unbound(root)
-        if not is_still_needed:
-            del self._waiters.named_by[uid]
+        # A BindGroup that has failed for some members is repeated under the same name. If the member still exists, the
+        # state can resolve that name by itself.
+        is_deleted = member.uid not in self._reader.state.items
+        if is_deleted and self._has_unbound_members(uid):
+            return
+        del self._waiters.named_by[uid]
 
-    def _activate(self, uid: str) -> None:
+    def _has_unbound_members(self, root_uid: str) -> bool:
+        root = self._reader.state.groups.get(root_uid)
+        return root is not None and bool(self._holds.unbound(root))
+
+    # --- keys -----------------------------------------------------------------------------------------------------
+
+    def _activate_key(self, uid: str) -> None:
         """Have the queue try the key at once, whatever backoff it had."""
         self._context.queue.activate(uid, self._reader.clock.monotonic(), reset=True)
 
     def _waiting_items(self, uid: str) -> Sequence[Item]:
+        """Return the waiting members of a tree, or else the key's item."""
         state = self._reader.state
-        if root := state.groups.get(uid):
-            return list(filter(is_waiting, self._holds.members(root)))
-        return [state.items[uid]] if uid in state.items else []
+        root = state.groups.get(uid)
+        if root is not None:
+            return [item for item in self._holds.members(root) if is_waiting(item)]
+        if uid in state.items:
+            return [state.items[uid]]
+        return []
 
-    def _is_left_to_caller(self, uid: str) -> bool:
-        """Whether the driver leaves the key alone while no caller waits for it.
+    def _has_placed_by_label(self, uid: str) -> bool:
+        """Whether the key has the label that makes the driver leave it alone while no caller waits for it.
 
         For a tree, a label on any group or waiting member is enough. `Trees.is_labelled` asks only about one item and
         the groups above it.

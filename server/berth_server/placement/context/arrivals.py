@@ -26,24 +26,40 @@ class Arrivals:
 
     def updated(self, change: Update) -> None:
         """Follow a change of the state. Subscribe this to `Ingest`, before whatever builds the keys of the queue."""
-        if item := change.after or change.before:
-            self._follow(item.uid, item.arrival if is_waiting(change.after) else None)
+        item = change.after or change.before
+        if item is not None:
+            if is_waiting(change.after):
+                self._add(item.uid, item.arrival)
+            else:
+                self._remove(item.uid)
+
         if change.group:  # the UID of a group that was added, updated or deleted
             group = self._state.groups.get(change.group)
-            self._follow(change.group, None if group is None else group.arrival)
+            if group is not None:
+                self._add(change.group, group.arrival)
+            else:
+                self._remove(change.group)
 
-    def _follow(self, uid: str, arrival: int | None) -> None:
-        """Give a UID the next number of its second, unless it has one. If `arrival` is None, forget the UID."""
-        known = self._arrival_of.get(uid)
-        if known == arrival:
+    def _add(self, uid: str, arrival: int) -> None:
+        """Give a UID the next number of its second, unless it has one."""
+        if uid in self._arrival_of:
+            if self._arrival_of[uid] == arrival:
+                return
+            self._remove(uid)
+        self._arrival_of[uid] = arrival
+
+        same_second = self._ordinals.setdefault(arrival, {})
+        if same_second:
+            newest_uid = next(reversed(same_second))
+            same_second[uid] = same_second[newest_uid] + 1
+        else:
+            same_second[uid] = 0
+
+    def _remove(self, uid: str) -> None:
+        arrival = self._arrival_of.pop(uid, None)
+        if arrival is None:
             return
-        if known is not None:
-            del self._arrival_of[uid]
-            del self._ordinals[known][uid]
-            if not self._ordinals[known]:
-                del self._ordinals[known]
-        if arrival is not None:
-            self._arrival_of[uid] = arrival
-            same_second = self._ordinals.setdefault(arrival, {})
-            last_ordinal = next(reversed(same_second.values()), -1)
-            same_second[uid] = last_ordinal + 1
+        same_second = self._ordinals[arrival]
+        del same_second[uid]
+        if not same_second:
+            del self._ordinals[arrival]

@@ -57,48 +57,24 @@ class Attempt(Mutable):
 class Attempts:
     """The attempts in flight, by id."""
 
-    def __init__(self, queue: PendingQueue, clock: Clock, timers: Timers, lose: Callable[[Attempt], None]) -> None:
-        """`lose` is called with each attempt that ends because its lease has expired."""
+    def __init__(
+        self, queue: PendingQueue, clock: Clock, timers: Timers, on_lease_expired: Callable[[Attempt], None]
+    ) -> None:
         self._queue = queue
         self._clock = clock
         self._attempts: dict[str, Attempt] = {}
         self._parts: dict[str, Attempt] = {}
-        """The child attempts. The id of each is `parent's id/member's UID`."""
-        self._leases: Deadlines[str] = timers.deadlines(lambda attempt_id: lose(self.end(attempt_id)))
+        """The child attempts, one for each reserved member of a tree. The id is `parent's id/member's UID`."""
+        self._on_lease_expired = on_lease_expired
+        self._leases: Deadlines[str] = timers.deadlines(self._expire)
 
-    def planning(self, attempt_id: str, uid: str | None, trace: object = None) -> Attempt | None:
-        """Tell the queue that a cycle is starting, so that only later cluster events can reactivate the key.
-
-        Returns the attempt and raises errors in the same way as `of`. Also raises PlacementError RESERVATION_CONFLICT
-        if nothing has been decided for the attempt, and an event has woken a key of higher priority. That key must get
-        the first chance at the freed capacity.
-        """
-        attempt = self.of(attempt_id, uid)
-        if attempt is not None:
-            attempt.trace = trace
-            now = self._clock.monotonic()
-            if attempt.result.code in _UNDECIDED and self._queue.is_outranked(attempt.number, now):
-                self.record(attempt_id, _POSTPONED)
-                raise _postponed()
-            self._queue.planned(attempt.number, now)
-        return attempt
-
-    def record(self, attempt_id: str, result: CycleResult[T]) -> CycleResult[T]:
-        """Store the result on the attempt if it is still in flight, and return the result."""
-        attempt = self.find(attempt_id)
-        if attempt is not None and result.code is not Done.NOTHING:
-            attempt.result = result
-            if result.code is Done.RESERVED:
-                # Other keys with the same scheduling inputs may fit too.
-                self._queue.reserved(attempt.number, self._clock.monotonic())
-            elif isinstance(result.outcome, Wait) and attempt_id in self._attempts:
-                # The queue waits for whole keys, so the result of a child attempt is not reported to it.
-                self._queue.decided(attempt.number, result.outcome)
-        return result
+    # --- start and end ---------------------------------------------------------------------------------------------
 
     def start(self, number: int, uid: str, *, now: float, lease: float, is_group: bool = False) -> Attempt:
         """Start an attempt for the item or group root with this UID."""
-        attempt = Attempt(secrets.token_hex(16), number, uid, now, now + lease, is_group=is_group, lease=lease)
+        attempt = Attempt(
+            secrets.token_hex(16), number, uid, started=now, lease_until=now + lease, is_group=is_group, lease=lease
+        )
         self._attempts[attempt.id] = attempt
         self._leases.set(attempt.id, attempt.lease_until)
         return attempt
@@ -118,6 +94,81 @@ class Attempts:
         self._parts[attempt.id] = attempt
         return attempt
 
+    def end(self, attempt_id: str) -> Attempt:
+        """Remove and return the attempt, with its children. Raises PlacementError ATTEMPT_OVER."""
+        attempt = self._attempts.pop(attempt_id, None)
+        if attempt is None:
+            raise _attempt_over_error(attempt_id)
+        self._leases.cancel(attempt_id)
+        for part in attempt.parts.values():
+            del self._parts[part.id]
+        return attempt
+
+    # --- lookups ---------------------------------------------------------------------------------------------------
+
+    def of(self, attempt_id: str, uid: str | None = None) -> Attempt | None:
+        """Return the attempt with this id, or None if the id is empty.
+
+        Raises PlacementError ATTEMPT_OVER if the attempt has ended or is for an item other than `uid`.
+        """
+        if not attempt_id:
+            return None
+        attempt = self.find(attempt_id)
+        if attempt is None or (uid is not None and attempt.uid != uid):
+            raise _attempt_over_error(attempt_id)
+        return attempt
+
+    def find(self, attempt_id: str) -> Attempt | None:
+        """Return the attempt or child attempt with this id, or None if it is not in flight."""
+        return self._attempts.get(attempt_id) or self._parts.get(attempt_id)
+
+    def __iter__(self) -> Iterator[Attempt]:
+        return iter(self._attempts.values())
+
+    def __len__(self) -> int:
+        return len(self._attempts)
+
+    # --- cycles ----------------------------------------------------------------------------------------------------
+
+    def planning(self, attempt_id: str, uid: str | None, trace: object = None) -> Attempt | None:
+        """Tell the queue that a cycle is starting, so that only later cluster events can reactivate the key.
+
+        Returns the attempt and raises errors in the same way as `of`. Also raises PlacementError RESERVATION_CONFLICT
+        if a key of higher priority must be tried first.
+        """
+        attempt = self.of(attempt_id, uid)
+        if attempt is None:
+            return None
+        attempt.trace = trace
+
+        # Since the Pop, an event may have woken a higher priority, which must get the first chance at freed capacity.
+        now = self._clock.monotonic()
+        is_undecided = attempt.result.code in _UNDECIDED
+        if is_undecided and self._queue.is_outranked(attempt.number, now):
+            self.record(attempt_id, _POSTPONED)
+            raise _postponed_error()
+
+        self._queue.planned(attempt.number, now)
+        return attempt
+
+    def record(self, attempt_id: str, result: CycleResult[T]) -> CycleResult[T]:
+        """Store the result on the attempt if it is still in flight, and return the result."""
+        attempt = self.find(attempt_id)
+        if attempt is None or result.code is Done.NOTHING:
+            return result
+        attempt.result = result
+
+        is_child = attempt_id not in self._attempts
+        if result.code is Done.RESERVED:
+            # Other keys with the same scheduling inputs may fit too.
+            self._queue.reserved(attempt.number, self._clock.monotonic())
+        elif isinstance(result.outcome, Wait) and not is_child:
+            # Only whole keys wait in the queue, so it needs no result of a single member.
+            self._queue.decided(attempt.number, result.outcome)
+        return result
+
+    # --- the lease -------------------------------------------------------------------------------------------------
+
     def extend(self, attempt_id: str, now: float) -> None:
         """Renew the lease because the attempt made progress. The id of a child attempt renews its parent."""
         parent_id, _, _ = attempt_id.partition("/")
@@ -125,6 +176,10 @@ class Attempts:
         if attempt is not None and not attempt.is_retained:
             attempt.lease_until = max(attempt.lease_until, now + attempt.lease)
             self._leases.set(attempt.id, attempt.lease_until)
+
+    def _expire(self, attempt_id: str) -> None:
+        attempt = self.end(attempt_id)
+        self._on_lease_expired(attempt)
 
     def steps(self, attempt_id: str) -> Pause:
         """Return a function that lets other tasks run from time to time during a long evaluation.
@@ -140,6 +195,8 @@ class Attempts:
             return paused
 
         return pause
+
+    # --- binds that continue in the background ---------------------------------------------------------------------
 
     def retain(self, attempt_id: str) -> None:
         """Keep an attempt alive without a lease until `release`, because its bind waits for claims."""
@@ -164,40 +221,8 @@ class Attempts:
         self.extend(attempt_id, self._clock.monotonic())
         return attempt.is_done
 
-    def end(self, attempt_id: str) -> Attempt:
-        """Remove and return the attempt, with its children. Raises PlacementError ATTEMPT_OVER."""
-        attempt = self._attempts.pop(attempt_id, None)
-        if attempt is None:
-            raise _over(attempt_id)
-        self._leases.cancel(attempt_id)
-        for part in attempt.parts.values():
-            del self._parts[part.id]
-        return attempt
 
-    def of(self, attempt_id: str, uid: str | None = None) -> Attempt | None:
-        """Return the attempt with this id, or None if the id is empty.
-
-        Raises PlacementError ATTEMPT_OVER if the attempt has ended or is for an item other than `uid`.
-        """
-        if not attempt_id:
-            return None
-        attempt = self.find(attempt_id)
-        if attempt is None or (uid is not None and attempt.uid != uid):
-            raise _over(attempt_id)
-        return attempt
-
-    def find(self, attempt_id: str) -> Attempt | None:
-        """Return the attempt or child attempt with this id, or None if it is not in flight."""
-        return self._attempts.get(attempt_id) or self._parts.get(attempt_id)
-
-    def __iter__(self) -> Iterator[Attempt]:
-        return iter(self._attempts.values())
-
-    def __len__(self) -> int:
-        return len(self._attempts)
-
-
-def _over(attempt_id: str) -> PlacementError:
+def _attempt_over_error(attempt_id: str) -> PlacementError:
     return PlacementError(
         Reason.ATTEMPT_OVER,
         f"attempt {attempt_id} is over: its lease expired or Done was called. Nothing was changed; pop again.",
@@ -205,7 +230,7 @@ def _over(attempt_id: str) -> PlacementError:
     )
 
 
-def _postponed() -> PlacementError:
+def _postponed_error() -> PlacementError:
     return PlacementError(
         Reason.RESERVATION_CONFLICT,
         "a waiting item of higher priority may fit now, and is tried first. Call Done; this key keeps its position.",

@@ -9,7 +9,7 @@ import pytest
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.ports import STALL_SECONDS, OutcomeUnknownError, RefusedError
 from berth_server.kube.client.api_errors import write_failure
-from berth_server.placement.binding.health import PROBE_SECONDS
+from berth_server.placement.binding.brake_lines import PROBE_SECONDS
 from berth_server.placement.queueing.group_keys import RELEASE_SECONDS
 from testkit.builders import run, runtime_pod
 from testkit.group_objects import member_pod, pod_group, stage
@@ -167,7 +167,7 @@ async def test_a_brake_ends_with_its_items():
         await run_for(harness, 1)
         health = harness.service.binding.health
         assert node_of(harness, "healthy")
-        assert (health.is_well, health._failures, health._lines) == (True, {}, {})
+        assert (health.is_well, health._failures, health._lines._by_workload) == (True, {}, {})
 
 
 @pytest.mark.parametrize("pods", [1, 30])
@@ -249,7 +249,7 @@ async def test_the_condition_names_the_cause(code, text, want, count, is_gang):
 
 async def test_writes_that_cannot_be_settled_hold_little_capacity(monkeypatch):
     """The webhook also fails the invalidating writes, so each bind keeps its reservation."""
-    monkeypatch.setattr("berth_server.placement.binding.health.MOST_STALLED", (4, 128, 256))
+    monkeypatch.setattr("berth_server.placement.binding.scope_records.MOST_STALLED_OF_WORKLOAD", 4)
     async with serving([]) as harness:
         admission = Admission(harness, FAILS_CLOSED, on_status=True)
         for name in [*BAD[:8], "healthy"]:

@@ -19,7 +19,7 @@ async def losses():
 
 
 def cause(losses, key, owner=ME):
-    return losses.unknown(key, owner).metadata.get("cause")
+    return losses.unknown_id_error(key, owner).metadata.get("cause")
 
 
 @pytest.mark.parametrize(
@@ -53,7 +53,7 @@ async def test_an_error_keeps_its_reason_and_metadata_when_it_gets_a_cause(losse
         (Reason.UNKNOWN_RESERVATION, "there is no reservation any more: it was not renewed in time."),
         (Reason.STALE_TARGET, "as before."),
     ):
-        error = losses.explained(PlacementError(reason, "as before.", metadata={"name": "a"}), "r", ME)
+        error = losses.add_cause(PlacementError(reason, "as before.", metadata={"name": "a"}), "r", ME)
         assert (error.reason, error.message, error.metadata) == (
             reason,
             want_message,

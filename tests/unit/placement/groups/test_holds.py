@@ -17,7 +17,7 @@ from berth_server.api.requests import (
 )
 from berth_server.api.results import BindOutcome
 from berth_server.config.reservations import ReservationsConfig
-from berth_server.placement.binding.group_binder import AT_ONCE
+from berth_server.placement.binding.hold_binder import AT_ONCE
 from testkit.builders import run
 from testkit.errors import reason_of
 from testkit.group_objects import RACK, composite, gang, member_pod, member_run, pod_group, room, stage

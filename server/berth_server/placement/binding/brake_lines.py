@@ -1,0 +1,187 @@
+"""Keeps the queue keys that are held back because binds keep failing, and activates them again. See `health`.
+
+Each paused workload has a *line* of keys. While any line has keys, a timer runs *rounds*. A round treats a line in one
+of three ways:
+
+- Too many of the workload's binds have stalled: no key is activated.
+- The workload's binds keep being refused: every few seconds one key is activated, as a probe.
+- The pause is over: the keys are activated.
+
+The brake for refused binds is engaged for a whole tenant, which is the items of one kind in one namespace.
+"""
+
+from collections.abc import Iterable
+from itertools import chain, islice
+from math import inf
+from typing import Final
+
+import msgspec
+
+from berth_server.api.ports import STALL_SECONDS
+from berth_server.objects.clock import Clock
+from berth_server.objects.frozen import Mutable
+from berth_server.objects.workload import Workload
+from berth_server.placement.binding.failures import BindFailure
+from berth_server.placement.binding.scope_records import ScopeRecord, ScopeRecords
+from berth_server.placement.context.timers import Deadlines, Timers
+from berth_server.queue.key import KeyState
+from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import WaitReason
+
+PROBE_SECONDS: Final = 5.0
+"""The time between the probes of one tenant. All tenants together get one probe in each round."""
+_ROUND_SECONDS: Final = STALL_SECONDS
+_KEYS_A_ROUND: Final = 512
+"""The most keys that one round activates after stalls.
+
+A whole backlog might only be put back again, and an API server binds fewer than this in a round.
+"""
+_NEXT_ROUND: Final = ""
+"""The key of the only deadline that this module sets."""
+
+
+class _Line(Mutable):
+    """The UIDs of one workload's keys that are held back. The dicts serve as ordered sets, oldest first."""
+
+    untried: dict[str, None] = msgspec.field(default_factory=dict)
+    """The keys whose own bind was never refused."""
+    refused: dict[str, None] = msgspec.field(default_factory=dict)
+    has_stalled: bool = False
+    """Whether the keys wait because of stalls. Then a round activates only a limited number."""
+
+    @property
+    def is_empty(self) -> bool:
+        return not self.untried and not self.refused
+
+    def remove(self, uid: str) -> None:
+        self.untried.pop(uid, None)
+        self.refused.pop(uid, None)
+
+
+class BrakeLines:
+    """The lines of all workloads. While there is a line or a probe, a round is scheduled."""
+
+    def __init__(self, records: ScopeRecords, queue: PendingQueue, clock: Clock, timers: Timers) -> None:
+        self._records = records
+        self._queue = queue
+        self._clock = clock
+        self._by_workload: dict[Workload, _Line] = {}
+        """In the order in which the workloads get probes."""
+        self._probes: dict[Workload, str] = {}
+        """Workload -> the UID of the key that may pass as its probe, until that key's attempt has ended."""
+        self._next_probe_at = -inf
+        """The monotonic time from which any tenant may have the next probe."""
+        self._fixed_cause: BindFailure | None = None
+        """The cause of a brake that a success has released since the last round."""
+        self._round_timer: Deadlines[str] = timers.deadlines(lambda _: self._run_round())
+
+    def add(self, workload: Workload, uid: str, *, was_refused: bool) -> None:
+        """Put a key into the line of its workload."""
+        line = self._by_workload.setdefault(workload, _Line())
+        line.has_stalled = self._records.has_too_many_stalls(workload)
+        if was_refused:
+            line.refused[uid] = None
+        else:
+            line.untried[uid] = None
+        self.schedule_round(_ROUND_SECONDS)
+
+    def is_probe(self, workload: Workload, uid: str) -> bool:
+        """Whether a round has chosen this key as the workload's probe."""
+        return self._probes.get(workload) == uid
+
+    def end_probe(self, workload: Workload) -> None:
+        """End the workload's probe, if it has one, because a bind of the workload was refused."""
+        self._probes.pop(workload, None)
+
+    def note_fixed_cause(self, cause: BindFailure) -> None:
+        """Note that a success has released a brake, so that tenants with the same cause get their probes sooner."""
+        self._fixed_cause = cause
+
+    def schedule_round(self, delay: float) -> None:
+        """Have a round run in at most `delay` seconds, unless it would have nothing to do."""
+        if self._by_workload or self._probes:
+            self._round_timer.set_earliest(_NEXT_ROUND, self._clock.monotonic() + delay)
+
+    # --- a round --------------------------------------------------------------------------------------------------
+
+    def _run_round(self) -> None:
+        self._end_unused_probes()
+
+        keys_left = _KEYS_A_ROUND
+        for workload, line in list(self._by_workload.items()):
+            released_count = self._release_keys(workload, line, keys_left)
+            keys_left -= released_count
+            if line.is_empty:
+                del self._by_workload[workload]
+            elif released_count > 0:
+                # Move the line to the end, so that the other workloads come first in the next round.
+                self._by_workload[workload] = self._by_workload.pop(workload)
+
+        self._fixed_cause = None
+        self.schedule_round(_ROUND_SECONDS)
+
+    def _end_unused_probes(self) -> None:
+        """End the probes whose attempt is over without a refusal, and let their tenants probe again at once.
+
+        A probe that found no capacity has cost the API server nothing.
+        """
+        for workload, uid in list(self._probes.items()):
+            if self._queue.state_of(uid) not in (KeyState.ACTIVE, KeyState.IN_FLIGHT):
+                del self._probes[workload]
+                self._records.get(workload.tenant).next_probe_at = -inf
+
+    def _release_keys(self, workload: Workload, line: _Line, keys_left: int) -> int:
+        """Take the keys that may be tried out of a line, and activate them. Return how many have left the line."""
+        if self._records.has_too_many_stalls(workload):
+            return 0
+
+        now = self._clock.monotonic()
+        uids = self._choose_keys(workload, line, keys_left, now)
+        for uid in uids:
+            line.remove(uid)
+            if self._queue.waits_for(uid, WaitReason.BRAKE):
+                self._queue.activate(uid, now)
+        return len(uids)
+
+    def _choose_keys(self, workload: Workload, line: _Line, keys_left: int, now: float) -> list[str]:
+        tenant = self._records.get(workload.tenant)
+        if tenant.cause is None:  # the brake is not engaged
+            return _within_limit(chain(line.refused, line.untried), line, keys_left)
+        if line.untried and not self._records.get(workload).refused:
+            # The tenant's brake is engaged, but this workload has had no refusal since its last success.
+            return _within_limit(line.untried, line, keys_left)
+        if not self._is_probe_due(tenant, now):
+            return []
+
+        probe = self._choose_probe(line)
+        if probe is None:
+            return []
+        self._probes[workload] = probe
+        tenant.next_probe_at = now + PROBE_SECONDS
+        self._next_probe_at = now + _ROUND_SECONDS
+        return [probe]
+
+    def _is_probe_due(self, tenant: ScopeRecord, now: float) -> bool:
+        if now < tenant.next_probe_at:
+            return False
+        if tenant.cause == self._fixed_cause:
+            return True  # the same cause has just ended for another tenant, so the limit for all tenants is lifted
+        return now >= self._next_probe_at
+
+    def _choose_probe(self, line: _Line) -> str | None:
+        """Return the key that is most likely to be bound: the newest untried one, or else the oldest refused one."""
+        # First drop the keys that have left the queue.
+        line.untried = {uid: None for uid in line.untried if uid in self._queue}
+        line.refused = {uid: None for uid in line.refused if uid in self._queue}
+
+        for uid in chain(reversed(line.untried), line.refused):
+            if self._queue.waits_for(uid, WaitReason.BRAKE):
+                return uid
+        return None
+
+
+def _within_limit(uids: Iterable[str], line: _Line, keys_left: int) -> list[str]:
+    """Return all UIDs. After stalls, return only as many as this round may still activate."""
+    if not line.has_stalled:
+        return list(uids)
+    return list(islice(uids, max(keys_left, 0)))

@@ -1,0 +1,145 @@
+"""Looks up what a WaitForReservation waits for, and whether the caller already has it. Changes nothing.
+
+The *subject* of a call is an item, or the root group of a tree. A caller may name a tree by one of its members. That
+matters if several gang runs overlap in one PodGroup, such as two Jobs of a CronJob: the call is then only for the run
+of the *named member*.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import ExistingItem, ReadOptions, WaitRequest, WaitScope
+from berth_server.framework.eligibility import Ineligible, IneligibleReason, Member
+from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, fault_of, root_of
+from berth_server.groups.model.headcount import headcount
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item, is_waiting
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.context.waiters import Waiter
+from berth_server.placement.cycle.descriptions import check_owner, not_eligible
+from berth_server.placement.groups.holds import GroupHolds, foreign_member
+from berth_server.placement.groups.trees import Trees
+from berth_server.state.reservations import Reservation
+
+WaitSubject = Item | Group
+
+_WORTH_WAITING_FOR: Final = frozenset({IneligibleReason.SCHEDULING_GATED, IneligibleReason.RETRY_DELAY})
+"""The reasons for which an item cannot be placed yet, but can be later."""
+
+
+class WaitSubjects:
+    """Answers questions about the subjects of calls, from the current state."""
+
+    def __init__(self, context: ContextParts, holds: GroupHolds) -> None:
+        self._reader = context.reader
+        self._reservations = context.reservations
+        self._trees = Trees(context.reader)
+        self._holds = holds
+
+    # --- the subject ----------------------------------------------------------------------------------------------
+
+    async def find(self, request: WaitRequest) -> WaitSubject | IncompleteTree:
+        """Return the subject of the call, or why its tree does not exist yet.
+
+        Raises PlacementError if the request asks for a single item and names a member, or if the tree is invalid.
+        """
+        if isinstance(request.what, ExistingItem) and request.scope is not WaitScope.GROUP:
+            item = await self._locate_item(request.what, request.read)
+            if not item.group:
+                return item
+            if request.scope is WaitScope.ITEM:
+                raise not_eligible(item, Member(item.group))
+        return await self._find_root(request)
+
+    async def _locate_item(self, item_ref: ExistingItem, read: ReadOptions) -> Item:
+        """Return the item, or the deleted member under whose name the caller still has a turn."""
+        member = self._trees.member(item_ref)
+        if member is not None and member.uid not in self._reader.state.items:
+            return member
+        return await self._reader.locate(item_ref, read)
+
+    async def _find_root(self, request: WaitRequest) -> Group | IncompleteTree:
+        await self._reader.wait_for_members(request.what.namespace, request.read)
+        group = await self._trees.find(request.what, request.read)
+        if isinstance(group, IncompleteTree):
+            return group
+        root = root_of(self._reader.state, group)
+        if isinstance(root, InvalidTree):
+            raise PlacementError(Reason.NOT_ELIGIBLE, f"{root.message}.", metadata={"why": "PodGroupError"})
+        return root
+
+    def newest_version(self, subject: WaitSubject) -> WaitSubject:
+        """Return the subject as it is now. Raises PlacementError UNKNOWN_ITEM if it was deleted."""
+        state = self._reader.state
+        current = state.items.get(subject.uid) or state.groups.get(subject.uid)
+        if current is None:
+            metadata = {"kind": subject.kind, "namespace": subject.namespace, "name": subject.name}
+            raise PlacementError(Reason.UNKNOWN_ITEM, f"{subject.title} was deleted.", metadata=metadata)
+        return current
+
+    def waiting_items(self, subject: WaitSubject, named_member: Item | None) -> list[Item]:
+        """Return the item, or the tree's waiting members without those of other gang runs."""
+        if isinstance(subject, Item):
+            return [subject]
+        uids_of_other_runs = self._trees.other_runs(named_member)
+        waiting = [item for item in self._holds.members(subject) if is_waiting(item)]
+        return [item for item in waiting if item.uid not in uids_of_other_runs]
+
+    def is_for_other_run(self, turn: Waiter, named_member: Item | None) -> bool:
+        """Whether a turn is for another gang run than that of `named_member`."""
+        return named_member is not None and named_member.uid in self._trees.other_runs(turn.member)
+
+    # --- its reservations -----------------------------------------------------------------------------------------
+
+    def reservations_for(self, subject: WaitSubject, waiter: Waiter) -> Sequence[Reservation]:
+        """Return the caller's reservations, if it has them. Raises PlacementError if no wait can lead to any."""
+        current = self.newest_version(subject)
+        if isinstance(current, Group):
+            return self._reservations_of_tree(current, waiter)
+        return self._reservations_of_item(current, waiter.owner)
+
+    def _reservations_of_item(self, item: Item, owner: str) -> Sequence[Reservation]:
+        ineligibility = self._reader.ineligibility(item)
+        is_temporary = isinstance(ineligibility, Ineligible) and ineligibility.why in _WORTH_WAITING_FOR
+        if ineligibility is not None and not is_temporary:
+            raise not_eligible(item, ineligibility)
+
+        reservation = self._reservations.of_item(item.uid)
+        if reservation is None:
+            return ()
+        check_owner(reservation, owner)
+        return [reservation]
+
+    def _reservations_of_tree(self, root: Group, waiter: Waiter) -> Sequence[Reservation]:
+        waiting = self.waiting_items(root, waiter.member)
+        if not waiting and self._is_placed(root, waiter.member):
+            message = f"{root.title} is already placed."
+            raise PlacementError(Reason.NOT_ELIGIBLE, message, metadata={"why": "AlreadyAssigned"})
+        if error := foreign_member(self._reader, waiting):  # a member belongs to another scheduler
+            raise error
+
+        has_open_call = root.uid in self._reader.waiters.present
+        if has_open_call and not self._reservations.of_group(root.uid):
+            # An attempt may have reserved only some of the members so far. `own` would take them for a bind in
+            # progress, and raise.
+            return ()
+        return self._holds.own(root, waiter.owner, waiter.member)
+
+    def _is_placed(self, root: Group, named_member: Item | None) -> bool:
+        """Whether a tree without waiting members has started, as opposed to lacking its members."""
+        state = self._reader.state
+        if named_member is not None and self._trees.other_runs(named_member):
+            # The headcount of a PodGroup is that of its next run, which may be another one. So ask the member itself.
+            current_member = state.items.get(named_member.uid)
+            return current_member is not None and current_member.assigned
+        if fault_of(state, root):
+            return False  # the tree is invalid
+
+        count = headcount(state, root)
+        if count.enough:
+            return True  # its assigned members reach the minimum
+        # A gang that was scaled below its minimum needs only the members that are left.
+        has_all_needed_members = count.may_bind
+        some_are_only_reserved = bool(count.coming)
+        return has_all_needed_members and not some_are_only_reserved
