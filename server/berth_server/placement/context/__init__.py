@@ -2,16 +2,21 @@
 
 From the API server into the state:
 
-- `ingest`: applies lists and watch events to the state, and tells its subscribers.
+- `ingest`: lists and watches each resource. Start here.
+- `list_applier`, `object_applier`: apply the pages of a list, and each single object, to the state.
+- `updates`: tells the subscribers about each change.
 - `listings`: how far the list and watch of each resource have got.
 - `freshness`: asks the API server whether a quiet watch is up to date.
 - `related_objects`: stores related objects, and changes those that expire.
 - `declared_groups`: makes groups for the gangs that Pods declare outside the Workload API.
+- `gang_members`, `gang_controllers`: what `declared_groups` remembers of the Pods and of their controllers.
+- `run_groups`: derives and stores the groups of one such gang.
 - `arrivals`: orders the items and groups that were created in the same second.
 
 Reading the state:
 
 - `reader`: finds items, checks that the view is usable, and starts cycles.
+- `manifests`: builds the item that the API server would store for a manifest.
 - `replica`: whether this process leads.
 - `waiters`: the callers that wait in the queue.
 

@@ -22,6 +22,8 @@ from berth_server.state.cluster import ClusterState
 CAPACITY: Final = 2048
 MAX_PLACEMENTS: Final = 32_768
 """The limit on placements across all stored decisions. One gang can have thousands."""
+_UNKNOWN_COUNT: Final = 0
+"""The count of a `Gap` if the number of missed decisions is not known."""
 _ID: Final = re.compile(r"(.+)-([0-9]{1,19})")
 
 
@@ -96,33 +98,40 @@ class DecisionRing:
         """
         if request.wait > 0 and request.since_id == self._id(self._newest):
             await self._news.until(self._clock.monotonic() + request.wait)
-        # The ring has the decisions after the number `dropped`. The watcher has seen those up to the number `seen`.
-        dropped = self._newest - len(self._kept)
-        prefix, seen = _parse(request.since_id) if request.since_id else (self._prefix, dropped)
-        gap = None
-        # The cursor is not from this process, as after a failover. So the number of missed decisions is unknown.
-        if prefix != self._prefix or seen > self._newest:
-            gap = Gap(0, self._id(dropped))  # the count 0 means "unknown"
-            seen = dropped
-        elif seen < dropped:
-            gap = Gap(dropped - seen, self._id(dropped))
-            seen = dropped
-        decisions = [
-            decision
-            for decision in islice(self._kept, seen - dropped, None)
-            if not request.namespace or request.namespace == decision.namespace
-        ]
+
+        gap, first_index = self._find_cursor(request.since_id)
+        decisions = list(islice(self._kept, first_index, None))
+        if request.namespace:
+            decisions = [decision for decision in decisions if decision.namespace == request.namespace]
         return DecisionsResult(decisions, self._id(self._newest), gap, request.namespace)
+
+    def _find_cursor(self, since_id: str) -> tuple[Gap | None, int]:
+        """Return a watcher's gap, if it has one, and the index of the first stored decision that is new to it."""
+        if not since_id:
+            return None, 0
+        prefix, last_seen = _parse(since_id)
+        last_dropped = self._newest - len(self._kept)
+
+        is_from_other_process = prefix != self._prefix or last_seen > self._newest  # as after a failover
+        if is_from_other_process:
+            return Gap(_UNKNOWN_COUNT, self._id(last_dropped)), 0
+        if last_seen < last_dropped:
+            return Gap(last_dropped - last_seen, self._id(last_dropped)), 0
+        return None, last_seen - last_dropped
 
     def _id(self, number: int) -> str:
         return f"{self._prefix}-{number}"
 
     def _keep(self, decision: Decision) -> None:
-        kept = self._kept
+        """Store a decision, and drop the oldest ones as far as the limits require."""
         self._placements += decision.result.size
-        while kept and (len(kept) >= CAPACITY or self._placements > MAX_PLACEMENTS):
-            self._placements -= kept.popleft().result.size
-        kept.append(decision)
+        while self._kept and self._is_full():
+            oldest = self._kept.popleft()
+            self._placements -= oldest.result.size
+        self._kept.append(decision)
+
+    def _is_full(self) -> bool:
+        return len(self._kept) >= CAPACITY or self._placements > MAX_PLACEMENTS
 
 
 def _parse(decision_id: str) -> tuple[str, int]:

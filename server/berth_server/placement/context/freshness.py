@@ -16,7 +16,7 @@ from berth_server.placement.context.listings import KindView
 
 CONFIRM_SECONDS: Final = 4.0
 """The longest that a call waits to learn that the view is up to date. A quiet kind needs one or two seconds."""
-_CONFIRMATIONS: Final = 64
+_MAX_OPEN_REQUESTS: Final = 64
 """The most requests that such calls have open at the API server."""
 
 
@@ -36,8 +36,8 @@ class Freshness:
         self._views = views
         self._age = age
         self._wait_for = wait_for
-        self._confirming = {kind: asyncio.Lock() for kind in views}
-        self._confirmations = asyncio.Semaphore(_CONFIRMATIONS)
+        self._lock_by_kind = {kind: asyncio.Lock() for kind in views}
+        self._request_slots = asyncio.Semaphore(_MAX_OPEN_REQUESTS)
 
     async def refresh(self, max_age: float, seconds: float) -> None:
         """Try for `seconds` to bring the age of every view below `max_age`.
@@ -47,25 +47,27 @@ class Freshness:
         """
         # Include the kinds that would become too old during the wait. For a small `max_age`, take half of it.
         wanted_age = max(max_age - CONFIRM_SECONDS, max_age / 2)
+        await _all_succeed_within(seconds, (self._refresh_kind(kind, wanted_age) for kind in self._views))
 
-        async def refresh(kind: str) -> bool:
-            async with self._confirming[kind]:  # concurrent calls share one answer
-                return self._age(kind) <= wanted_age or await self._confirm(kind)
-
-        await _all_within(seconds, map(refresh, self._views))
+    async def _refresh_kind(self, kind: str, wanted_age: float) -> bool:
+        # With the lock, a concurrent call finds the view confirmed by the first call, and sends no request of its own.
+        async with self._lock_by_kind[kind]:
+            if self._age(kind) <= wanted_age:
+                return True
+            return await self._confirm(kind)
 
     async def shows_namespace(self, kinds: Iterable[str], namespace: str, seconds: float) -> bool:
         """Wait until the views have all objects that the namespace has now. Return False if `seconds` pass first."""
         # A kind that Berth cannot list has no version to reach, and a view of age 0 is known to be up to date.
         unsure = [kind for kind in kinds if not self._views[kind].absent and self._age(kind) > 0]
-        return await _all_within(seconds, (self._confirm(kind, namespace) for kind in unsure))
+        return await _all_succeed_within(seconds, (self._confirm(kind, namespace) for kind in unsure))
 
     async def _confirm(self, kind: str, namespace: str = "") -> bool:
         """Return whether the view has caught up with the API server, for one namespace or else for all."""
         view = self._views[kind]
         began = self._clock.monotonic()
         try:
-            async with self._confirmations:
+            async with self._request_slots:
                 version = await self._store.version_to_reach(kind, view.version, namespace)
         except KubeError:
             return False
@@ -75,7 +77,7 @@ class Freshness:
         return is_reached
 
 
-async def _all_within(seconds: float, checks: Iterable[Awaitable[bool]]) -> bool:
+async def _all_succeed_within(seconds: float, checks: Iterable[Awaitable[bool]]) -> bool:
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             return all(await asyncio.gather(*checks))

@@ -62,7 +62,7 @@ class KindView(Mutable):
         """Why the objects of this kind are not known, or None if they are."""
         return Absence.UNAVAILABLE if self.overdue else self.listed_absent
 
-    def shows(self, found: Resource | Undecodable) -> bool:
+    def has_version_of(self, found: Resource | Undecodable) -> bool:
         """Whether the state already has this exact version, as is true for most objects in a relist."""
         if found.metadata is None:
             return False
@@ -71,6 +71,11 @@ class KindView(Mutable):
         if held is None:
             return False
         return held == (found.metadata.uid, found.metadata.version) and key not in self.undecodable_keys
+
+    def reset_versions(self) -> None:
+        """Forget all versions but keep the objects, so that any list counts as newer than the view."""
+        self.version = 0
+        self.held = {key: (uid, 0) for key, (uid, _version) in self.held.items()}
 
     @property
     def undecodable(self) -> int:
@@ -91,23 +96,35 @@ def mark_absence(
     Each fact is a *marker*: a related object that exists while the fact holds. For example, the marker FORBIDDEN for
     ResourceSlices tells the plugins that devices may exist although the state has none.
     """
-    # For each marker, whether it applies. FOREIGN_KINDS are the PodGroups of other projects, such as Volcano.
-    markers = {
-        FORBIDDEN: absent is not None and absent.hides_objects,
-        OLDER_API: older is not None,
-        NOT_SERVED: absent is Absence.NOT_SERVED and resource in FOREIGN_KINDS,
-    }
-    # The marker FORBIDDEN stands for any reason why existing objects are unknown, and its value tells the reasons
-    # apart: None if Berth lacks the right, True if the list fails or hangs, and UNDECODABLE for a broken object.
-    causes: dict[Absence | None, object] = {Absence.UNAVAILABLE: True, Absence.UNDECODABLE: UNDECODABLE}
-    values = {OLDER_API: older, FORBIDDEN: causes.get(absent)}
-    for name, applies in markers.items():
-        near = PoolKey(kind, namespace="", name="")
-        marker = Related(near, kind=name, namespace="", name=resource, uid="", version=0, value=values.get(name))
-        if applies:
-            state.put_related(marker)
-        else:
-            state.remove_related(marker.key)
+    are_objects_unknown = absent is not None and absent.hides_objects
+    _set_marker(state, _marker(kind, resource, FORBIDDEN, _why_unknown(absent)), applies=are_objects_unknown)
+
+    _set_marker(state, _marker(kind, resource, OLDER_API, older), applies=older is not None)
+
+    # FOREIGN_KINDS are the PodGroups of other projects, such as Volcano.
+    is_project_missing = absent is Absence.NOT_SERVED and resource in FOREIGN_KINDS
+    _set_marker(state, _marker(kind, resource, NOT_SERVED, None), applies=is_project_missing)
+
+
+def _why_unknown(absent: Absence | None) -> object:
+    """Return the value of the marker FORBIDDEN. That marker stands for any reason why existing objects are unknown."""
+    if absent is Absence.UNAVAILABLE:
+        return True  # the list fails or hangs
+    if absent is Absence.UNDECODABLE:
+        return UNDECODABLE
+    return None  # Berth lacks the right to list
+
+
+def _marker(kind: str, resource: str, fact: str, value: object) -> Related:
+    pool = PoolKey(kind, namespace="", name="")
+    return Related(pool, kind=fact, namespace="", name=resource, uid="", version=0, value=value)
+
+
+def _set_marker(state: ClusterState, marker: Related, *, applies: bool) -> None:
+    if applies:
+        state.put_related(marker)
+    else:
+        state.remove_related(marker.key)
 
 
 async def assigned_first(pages: AsyncIterator[Listing], kind: Kind) -> AsyncIterator[Listing]:
@@ -116,20 +133,27 @@ async def assigned_first(pages: AsyncIterator[Listing], kind: Kind) -> AsyncIter
     If an API is installed after the server has started, its first list is applied while the driver is running. Assigned
     items must come first, so that no item is placed before all used capacity is known.
     """
-    pending: list[Listing] = []
+    pages_of_pending: list[Listing] = []
     async for page in pages:
         if page.first:
-            pending.clear()  # the list has started again
-        waiting: list[Resource] = []
+            pages_of_pending.clear()  # the list has started again
+
+        pending: list[Resource] = []
         others: list[Resource] = []
         for resource in page.resources:
-            item = kind.decoding.translate(resource, monotonic=0.0, before=None)
-            if isinstance(item, Item) and not item.holds_capacity:
-                waiting.append(resource)
+            if _is_pending_item(resource, kind):
+                pending.append(resource)
             else:
                 others.append(resource)
+
         # Each page becomes two. Only the earlier half may begin the list, and only the later half may end it.
-        pending.append(replace(page, resources=waiting, undecodable=(), first=False))
+        pages_of_pending.append(replace(page, resources=pending, undecodable=(), first=False))
         yield replace(page, resources=others, last=False)
-    for page in pending:
+
+    for page in pages_of_pending:
         yield page
+
+
+def _is_pending_item(resource: Resource, kind: Kind) -> bool:
+    item = kind.decoding.translate(resource, monotonic=0.0, before=None)
+    return isinstance(item, Item) and not item.holds_capacity

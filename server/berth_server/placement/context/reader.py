@@ -6,7 +6,6 @@ against its pool. The driver and all other callers start cycles with `Reader.new
 
 from collections.abc import Callable, Hashable, Mapping
 from copy import copy
-from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from berth_server.api import results
@@ -19,17 +18,14 @@ from berth_server.api.requests import (
     ReadOptions,
 )
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.eligibility import AlreadyAssigned, Ineligibility, Member
+from berth_server.framework.eligibility import Ineligibility, Member
 from berth_server.framework.engine import Engine, Engines, routed
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
-from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.simulation.changes import pinned_manifest, routed_manifest
-from berth_server.objects.admission import Admitted, TooCostlyError
+from berth_server.objects.admission import Admitted
 from berth_server.objects.clock import Clock
 from berth_server.objects.declarations import FOREIGN_KINDS
-from berth_server.objects.decode import DecodeError
 from berth_server.objects.followed import Role
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
@@ -39,6 +35,7 @@ from berth_server.objects.timestamps import instant
 from berth_server.placement.context.arrivals import Arrivals
 from berth_server.placement.context.freshness import CONFIRM_SECONDS
 from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.manifests import ManifestItemBuilder
 from berth_server.placement.context.replica import Replica
 from berth_server.placement.context.waiters import Waiters
 from berth_server.queue.key import QueueKey
@@ -62,12 +59,7 @@ class Reader:
         self.kinds = kinds
         self.engines = engines
         """The name of a profile -> a kind of item -> the engine that runs the plugins. All have the same kinds."""
-        first_profile = next(iter(engines.values()))
-        self.default_engines: Mapping[str, Engine] = {
-            kind: routed([of_profile[kind] for of_profile in engines.values()])
-            for kind in first_profile
-            if kind in kinds
-        }
+        self.default_engines: Mapping[str, Engine] = _default_engines(engines, kinds)
         """Kind of item -> the engine for calls that name no profile. It gives each item its own profile."""
         self.clock = clock
         self.replica = replica
@@ -113,8 +105,11 @@ class Reader:
             await pause()
             await self.warm_up(item, indexes_only=indexes_only)
             return item
-        # If other tasks ran during the warm-up, the item may have changed. Then look it up again.
-        return await self.locate(ref, read) if await self.warm_up(item, indexes_only=indexes_only) else item
+
+        have_other_tasks_run = await self.warm_up(item, indexes_only=indexes_only)
+        if have_other_tasks_run:
+            return await self.locate(ref, read)  # the item may have changed meanwhile
+        return item
 
     async def warm_up(self, item: Item, *, indexes_only: bool = False) -> bool:
         """Do the slow preparations of the item's plugins in short steps. Return whether other tasks ran meanwhile.
@@ -125,7 +120,8 @@ class Reader:
         pause = ShortSteps(self.clock)
         has_yielded = False
         for _ in self.profile_of(item).warm_up(item, self.state, indexes_only=indexes_only):
-            has_yielded |= await pause()
+            if await pause():
+                has_yielded = True
         return has_yielded
 
     async def wait_for(self, kind: str, version: int, read: ReadOptions) -> None:
@@ -146,8 +142,10 @@ class Reader:
     def find(self, ref: ExistingItem) -> Item:
         """Return the item from the current view. Raises PlacementError: UNKNOWN_ITEM, STALE_ITEM."""
         uid = self.state.item_uids.get((ref.kind, ref.namespace, ref.name))
-        if uid is not None and ref.uid in (uid, ""):  # without a UID, `ref` means whichever item has the name now
+        # Without a UID, `ref` means whichever item has the name now.
+        if uid is not None and (not ref.uid or ref.uid == uid):
             return self.state.items[uid]
+
         metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
         if uid is None:
             raise PlacementError(
@@ -163,63 +161,32 @@ class Reader:
             retry_after=0.0,
         )
 
+    # --- manifests ------------------------------------------------------------------------------------------------
+
     def hypothetical(self, ref: HypotheticalItem, field: str, *, is_copy: bool = False) -> Item:
         """Build the item that the API server would store for a manifest. Raises PlacementError INVALID_FIELD.
 
         A manifest with the UID of an item of the cluster stands for that item, unless it `is_copy`.
         """
-        self.decode(ref, field)  # admission relies on the shape that decoding checks
-        kind = self.kinds[ref.kind]
-        # `created` has the claims that a simulation has made for this manifest. They count against quotas too.
-        admitted = self.admit(kind, ref, field).with_parts(ref.created)
-        if self.manifest_caveats:
-            admitted = replace(admitted, caveats=(*admitted.caveats, *self.manifest_caveats))
-        item = self.translate(replace(ref, manifest=admitted.manifest), field)
-        stored = self.state.items.get(item.uid)
-        # Access was checked only for the manifest's namespace, so drop a UID that belongs to an item elsewhere.
-        if is_copy or (stored is not None and stored.namespace != item.namespace):
-            item = replace(item, uid="")
-            stored = None
-        # A new Pod may be routed to another scheduler than the one that its manifest names.
-        scheduler = kind.eligibility.next_scheduler(item)
-        if scheduler != item.scheduler and stored is None and not item.assigned:
-            admitted = replace(admitted, manifest=routed_manifest(admitted.manifest, scheduler))
-            item = replace(self.translate(replace(ref, manifest=admitted.manifest), field), uid=item.uid)
-        if isinstance(kind.eligibility.settled(item), AlreadyAssigned) and not (stored and stored.assigned):
-            # The manifest has a `nodeName`, but nothing runs there yet. So evaluate it as a waiting item that may only
-            # go to that candidate.
-            pinned = pinned_manifest(admitted.manifest) if item.kind == POD else admitted.manifest
-            admitted = replace(admitted, pinned_to=item.assigned_name)
-            if item.fault is None:
-                item = replace(self.translate(replace(ref, manifest=pinned), field), uid=item.uid)
-            else:
-                item = kind.simulation.recreated(item)  # the spec is invalid, so only make the item a waiting one
-        if stored is not None:
-            admitted = replace(admitted, refusal="", charges=())  # it was admitted, and its quotas count it already
-        # The manifest's resourceVersion did not come from this view, so ignore it.
-        return self.amend(replace(item, version=0, admitted=admitted), field)
+        item = self._builder(ref, field).build(self.manifest_caveats, is_copy=is_copy)
+        return self.amend(item, field)
 
     def admit(self, kind: Kind, ref: HypotheticalItem, field: str) -> Admitted:
         """Predict the admission of a manifest, as far as it concerns `kind`. Raises PlacementError INVALID_FIELD."""
-        try:
-            return kind.simulation.admit(ref.kind, ref.manifest, self.state.related, self.state.indexes)
-        except TooCostlyError as error:
-            raise invalid_field(field, str(error)) from None
+        return self._builder(ref, field).admit(kind)
 
     def translate(self, ref: HypotheticalItem, field: str) -> Item:
         """Build the item of a manifest as it is, without admission. Raises PlacementError INVALID_FIELD."""
-        item = self.kinds[ref.kind].decoding.translate(
-            self.decode(ref, field), monotonic=self.clock.monotonic(), before=None
-        )
-        assert isinstance(item, Item)
-        return item
+        return self._builder(ref, field).translate()
 
     def decode(self, ref: HypotheticalItem, field: str) -> Resource:
         """Decode the manifest of a watched kind. Raises PlacementError INVALID_FIELD for `field`."""
-        try:
-            return self.kinds.decoder.decode(ref.kind, ref.manifest)
-        except DecodeError as error:
-            raise invalid_field(field, str(error)) from None
+        return self._builder(ref, field).decode()
+
+    def _builder(self, ref: HypotheticalItem, field: str) -> ManifestItemBuilder:
+        return ManifestItemBuilder(self.state, self.kinds, self.clock, ref, field)
+
+    # --- preconditions of a call ----------------------------------------------------------------------------------
 
     def check_kind(self, kind: str, field: str) -> None:
         """Raise PlacementError INVALID_FIELD if this server does not watch items of this kind."""
@@ -232,6 +199,8 @@ class Reader:
         """Unless this replica is the leader, raise PlacementError NOT_LEADER, or NO_LEADER if none is known."""
         if not self.replica.leader or self.replica.is_taking_over:
             raise self.replica.not_leader()
+
+    # --- profiles and cycles --------------------------------------------------------------------------------------
 
     def engine(self, profile: str, kind: str) -> Engine:
         """Return a profile's engine for one kind of item. With an empty name, each item gets its own profile.
@@ -332,7 +301,7 @@ class Reader:
 
     def view_age(self) -> float:
         """Return the seconds since the stalest view was last known to be up to date."""
-        return max(map(self._ingest.age, self._ingest.views))
+        return max(self._ingest.age(kind) for kind in self._ingest.views)
 
     async def require_view(self, read: ReadOptions) -> None:
         """Like `check_view`, but first find out whether a view that seems too old is only quiet."""
@@ -367,9 +336,22 @@ class Reader:
             self.require_leader()
         if not self._ingest.synced:
             raise PlacementError(Reason.NOT_SYNCED, "the server has not read the whole cluster yet: try again shortly.")
-        if read.max_view_age is not None and (age := self.view_age()) > read.max_view_age:
+        if read.max_view_age is None:
+            return
+        age = self.view_age()
+        if age > read.max_view_age:
             raise PlacementError(
                 Reason.VIEW_TOO_OLD,
                 f"the view is {age:.1f} s old and read.max_view_age is {read.max_view_age:.1f} s: try again later.",
                 metadata={"age_seconds": f"{age:.3f}"},
             )
+
+
+def _default_engines(engines: Engines, kinds: Kinds) -> dict[str, Engine]:
+    """Return an engine for each watched kind of item that passes each item to the engine of the item's own profile."""
+    profiles = list(engines.values())
+    default_engines = {}
+    for kind in profiles[0]:  # all profiles have the same kinds
+        if kind in kinds:
+            default_engines[kind] = routed([profile[kind] for profile in profiles])
+    return default_engines

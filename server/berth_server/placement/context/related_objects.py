@@ -21,39 +21,47 @@ class RelatedObjects:
     def __init__(self, state: ClusterState, clock: Clock, schedule_wakeup: ScheduleWakeup) -> None:
         self._state = state
         self._clock = clock
-        self._lapsed: dict[RelatedKey, Related] = {}
+        self._replacements: dict[RelatedKey, Related] = {}
         """The replacement of each object at its deadline. An object with a deadline but no entry here is removed."""
         self.deadlines: Deadlines[RelatedKey] = Deadlines(self._lapse, schedule_wakeup)
 
     def put(self, related: Related) -> None:
         """Add or update an object."""
-        before = self._forget(related.key)
-        if (lapse := no_longer_new(related)) is not None:
-            # This is a new volume. At the wall time `lapses_at`, the copy `lapsed` replaces it.
-            lapses_at, lapsed = lapse
-            seconds = (lapses_at - self._clock.wall()) / SECOND
-            if seconds > 0:
-                self._lapsed[related.key] = lapsed
-                self.deadlines.set(related.key, self._clock.monotonic() + seconds)
-            else:
-                related = lapsed
-        self._state.put_related(related)
-        remember_counters(self._state, before, related)
+        before = self._state.related.get(related.key)
+        self._cancel_replacement(related.key)
+        after = self._schedule_replacement(related)
+        self._state.put_related(after)
+        remember_counters(self._state, before, after)
 
     def remove(self, key: RelatedKey) -> None:
         """Remove an object, if it is stored."""
-        if (before := self._forget(key)) is not None:
+        self._cancel_replacement(key)
+        before = self._state.related.get(key)
+        if before is not None:
             self._state.remove_related(key)
             remember_counters(self._state, before, None)
 
-    def _forget(self, key: RelatedKey) -> Related | None:
-        """Cancel an object's deadline, and return the object as it is stored."""
-        if self._lapsed.pop(key, None) is not None:
+    def _schedule_replacement(self, related: Related) -> Related:
+        """If the object is a new volume, schedule its replacement. Return the form of the object that applies now."""
+        lapse = no_longer_new(related)
+        if lapse is None:
+            return related
+
+        wall_time_of_lapse, replacement = lapse
+        seconds_left = (wall_time_of_lapse - self._clock.wall()) / SECOND
+        if seconds_left <= 0:
+            return replacement
+        self._replacements[related.key] = replacement
+        self.deadlines.set(related.key, self._clock.monotonic() + seconds_left)
+        return related
+
+    def _cancel_replacement(self, key: RelatedKey) -> None:
+        if key in self._replacements:
+            del self._replacements[key]
             self.deadlines.cancel(key)
-        return self._state.related.get(key)
 
     def _lapse(self, key: RelatedKey) -> None:
-        if key in self._lapsed:
-            self._state.put_related(self._lapsed.pop(key))
+        if key in self._replacements:
+            self._state.put_related(self._replacements.pop(key))
         else:
             self._state.remove_related(key)

@@ -1,0 +1,111 @@
+"""Applies a list of the API server to the state, page by page, for `Ingest`.
+
+A list replaces all objects of a kind, such as all Nodes. It does not say which objects were deleted since the watch
+broke. So the first page copies the names of all known objects to `KindView.unlisted`, each page crosses its objects off
+that copy, and the last page removes the objects that are left.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from berth_server.api.ports import Listing
+from berth_server.framework.kinds import Kinds
+from berth_server.placement.context.declared_groups import DeclaredGroups
+from berth_server.placement.context.listings import KindView, key_of
+from berth_server.placement.context.object_applier import ObjectApplier
+from berth_server.placement.context.updates import UpdatePublisher
+
+if TYPE_CHECKING:
+    from berth_server.objects.decode import Undecodable
+    from berth_server.objects.resources import Resource
+
+
+@dataclass(eq=False)
+class ListApplier:
+    """For each page, call `open_page`. If that returns True, run `apply_page` to its end."""
+
+    _kinds: Kinds
+    _views: Mapping[str, KindView]
+    _open_lists: set[str]
+    """The required kinds whose list has begun and not ended. Overcommits are not counted while there is one."""
+    _objects: ObjectApplier
+    _declared: DeclaredGroups
+    _publisher: UpdatePublisher
+    _advance_to: Callable[[str, int], None]
+    """Called with the kind and the version of each list that has been applied whole."""
+
+    def open_page(self, page: Listing) -> bool:
+        """Note the progress of a list before a page is applied. Return False if the list is older than the view."""
+        view = self._views[page.kind]
+        if page.absent:
+            view.absent_lists += 1
+            self._record_absence(page)
+        elif view.listed and page.version < view.version:
+            # Ignore a list from a lagging API server. It may lack recent assignments, whose capacity would look free.
+            return False
+
+        if page.first:
+            self._begin_list(page.kind)
+        view.pages += 1
+        view.most_pages = max(view.most_pages, view.pages)
+        return True
+
+    def _begin_list(self, kind: str) -> None:
+        # The list of an optional kind may never end, and overcommits must be counted all the same.
+        if not self._kinds.followed[kind].optional:
+            self._open_lists.add(kind)
+
+        view = self._views[kind]
+        view.unlisted = view.held.copy()
+        view.nameless = 0
+        view.pages = 0
+
+    def apply_page(self, page: Listing) -> Iterator[None]:
+        """Apply the objects of a page. Yield after each change, where the caller may let other tasks run."""
+        yield from self._put_objects(page)
+        yield from self._declared.derive_deferred()
+        # A first list publishes no update for an item that only runs, so the events of such items are still due.
+        self._publisher.publish()
+        if page.last:
+            yield from self._finish_list(page)
+
+    def _put_objects(self, page: Listing) -> Iterator[None]:
+        view = self._views[page.kind]
+        listed_objects: list[Resource | Undecodable] = [*page.resources, *page.undecodable]
+        for listed in listed_objects:
+            if view.unlisted and listed.metadata is not None:
+                view.unlisted.pop(key_of(listed.metadata), None)
+            if view.has_version_of(listed):
+                continue
+
+            # During a first list, derive the groups of declared gangs once for each page, not for each object.
+            self._declared.is_deferring = not view.listed
+            try:
+                self._objects.put(page.kind, listed)
+            finally:
+                self._declared.is_deferring = False
+            yield
+
+    def _finish_list(self, page: Listing) -> Iterator[None]:
+        view = self._views[page.kind]
+        # If the name of a listed object was unreadable, that object could be any of the unlisted ones. So all stay.
+        if not view.nameless:
+            for key in view.unlisted:
+                self._objects.remove(page.kind, key)
+                yield
+
+        view.unlisted = {}
+        view.listed = True
+        self._open_lists.discard(page.kind)
+        self._record_absence(page)
+        self._advance_to(page.kind, page.version)
+
+    def _record_absence(self, page: Listing) -> None:
+        """Record why a kind could not be listed, if so, and whether the cluster serves it through an older API."""
+        view = self._views[page.kind]
+        if view.listed_absent == page.absent and view.older == page.older:
+            return
+        view.listed_absent = page.absent
+        view.older = page.older
+        self._objects.publish_absence(page.kind)

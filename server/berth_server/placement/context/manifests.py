@@ -1,0 +1,127 @@
+"""Builds the item for a manifest that a caller sends to ask "would this Pod fit?", for `Reader`.
+
+The Pod that the API server would store is not the Pod of the manifest. Admission may add default requests, and routing
+may give the Pod to another scheduler. So Berth predicts those changes before it evaluates the item.
+"""
+
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from berth_server.api.errors import invalid_field
+from berth_server.api.requests import HypotheticalItem
+from berth_server.framework.eligibility import AlreadyAssigned
+from berth_server.framework.kind import Kind
+from berth_server.framework.kinds import Kinds
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.simulation.changes import pinned_manifest, routed_manifest
+from berth_server.objects.admission import Admitted, TooCostlyError
+from berth_server.objects.clock import Clock
+from berth_server.objects.decode import DecodeError
+from berth_server.objects.item import Item
+from berth_server.objects.resources import Resource
+from berth_server.state.cluster import ClusterState
+
+
+class _ItemDraft(NamedTuple):
+    """An item that is being built, and the predicted result of its admission."""
+
+    item: Item
+    admitted: Admitted
+
+
+@dataclass(eq=False)
+class ManifestItemBuilder:
+    """Builds the item of one manifest. Every method raises PlacementError INVALID_FIELD if the manifest is invalid."""
+
+    _state: ClusterState
+    _kinds: Kinds
+    _clock: Clock
+    _ref: HypotheticalItem
+    _field: str
+    """The field of the request that has the manifest. Errors name this field."""
+
+    def build(self, extra_caveats: tuple[str, ...], *, is_copy: bool) -> Item:
+        """Return the item that the API server would store.
+
+        A manifest with the UID of an item of the cluster stands for that item, unless it `is_copy`.
+        """
+        self.decode()  # admission relies on the shape that decoding checks
+        kind = self._kinds[self._ref.kind]
+        draft = self._admit_and_translate(kind, extra_caveats)
+
+        existing = self._state.items.get(draft.item.uid)
+        # Access was checked only for the manifest's namespace, so drop a UID that belongs to an item elsewhere.
+        is_in_other_namespace = existing is not None and existing.namespace != draft.item.namespace
+        if is_copy or is_in_other_namespace:
+            draft = draft._replace(item=replace(draft.item, uid=""))
+            existing = None
+
+        draft = self._route(kind, draft, is_new=existing is None)
+
+        names_candidate = isinstance(kind.eligibility.settled(draft.item), AlreadyAssigned)
+        is_really_assigned = existing is not None and existing.assigned
+        if names_candidate and not is_really_assigned:
+            draft = self._pin_to_named_candidate(kind, draft)
+
+        admitted = draft.admitted
+        if existing is not None:
+            # The existing item was admitted when it was created, and its quotas count it already.
+            admitted = replace(admitted, refusal="", charges=())
+        # The manifest's resourceVersion did not come from this view, so ignore it.
+        return replace(draft.item, version=0, admitted=admitted)
+
+    def _admit_and_translate(self, kind: Kind, extra_caveats: tuple[str, ...]) -> _ItemDraft:
+        # The claims that a simulation has created for this manifest count against quotas too.
+        admitted = self.admit(kind).with_parts(self._ref.created)
+        if extra_caveats:
+            admitted = replace(admitted, caveats=(*admitted.caveats, *extra_caveats))
+        return _ItemDraft(self._translate_variant(admitted.manifest), admitted)
+
+    def _route(self, kind: Kind, draft: _ItemDraft, *, is_new: bool) -> _ItemDraft:
+        """Give a new Pod to the scheduler that routing would choose, which its manifest may not name."""
+        scheduler = kind.eligibility.next_scheduler(draft.item)
+        if scheduler == draft.item.scheduler or not is_new or draft.item.assigned:
+            return draft
+
+        manifest = routed_manifest(draft.admitted.manifest, scheduler)
+        item = replace(self._translate_variant(manifest), uid=draft.item.uid)
+        return _ItemDraft(item, replace(draft.admitted, manifest=manifest))
+
+    def _pin_to_named_candidate(self, kind: Kind, draft: _ItemDraft) -> _ItemDraft:
+        """Turn a manifest with a `nodeName`, which does not run yet, into a waiting item that may only go there."""
+        manifest = draft.admitted.manifest
+        if draft.item.kind == POD:
+            manifest = pinned_manifest(manifest)
+        admitted = replace(draft.admitted, pinned_to=draft.item.assigned_name)
+
+        if draft.item.fault is not None:
+            # The spec is invalid, so only make the item a waiting one.
+            return _ItemDraft(kind.simulation.recreated(draft.item), admitted)
+        item = replace(self._translate_variant(manifest), uid=draft.item.uid)
+        return _ItemDraft(item, admitted)
+
+    def _translate_variant(self, manifest: bytes) -> Item:
+        """Translate a changed version of the manifest."""
+        changed_ref = replace(self._ref, manifest=manifest)
+        return ManifestItemBuilder(self._state, self._kinds, self._clock, changed_ref, self._field).translate()
+
+    def admit(self, kind: Kind) -> Admitted:
+        """Predict the admission of the manifest, as far as it concerns `kind`."""
+        try:
+            return kind.simulation.admit(self._ref.kind, self._ref.manifest, self._state.related, self._state.indexes)
+        except TooCostlyError as error:
+            raise invalid_field(self._field, str(error)) from None
+
+    def translate(self) -> Item:
+        """Return the item of the manifest as it is, without admission."""
+        decoding = self._kinds[self._ref.kind].decoding
+        item = decoding.translate(self.decode(), monotonic=self._clock.monotonic(), before=None)
+        assert isinstance(item, Item)
+        return item
+
+    def decode(self) -> Resource:
+        """Decode the manifest, which must be of a watched kind."""
+        try:
+            return self._kinds.decoder.decode(self._ref.kind, self._ref.manifest)
+        except DecodeError as error:
+            raise invalid_field(self._field, str(error)) from None

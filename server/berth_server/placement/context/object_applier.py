@@ -1,0 +1,244 @@
+"""Applies one added, updated or deleted object to the state, for `Ingest`.
+
+Each object takes these steps, without an await:
+
+1. It is ignored if it is older than the stored object.
+2. It is translated to an item, a candidate or a related object, once for each `Kind` that follows its resource. For
+   example, a Runtime Pod is an item for the kind Pod, and a candidate for the kind Run.
+3. The translation is stored in the state.
+4. The subscribers get an `Update`.
+
+An object that cannot be decoded may still use capacity. So a *stand-in*, built from the readable fields, is stored in
+its place. If there is no stand-in, the last good version stays.
+
+In this module, `resource` is the name of a watched type, such as "Node", and `observed` is an object of that type.
+"""
+
+from collections.abc import Container, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from berth_server.framework.kind import Hides, Kind, Seen
+from berth_server.framework.kinds import Kinds
+from berth_server.groups.model.objects import GroupResource, group_of
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.clock import Clock
+from berth_server.objects.decode import Remains, Undecodable
+from berth_server.objects.followed import Absence, Role
+from berth_server.objects.group import POD_GROUP
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related
+from berth_server.objects.resources import Identity, Resource
+from berth_server.observability.logging import Log
+from berth_server.placement.context.declared_groups import DeclaredGroups
+from berth_server.placement.context.listings import KindView, Named, key_of, mark_absence
+from berth_server.placement.context.related_objects import RelatedObjects
+from berth_server.placement.context.updates import UpdatePublisher
+from berth_server.state.cluster import ClusterState
+
+_NOT_STORED: Final = ("", 0)
+"""The UID and the version for a name that no stored object has."""
+
+
+@dataclass(eq=False)
+class ObjectApplier:
+    """Keeps the state and `KindView.held`, which has the UID and version of each known object, in step."""
+
+    _state: ClusterState
+    _kinds: Kinds
+    _views: Mapping[str, KindView]
+    _open_lists: Container[str]
+    """The required resources whose list has begun and not ended."""
+    _related: RelatedObjects
+    _declared: DeclaredGroups
+    _publisher: UpdatePublisher
+    _clock: Clock
+    _log: Log
+
+    # --- added and updated objects --------------------------------------------------------------------------------
+
+    def put(self, resource: str, observed: Resource | Undecodable) -> None:
+        """Apply one added or updated object, from a list or a watch."""
+        view = self._views[resource]
+        metadata = observed.metadata
+        if metadata is None:
+            view.nameless += 1
+            self._warn(resource, observed, "its name is unreadable, so a list that contains it removes no objects")
+            return
+
+        key = key_of(metadata)
+        stored_uid, stored_version = view.held.get(key, _NOT_STORED)
+        version = metadata.version
+        if version < stored_version:
+            # All objects of a resource share one version sequence, so this update is outdated even if its UID differs.
+            # It is ignored even if the newer version could not be decoded.
+            return
+
+        is_new = stored_uid != metadata.uid
+        if stored_uid and is_new:
+            # The object was deleted and recreated. A watch may report that as a single modification.
+            self.remove(resource, key)
+        view.held[key] = (metadata.uid, version)
+
+        if isinstance(observed, Undecodable):
+            self._put_undecodable(resource, observed, key, is_new=is_new)
+        else:
+            self._put_decoded(observed, key, is_new=is_new)
+            self._clear_undecodable(resource, key)
+
+    def _put_decoded(self, observed: Resource, key: Named, *, is_new: bool) -> None:
+        if isinstance(observed, GroupResource):
+            self._put_group(observed, key)
+
+        for kind, role in self._kinds.followers(observed.kind):
+            translation = self._translate(kind, role, observed)
+            if translation is not None:
+                self._store_translation(translation, observed.kind)
+            elif not is_new:
+                # The object does not matter to this kind now, but its earlier version may have.
+                self._remove_translation(kind, role, observed.kind, key, observed.metadata.uid)
+        self._declared.object_changed(observed.kind, key)
+
+    def _put_group(self, observed: GroupResource, key: Named) -> None:
+        if observed.kind == POD_GROUP:
+            # A real PodGroup replaces a group of the same name that Berth has derived from Pod labels.
+            self._declared.give_way(key)
+        self._state.put_group(group_of(observed))
+        self._publisher.publish(group=observed.metadata.uid)
+
+    def _translate(self, kind: Kind, role: Role, observed: Resource) -> Seen:
+        before = self._state.items.get(observed.metadata.uid) if role is Role.ITEM else None
+        return kind.decoding.translate(observed, monotonic=self._clock.monotonic(), before=before)
+
+    def _store_translation(self, translation: Item | Candidate | Related, resource: str) -> None:
+        match translation:
+            case Item() as item:
+                self._store_item(item, resource)
+            case Candidate() as candidate:
+                self._state.put_candidate(candidate, monotonic=self._clock.monotonic(), wall=self._clock.wall())
+                self._publisher.publish()
+            case Related() as related:
+                self._related.put(related)
+                self._publisher.publish(related=related.key)
+
+    def _store_item(self, item: Item, resource: str) -> None:
+        before = self._state.items.get(item.uid)
+        # A member of a declared gang is stored with the group of its own gang run.
+        self._state.put_item(self._declared.in_its_run(item))
+        after = self._state.items[item.uid]
+
+        is_first_list = resource in self._open_lists and not self._views[resource].listed
+        if is_first_list and before is None and _is_only_running(after):
+            return  # nearly all items at start-up are like this, and no subscriber has anything to note about them
+        self._publisher.publish(before, after)
+        self._declared.member_changed(before, after)
+
+    # --- deleted objects ------------------------------------------------------------------------------------------
+
+    def delete(self, resource: str, deleted: Identity) -> None:
+        """Apply a watch event that reports a deletion, unless the event is about an earlier object of that name."""
+        key = key_of(deleted)
+        stored = self._views[resource].held.get(key)
+        if stored is None:
+            return
+        stored_uid, stored_version = stored
+        # If the deleted object is a newer one with the same name, the stored object must have been deleted before it.
+        if stored_uid == deleted.uid or stored_version < deleted.version:
+            self.remove(resource, key)
+
+    def remove(self, resource: str, key: Named) -> None:
+        """Remove a stored object, and everything that it was translated to."""
+        uid, _version = self._views[resource].held.pop(key)
+        if self._kinds.followed[resource].role is Role.GROUP:
+            self._state.remove_group(uid)
+            self._publisher.publish(group=uid)
+
+        for kind, role in self._kinds.followers(resource):
+            self._remove_translation(kind, role, resource, key, uid)
+        self._declared.object_changed(resource, key)
+        self._clear_undecodable(resource, key)
+
+    def _remove_translation(self, kind: Kind, role: Role, resource: str, key: Named, uid: str) -> None:
+        removed_item = None
+        related_key = None
+        match role:
+            case Role.ITEM:
+                removed_item = self._state.items.get(uid)
+                self._state.remove_item(uid)
+            case Role.CANDIDATE:
+                self._state.remove_candidate(uid)
+            case Role.RELATED:
+                related_key = (kind.name, resource, *key)
+                self._related.remove(related_key)
+        self._publisher.publish(before=removed_item, related=related_key)
+        self._declared.member_changed(before=removed_item, after=None)
+
+    # --- undecodable objects --------------------------------------------------------------------------------------
+
+    def _put_undecodable(self, resource: str, observed: Undecodable, key: Named, *, is_new: bool) -> None:
+        outcome = None
+        if observed.remains:
+            outcome = self._put_stand_in(observed.remains, key)
+        if outcome is None:
+            outcome = "ignoring it" if is_new else "keeping its last good version"
+
+        # Warn once, not on every heartbeat.
+        undecodable_keys = self._views[resource].undecodable_keys
+        if key not in undecodable_keys:
+            undecodable_keys.add(key)
+            self._warn(resource, observed, outcome)
+
+    def _put_stand_in(self, remains: Remains, key: Named) -> str | None:
+        """Keep an undecodable object's capacity from being given out. Return the outcome for the log, if any."""
+        readable_part = remains.resource
+        resource = readable_part.kind
+        for kind, role in self._kinds.followers(resource):
+            stand_in = kind.decoding.stand_in(remains, self._translate(kind, role, readable_part))
+            if stand_in is Hides.OBJECTS:
+                # Nothing can stand in, because the object may use any capacity. An example is a claim whose allocation
+                # is unreadable.
+                self._start_hiding(resource, key)
+                return "what depends on its kind waits until it is fixed or deleted"
+            if stand_in is not None:
+                self._store_translation(stand_in, resource)
+                self._stop_hiding(resource, key)
+                return "counting what it may hold"
+        return None
+
+    def _clear_undecodable(self, resource: str, key: Named) -> None:
+        """Note that an object is no longer undecodable. This may wake waiting items, so change the state first."""
+        undecodable_keys = self._views[resource].undecodable_keys
+        if key in undecodable_keys:
+            undecodable_keys.remove(key)
+            self._stop_hiding(resource, key)
+
+    def _start_hiding(self, resource: str, key: Named) -> None:
+        """Note an object that may use any capacity. While there is one, its resource counts as absent."""
+        hiding_keys = self._views[resource].hiding_keys
+        if key not in hiding_keys:
+            hiding_keys.add(key)
+            self.publish_absence(resource)
+
+    def _stop_hiding(self, resource: str, key: Named) -> None:
+        hiding_keys = self._views[resource].hiding_keys
+        if key in hiding_keys:
+            hiding_keys.remove(key)
+            self.publish_absence(resource)
+
+    def publish_absence(self, resource: str) -> None:
+        """Tell the state, and so the plugins, whether the objects of a resource are known."""
+        view = self._views[resource]
+        absence = Absence.UNDECODABLE if view.hiding_keys else view.absent
+        for kind, _role in self._kinds.followers(resource):
+            mark_absence(self._state, kind.name, resource, absence, view.older)
+        self._declared.absence_changed(resource)
+        self._publisher.flush_events()
+
+    def _warn(self, resource: str, observed: Resource | Undecodable, outcome: str) -> None:
+        fault = observed.fault if isinstance(observed, Undecodable) else ""
+        self._log.warning(f"object can't be decoded; {outcome}", kind=resource, reason=fault)
+
+
+def _is_only_running(item: Item) -> bool:
+    """Whether an item uses capacity, has no group, and is neither terminating nor being resized."""
+    return item.holds_capacity and not item.group and not item.terminating and item.resizing_from is None

@@ -1,0 +1,172 @@
+"""Keeps one `Group` in the state for each run of a declared gang, for `DeclaredGroups`.
+
+Several runs can share one gang name, such as two Jobs of a CronJob. `groups.model.runs` decides which Pods form a run.
+Each run is a group of its own, which exists while it has a member:
+
+- The group's UID is derived from the run's *founder*, the workload that started the run. The UID never changes.
+- The latest run has the gang's name. When a newer run appears, the earlier one is renamed, and so is the `group` of its
+  members in the state.
+- If a PodGroup of the Workload API has the gang's name, no group is derived, and all members belong to that PodGroup.
+"""
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from berth_server.groups.model.declared import (
+    declared_group,
+    earlier_run_name,
+    run_uid,
+    stored_key,
+    stored_minimum,
+    uid_of,
+)
+from berth_server.groups.model.runs import GangRun, by_founder, runs_of
+from berth_server.objects.gang_owners import WorkloadStart
+from berth_server.objects.group import POD_GROUP, Group
+from berth_server.placement.context.gang_members import GangMembers
+from berth_server.placement.context.updates import UpdatePublisher
+from berth_server.state.cluster import ClusterState
+
+_Runs = Mapping[WorkloadStart, GangRun]
+"""The runs of a gang by their founders, the oldest run first."""
+
+
+class RunGroups:
+    """Derives and stores the groups of one gang. To update them, call `find_runs` and then `store_groups`."""
+
+    def __init__(
+        self, state: ClusterState, publisher: UpdatePublisher, namespace: str, gang: str, members: GangMembers
+    ) -> None:
+        self._state = state
+        self._publisher = publisher
+        self._namespace = namespace
+        self._gang = gang
+        self._members = members
+
+    def find_runs(self) -> None:
+        """Divide the members into runs, and store those in `GangMembers.runs`."""
+        members = self._members
+        members.runs = by_founder(self._divide_members(), members.runs)
+
+    def _divide_members(self) -> list[GangRun]:
+        members = self._members
+        sample = members.take_sample()
+        if not sample or _is_of_workload_api(self._group_named(self._gang)):
+            return []
+
+        minimum = stored_minimum(self._state.related, self._namespace, self._gang, sample)
+        topology_key = stored_key(self._state.related, self._namespace, self._gang, sample)
+        return runs_of(
+            self._state,
+            self._namespace,
+            self._gang,
+            sample,
+            minimum,
+            live_pods=members.live_count_by_owner,
+            placed=members.placed_uids_by_owner,
+            key=topology_key,
+        )
+
+    def store_groups(self, previous_runs: _Runs, *, only_changed: bool) -> None:
+        """Make the state's groups match the runs. With `only_changed`, do not rebuild the group of an unchanged run."""
+        runs = self._members.runs
+        group_names = self._name_runs()
+
+        # Groups are removed first, so that the gang's name is free by the time that the latest run takes it.
+        vanished_founders = previous_runs.keys() - group_names.keys()
+        for founder in sorted(vanished_founders):
+            self._remove_group(self._uid_of_run(founder))
+        for founder, name in group_names.items():
+            self._rename_group(self._uid_of_run(founder), name)
+        self._move_members(group_names)
+
+        for founder, run in runs.items():
+            stored = self._group_named(group_names[founder])
+            if _is_of_workload_api(stored):
+                continue
+            if stored is not None and only_changed and run == previous_runs.get(founder):
+                continue
+            self._put_group(founder, run, group_names[founder], stored)
+
+    def _name_runs(self) -> dict[WorkloadStart, str]:
+        """Return the name of each run's group, by the run's founder."""
+        founders = list(self._members.runs)
+        names = {founder: earlier_run_name(self._gang, founder) for founder in founders}
+        if founders:
+            latest_founder = founders[-1]
+            names[latest_founder] = self._gang
+        return names
+
+    def _remove_group(self, uid: str) -> None:
+        if self._state.groups.get(uid) is not None:
+            self._state.remove_group(uid)
+            self._publisher.publish(group=uid)
+
+    def _rename_group(self, uid: str, name: str) -> None:
+        """Rename a group, which keeps its holds and conditions. If another group has the name, remove this one."""
+        group = self._state.groups.get(uid)
+        if group is None or group.name == name:
+            return
+        if self._group_named(name):
+            self._state.remove_group(uid)
+        else:
+            self._state.put_group(replace(group, name=name))
+        self._publisher.publish(group=uid)
+
+    def _move_members(self, group_names: Mapping[WorkloadStart, str]) -> None:
+        """Put each member into the group of its run. A member without a run has the gang's name."""
+        members = self._members
+        old_names = members.group_name_by_owner
+        new_names = {}
+        for founder, run in members.runs.items():
+            for owner in run.owners:
+                new_names[owner] = group_names[founder]
+        members.group_name_by_owner = new_names
+
+        for owner, uids in members.uids_by_owner.items():
+            new_name = new_names.get(owner, self._gang)
+            if new_name == old_names.get(owner, self._gang):
+                continue
+            for uid in sorted(uids):
+                before = self._state.items[uid]
+                self._state.put_item(replace(before, group=new_name))
+                self._publisher.publish(before, self._state.items[uid])
+
+    def _put_group(self, founder: WorkloadStart, run: GangRun, name: str, stored: Group | None) -> None:
+        """Build the group of a run, and store it if it differs from the `stored` one, whose conditions it keeps."""
+        group_without_uid = declared_group(self._state.related, self._namespace, name, run)
+        group = replace(group_without_uid, uid=self._uid_of_run(founder))
+        if group == stored:
+            return
+        conditions = b"" if stored is None else stored.conditions
+        self._state.put_group(replace(group, conditions=conditions))
+        self._publisher.publish(group=group.uid)
+
+    def current_uid(self, name: str, uid: str) -> str:
+        """Return the UID of the run that has had this name and UID on any replica, or "" if there is no such run."""
+        aliases = self._members.aliases
+        if uid in aliases and self._state.groups.get(aliases[uid]):
+            return aliases[uid]
+
+        # Another replica may have seen the workloads of a run in another order, and so have chosen another founder.
+        for founder, run in self._members.runs.items():
+            possible_founders = (founder, *run.starts)
+            if any(uid == self._uid_of_run(start) for start in possible_founders):
+                return self._uid_of_run(founder)
+
+        # Callers may also have a UID from an earlier release of Berth, which was derived from the name alone.
+        group = self._group_named(name)
+        if group and group.source and uid == uid_of(self._namespace, name):
+            return group.uid
+        return ""
+
+    def _uid_of_run(self, founder: WorkloadStart) -> str:
+        return run_uid(self._namespace, self._gang, founder)
+
+    def _group_named(self, name: str) -> Group | None:
+        return self._state.groups.named(POD_GROUP, self._namespace, name)
+
+
+def _is_of_workload_api(group: Group | None) -> bool:
+    """Whether the group is a real PodGroup of Kubernetes. Only a group that Berth has derived has a `source`."""
+    return group is not None and not group.source
