@@ -107,7 +107,7 @@ async def calls_in_each_step(harness, work, slow, monkeypatch):
         pytest.param(None, list_pending, "api.paging.ListQuery.selects", id="active keys"),
         pytest.param(drive, list_pending, "api.paging.ListQuery.selects", id="unschedulable keys"),
         pytest.param(drive, explain_pending, "inspection.explain.pending._is_pending", id="finding pending Pods"),
-        pytest.param(None, server_info, "placement.cycle.rivals.Sharing.add", id="counting Pods"),
+        pytest.param(None, server_info, "placement.cycle.sharing.Sharing.add", id="counting Pods"),
         pytest.param(drive, dump, "queue.pending.PendingQueue.row", id="the queue in a dump"),
     ],
 )

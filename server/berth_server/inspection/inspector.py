@@ -47,7 +47,7 @@ from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import format_time, instant, micros
 from berth_server.placement.cycle.descriptions import reservation_info
-from berth_server.placement.cycle.rivals import Sharing
+from berth_server.placement.cycle.sharing import Sharing
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.previewer import Previewer

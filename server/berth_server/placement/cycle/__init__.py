@@ -15,7 +15,8 @@ What can hold back an item that fits:
 
 - `left_to_callers`: the item is labelled for a controller to place.
 - `quota`: the caller already holds too much.
-- `rivals`: another scheduler may be binding to the same capacity.
+- `rivals`: another scheduler may be binding to the same capacity. `rival_table` stores its pending items, and
+  `sharing` counts the candidates that both schedulers use.
 - `warm_ups`: its device selectors take long to evaluate. `shared_indexes` does the common work in advance.
 
 Checking a reservation again, at a renewal or a bind:

@@ -24,8 +24,9 @@ from berth_server.placement.context.reader import Reader
 
 FORBIDDEN: Final = "Forbidden"
 EXCEEDED_QUOTA: Final = "ExceededQuota"
+_Amount = int | Fraction
 _Limit = tuple[str, str]
-"""A quota, and one key of its `spec.hard`."""
+"""A quota, and one key of its `spec.hard`, such as ("team-a/compute", "requests.cpu")."""
 
 
 class Admission:
@@ -36,43 +37,45 @@ class Admission:
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
-        self._used: dict[_Limit, int | Fraction] = {}
-        """The usage of each limit that has been needed so far, including what this request has charged and released."""
-        self._requests: dict[str, Counter[str]] = {}
-        """Namespace -> the total requests of its Pods when first needed.
-
-        It is the usage of a quota without a status.
-        """
-        self._estimated: dict[_Limit, int | Fraction] = {}
-        """For each limit: by how much `release` may have lowered the usage too far."""
+        self._usage_by_limit: dict[_Limit, _Amount] = {}
+        """Filled on first use. It includes what this request has charged and released."""
+        self._requests_by_namespace: dict[str, Counter[str]] = {}
+        """The total requests of a namespace's Pods, summed on first use. A quota without a status has this usage."""
+        self._uncertainty_by_limit: dict[_Limit, _Amount] = {}
+        """By how much the estimates of `release` may have lowered the usage too far."""
         self.is_in_doubt = False
         """Whether an estimate of `release` may have decided a check."""
 
     def refusal(self, items: Iterable[Item], others: Sequence[Admitted] = ()) -> Verdict | None:
         """Return why the API server would refuse one of the objects if all were created, or None if it would not."""
         # Only an item from a manifest has an admission. The others exist already.
-        new = [item for item in items if item.admitted is not None]
-        for admitted in (*others, *(item.admitted for item in new)):
-            if admitted is not None and admitted.refusal:
-                return Verdict(VerdictCode.REFUSED, FORBIDDEN, f"the API server would refuse it: {admitted.refusal}")
-        charges: dict[_Limit, Charge] = {}
-        asked: dict[_Limit, int | Fraction] = {}
-        for charge in _charges(new, others):
-            charges.setdefault(_limit(charge), charge)
-            asked[_limit(charge)] = asked.get(_limit(charge), 0) + charge.amount
-        for charge in charges.values():
-            total = self._usage(charge) + asked[_limit(charge)]
-            estimated = self._estimated.get(_limit(charge))
-            # If `release` has freed too much, the real total is higher by up to `estimated`.
-            self.is_in_doubt |= estimated is not None and total + estimated > charge.hard
+        new_items = [item for item in items if item.admitted is not None]
+        return _first_own_refusal(new_items, others) or self._quota_refusal(new_items, others)
+
+    def _quota_refusal(self, new_items: Sequence[Item], others: Sequence[Admitted]) -> Verdict | None:
+        for charge in _sum_by_limit(_charges_of_all(new_items, others)):
+            total = self._usage(charge) + charge.amount
+
+            uncertainty = self._uncertainty_by_limit.get(_limit_of(charge))
+            if uncertainty is not None and total + uncertainty > charge.hard:
+                self.is_in_doubt = True
+
             if total > charge.hard:
-                return self._exceeded(charge, asked[_limit(charge)])
+                return self._exceeded_verdict(charge)
         return None
+
+    def _exceeded_verdict(self, charge: Charge) -> Verdict:
+        free_amount = floor(max(charge.hard - self._usage(charge), 0))
+        needs = needed(charge.kind, charge.resource, ceil(charge.amount))
+        hard = needed(charge.kind, charge.resource, ceil(charge.hard))
+        free = rounded(charge.kind, charge.resource, free_amount)
+        message = f"ResourceQuota {charge.quota} would refuse it: {charge.limit}: needs {needs}, {free} of {hard} free"
+        return Verdict(VerdictCode.REFUSED, EXCEEDED_QUOTA, message)
 
     def charge(self, items: Iterable[Item], others: Sequence[Admitted] = ()) -> None:
         """Count the objects as created."""
-        for charge in _charges(items, others):
-            self._used[_limit(charge)] = self._usage(charge) + charge.amount
+        for charge in _charges_of_all(items, others):
+            self._usage_by_limit[_limit_of(charge)] = self._usage(charge) + charge.amount
 
     def release(self, old: Item, successors: Sequence[Item], *, is_exact: bool = False) -> None:
         """Take an item of the cluster out of the quotas that cover its successors. Call it before it is removed.
@@ -80,51 +83,65 @@ class Admission:
         The successors are the manifests that replace `old`. The state has only the requests of an item, so its limits
         and devices are estimated from those of a successor. Set `is_exact` if the successor has the same template.
         """
-        # For each limit: a successor, and that successor's charge against the limit.
-        covering = {_limit(charge): (new, charge) for new in successors for charge in _charges([new], ())}
-        for limit, (new, charge) in covering.items():
-            amount = _share(old, new, charge)
-            if _is_estimated(charge) and not is_exact:
-                requested = dict(old.requests).get(charge.resource, 0)
-                self._estimated[limit] = self._estimated.get(limit, 0) + amount - requested
-            self._used[limit] = max(self._usage(charge) - amount, 0)
+        # Each limit is released once, even if several successors count against it.
+        example_by_limit: dict[_Limit, tuple[Item, Charge]] = {}
+        for successor in successors:
+            for charge in _charges_of_item(successor):
+                example_by_limit[_limit_of(charge)] = successor, charge
+
+        for limit, (successor, charge) in example_by_limit.items():
+            freed = _amount_of_old_item(old, successor, charge)
+            if _needs_estimate(charge) and not is_exact:
+                uncertainty = freed - _request_of(old, charge.resource)
+                self._uncertainty_by_limit[limit] = self._uncertainty_by_limit.get(limit, 0) + uncertainty
+            self._usage_by_limit[limit] = max(self._usage(charge) - freed, 0)
 
     def of_copy(self, old: Item, successor: Item) -> Admitted:
         """Return the admission of a copy of the cluster's item `old`. Its charges equal what `release` frees."""
-        charges = (replace(charge, amount=_share(old, successor, charge)) for charge in _charges([successor], ()))
-        return Admitted(manifest=b"", charges=tuple(charge for charge in charges if charge.amount))
+        charges = []
+        for charge in _charges_of_item(successor):
+            amount = _amount_of_old_item(old, successor, charge)
+            if amount:
+                charges.append(replace(charge, amount=amount))
+        return Admitted(manifest=b"", charges=tuple(charges))
 
     def checkpoint(self) -> Callable[[], None]:
         """Return a function that resets the usage to what it is now."""
-        saved = dict(self._used), dict(self._requests), dict(self._estimated)
+        usage = dict(self._usage_by_limit)
+        requests = dict(self._requests_by_namespace)
+        uncertainty = dict(self._uncertainty_by_limit)
 
         def reset() -> None:
-            self._used, self._requests, self._estimated = deepcopy(saved)
+            self._usage_by_limit = dict(usage)
+            self._requests_by_namespace = deepcopy(requests)
+            self._uncertainty_by_limit = dict(uncertainty)
 
         return reset
 
-    def _exceeded(self, charge: Charge, asked: int | Fraction) -> Verdict:
-        free = floor(max(charge.hard - self._usage(charge), 0))
-        needs, hard = (needed(charge.kind, charge.resource, ceil(amount)) for amount in (asked, charge.hard))
-        amounts = f"needs {needs}, {rounded(charge.kind, charge.resource, free)} of {hard} free"
-        message = f"ResourceQuota {charge.quota} would refuse it: {charge.limit}: {amounts}"
-        return Verdict(VerdictCode.REFUSED, EXCEEDED_QUOTA, message)
+    def _usage(self, charge: Charge) -> _Amount:
+        """Return how much is used of the limit that `charge` counts against."""
+        limit = _limit_of(charge)
+        if limit not in self._usage_by_limit:
+            self._usage_by_limit[limit] = self._usage_in_cluster(charge)
+        return self._usage_by_limit[limit]
 
-    def _usage(self, charge: Charge) -> int | Fraction:
-        if _limit(charge) not in self._used:
-            # `used` is the usage in the quota's status, or None if it has none.
-            self._used[_limit(charge)] = self._requested(charge) if charge.used is None else charge.used
-        return self._used[_limit(charge)]
+    def _usage_in_cluster(self, charge: Charge) -> _Amount:
+        if charge.used is not None:
+            return charge.used  # from the quota's status
+        namespace, _, _quota_name = charge.quota.partition("/")
+        if namespace not in self._requests_by_namespace:
+            self._requests_by_namespace[namespace] = self._sum_pod_requests(namespace)
+        return self._requests_by_namespace[namespace][charge.resource]
 
-    def _requested(self, charge: Charge) -> int:
-        """Sum the requests of the namespace's Pods, which are the items whose pool has no namespace."""
-        namespace, _, _ = charge.quota.partition("/")  # the quota is given as `namespace/name`
-        if namespace not in self._requests:
-            total = self._requests[namespace] = Counter()
-            for item in self._reader.state.items.values():
-                if item.namespace == namespace and not item.pool.namespace and item.stage is not Stage.TERMINAL:
-                    total.update(dict(item.requests))
-        return self._requests[namespace][charge.resource]
+    def _sum_pod_requests(self, namespace: str) -> Counter[str]:
+        total: Counter[str] = Counter()
+        for item in self._reader.state.items.values():
+            if item.namespace != namespace:
+                continue
+            is_pod = not item.pool.namespace  # a Run's pool belongs to a namespace, and the pool of Nodes does not
+            if is_pod and item.stage is not Stage.TERMINAL:
+                total.update(dict(item.requests))
+        return total
 
 
 def refusal_message(title: str, verdict: Verdict) -> str:
@@ -132,41 +149,72 @@ def refusal_message(title: str, verdict: Verdict) -> str:
     return f"{title}: {verdict.message}."
 
 
-def _charges(items: Iterable[Item], others: Sequence[Admitted]) -> Iterator[Charge]:
-    """Yield the charges of all objects. A claim that a group shares is not charged to its members."""
+def _first_own_refusal(items: Sequence[Item], others: Sequence[Admitted]) -> Verdict | None:
+    """Return the verdict on the first object that the API server would refuse even if it were created alone."""
+    of_items = [item.admitted for item in items if item.admitted is not None]
+    for admitted in (*others, *of_items):
+        if admitted.refusal:
+            return Verdict(VerdictCode.REFUSED, FORBIDDEN, f"the API server would refuse it: {admitted.refusal}")
+    return None
+
+
+def _charges_of_all(items: Iterable[Item], others: Sequence[Admitted]) -> Iterator[Charge]:
     for admitted in others:
         yield from admitted.charges
-    # The copies of a member share their admission, so each of its charges is visited once.
-    copies: dict[tuple[int, int], list[Item]] = {}
+
+    # The 1,000 copies of a member share their admission. So multiply its charges, and do not visit each copy.
+    copies_by_admission: dict[tuple[int, int], list[Item]] = {}
     for item in items:
-        copies.setdefault((id(item.admitted), id(item.draft_group)), []).append(item)
-    for alike in copies.values():
-        item = alike[0]
-        # `draft_group` is the PodGroup of a member that is given as a manifest, if that group has claims.
-        shared = () if item.draft_group is None else [entry.name for entry in item.draft_group.claims]
-        if item.admitted is None:
-            continue
-        for charge in item.admitted.charges:
-            if charge.entry not in shared:  # `entry` names the claim that is charged, or is ""
-                yield replace(charge, amount=charge.amount * len(alike)) if len(alike) > 1 else charge
+        copies_by_admission.setdefault((id(item.admitted), id(item.draft_group)), []).append(item)
+    for copies in copies_by_admission.values():
+        for charge in _charges_of_item(copies[0]):
+            yield charge if len(copies) == 1 else replace(charge, amount=charge.amount * len(copies))
 
 
-def _is_estimated(charge: Charge) -> bool:
-    """Whether a charge is for a claim or for `limits`, which the state does not keep for the cluster's items."""
-    return bool(charge.entry) or charge.limit.startswith("limits.")
+def _charges_of_item(item: Item) -> list[Charge]:
+    """Return an item's charges. A claim that the item's group shares is not charged to each member."""
+    if item.admitted is None:
+        return []
+    group = item.draft_group  # the PodGroup of a member that is given as a manifest, if that group has claims
+    shared_claims = [] if group is None else [claim.name for claim in group.claims]
+    return [charge for charge in item.admitted.charges if charge.entry not in shared_claims]
 
 
-def _share(old: Item, new: Item, charge: Charge) -> int | Fraction:
-    """Return what the cluster's item `old` counts against the limit of `charge`, a charge of its successor `new`.
+def _sum_by_limit(charges: Iterable[Charge]) -> list[Charge]:
+    """Return one charge for each limit, with the sum of the amounts."""
+    first_charges: dict[_Limit, Charge] = {}
+    sums: dict[_Limit, _Amount] = {}
+    for charge in charges:
+        limit = _limit_of(charge)
+        first_charges.setdefault(limit, charge)
+        sums[limit] = sums.get(limit, 0) + charge.amount
+    return [replace(charge, amount=sums[limit]) for limit, charge in first_charges.items()]
 
-    An estimate keeps the successor's ratio. If `new` requests 2 cpu with a limit of 4, and `old` requests 1 cpu, then
-    `old` is taken to have a limit of 2.
+
+def _amount_of_old_item(old: Item, successor: Item, charge: Charge) -> _Amount:
+    """Return what the cluster's item `old` counts against the limit of `charge`, which is a charge of its successor.
+
+    An estimate keeps the successor's ratio. If the successor requests 2 cpu with a limit of 4, and `old` requests
+    1 cpu, then `old` is taken to have a limit of 2.
     """
-    requested, of_new = (dict(item.requests).get(charge.resource, 0) for item in (old, new))
-    if not _is_estimated(charge):
-        return requested
-    return charge.amount * Fraction(requested, of_new) if requested and of_new else charge.amount
+    old_request = _request_of(old, charge.resource)
+    if not _needs_estimate(charge):
+        return old_request
+    new_request = _request_of(successor, charge.resource)
+    if old_request and new_request:
+        return charge.amount * Fraction(old_request, new_request)
+    return charge.amount
 
 
-def _limit(charge: Charge) -> _Limit:
+def _needs_estimate(charge: Charge) -> bool:
+    """Whether a charge is for a claim or for `limits`, which the state does not keep for the cluster's items."""
+    is_for_claim = bool(charge.entry)
+    return is_for_claim or charge.limit.startswith("limits.")
+
+
+def _request_of(item: Item, resource: str) -> int:
+    return dict(item.requests).get(resource, 0)
+
+
+def _limit_of(charge: Charge) -> _Limit:
     return charge.quota, charge.limit

@@ -19,10 +19,11 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
 from berth_server.kinds.pod.preemption import preemption_caveats
 from berth_server.placement.cycle.nearest_miss import with_nearest_miss
+from berth_server.placement.cycle.rows import FEASIBLE, code_of_reason, plugin_and_reason
 from berth_server.state.view import Rows
 
 EMPTY_DIAGNOSIS = Diagnosis(considered=0, feasible=0, reasons=(), message="")
-_MAX_ERROR = 600
+_MAX_MISTAKE_LENGTH = 600
 """The most characters of a mistake in the item's own request that the message quotes."""
 
 
@@ -32,34 +33,31 @@ def diagnose(cycle: Cycle, codes: Codes, summary: Diagnosis, kind: Kind, now: in
     If `now` (wall microseconds) is given, a nearest miss also says how many candidates come equally close, or how old a
     stale heartbeat is.
     """
-    caveats = tuple(kind.eligibility.caveats(cycle.item, cycle.view, cycle.profile))
-    if cycle.item.admitted is not None:  # the item comes from a manifest, whose admission was only predicted
-        caveats += cycle.item.admitted.caveats
-    if not summary.feasible and cycle.profile.preempts:
-        reasons = [counted.reason for counted in summary.reasons]
-        caveats += preemption_caveats(cycle.item, cycle.view, reasons)
-    misses = _nearest_misses(cycle, np.arange(len(codes)), codes, summary, kind, now)
-    return replace(summary, reasons=misses, caveats=caveats)
+    caveats = _caveats(cycle, summary, kind)
+    all_rows = np.arange(len(codes))
+    reasons = _with_nearest_misses(cycle, all_rows, codes, summary, kind, now)
+    return replace(summary, reasons=reasons, caveats=caveats)
 
 
 def diagnose_rows(cycle: Cycle, rows: Rows, codes: Codes, kind: Kind) -> Diagnosis:
     """Count the rejections of `rows`, with their nearest misses. `codes` has one entry for each row."""
     summary = summarize(cycle, np.bincount(codes).tolist(), kind)
-    return replace(summary, reasons=_nearest_misses(cycle, rows, codes, summary, kind, None))
+    return replace(summary, reasons=_with_nearest_misses(cycle, rows, codes, summary, kind, now=None))
 
 
 def summarize(cycle: Cycle, counts: Sequence[int], kind: Kind) -> Diagnosis:
     """Return a diagnosis without nearest misses. `counts[code]` is the number of rows with that code."""
-    # `profile.reasons` has the (plugin, reason) of each code. It begins with code 1, because 0 means feasible.
-    reasons = [ReasonCount(*cycle.profile.reasons[code - 1], counts[code]) for code in _ranked(counts)]
-    diagnosis = _diagnosis(sum(counts), reasons, kind)
-    if not diagnosis.message:
-        return diagnosis  # a candidate is feasible
-    # Some reasons stand for a mistake in the item's own request. Quote the first such mistake.
-    for counted in reasons:
-        if counted.reason in kind.messages.errors and (error := _error(cycle, counted)):
-            return replace(diagnosis, message=f"{diagnosis.message}; {error[:_MAX_ERROR]}")
-    return diagnosis
+    reasons = _count_reasons(cycle, counts)
+    considered = sum(counts)
+    feasible = considered - sum(counted.count for counted in reasons)
+    if feasible:
+        return Diagnosis(considered, feasible, reasons, message="")
+
+    message = _status_message(considered, reasons, kind)
+    mistake = _first_mistake_in_request(cycle, reasons, kind)
+    if mistake:
+        message += f"; {mistake[:_MAX_MISTAKE_LENGTH]}"
+    return Diagnosis(considered, feasible, reasons, message)
 
 
 def invalid_spec_diagnosis(reason: str, detail: str) -> Diagnosis:
@@ -68,36 +66,63 @@ def invalid_spec_diagnosis(reason: str, detail: str) -> Diagnosis:
     return Diagnosis(considered=0, feasible=0, reasons=(counted,), message=reason)
 
 
-def _nearest_misses(
+def _caveats(cycle: Cycle, summary: Diagnosis, kind: Kind) -> tuple[str, ...]:
+    """Describe what Berth has not evaluated for the item."""
+    caveats = tuple(kind.eligibility.caveats(cycle.item, cycle.view, cycle.profile))
+    if cycle.item.admitted is not None:  # the item comes from a manifest, whose admission was only predicted
+        caveats += cycle.item.admitted.caveats
+    if not summary.feasible and cycle.profile.preempts:
+        reasons = [counted.reason for counted in summary.reasons]
+        caveats += preemption_caveats(cycle.item, cycle.view, reasons)
+    return caveats
+
+
+def _with_nearest_misses(
     cycle: Cycle, rows: Rows, codes: Codes, summary: Diagnosis, kind: Kind, now: int | None
 ) -> tuple[ReasonCount, ...]:
-    ranked = (_code_of(cycle, counted) for counted in summary.reasons)
-    return tuple(with_nearest_miss(kind, cycle, rows[codes == code], code, now) for code in ranked)
+    """Return the reasons of the summary, each with its nearest miss. `codes` has one entry for each of the `rows`."""
+    reasons = []
+    for counted in summary.reasons:
+        code = code_of_reason(cycle, counted.plugin, counted.reason)
+        rejected_rows = rows[codes == code]
+        reasons.append(with_nearest_miss(kind, cycle, rejected_rows, code, now))
+    return tuple(reasons)
 
 
-def _error(cycle: Cycle, counted: ReasonCount) -> str:
-    """Return the text of the mistake in the item's request that has caused these rejections, or ""."""
-    code = _code_of(cycle, counted)
-    rows = np.flatnonzero(cycle.filter() == code)
-    nearest = cycle.nearest(rows, code) if len(rows) else None
-    return "" if nearest is None else nearest.error
+def _count_reasons(cycle: Cycle, counts: Sequence[int]) -> tuple[ReasonCount, ...]:
+    """Return the reasons that occur: the most frequent first, then in the order of the filters."""
+    reasons = []
+    for code, count in enumerate(counts):
+        if code != FEASIBLE and count:
+            plugin, reason = plugin_and_reason(cycle, code)
+            reasons.append(ReasonCount(plugin, reason, count))
+    reasons.sort(key=lambda counted: -counted.count)
+    return tuple(reasons)
 
 
-def _code_of(cycle: Cycle, counted: ReasonCount) -> int:
-    """Return the code of a reason. Codes begin at 1."""
-    return cycle.profile.reasons.index((counted.plugin, counted.reason)) + 1
+def _status_message(considered: int, reasons: Sequence[ReasonCount], kind: Kind) -> str:
+    """Return a message like `0/12 runtime pods: 7 InsufficientCapacity, 5 StaleHeartbeat`."""
+    messages = kind.messages
+    clauses = []
+    for counted in reasons:
+        phrase = messages.phrases.get(counted.reason, counted.reason)
+        clauses.append(f"{counted.count} {phrase}")
+    # An empty pool has no rejections, and the kind has a word for that.
+    causes = ", ".join(clauses) if clauses else messages.none
+    return f"0/{considered} {messages.candidates}: {causes}"
 
 
-def _ranked(counts: Sequence[int]) -> list[int]:
-    """Return the rejection codes that occur: the most frequent first, then in the order of the filters."""
-    return sorted((code for code, count in enumerate(counts) if code and count), key=lambda code: -counts[code])
-
-
-def _diagnosis(considered: int, reasons: Sequence[ReasonCount], kind: Kind) -> Diagnosis:
-    """Build a diagnosis with a message like `0/12 runtime pods: 7 InsufficientCapacity, 5 StaleHeartbeat`."""
-    if feasible := considered - sum(reason.count for reason in reasons):
-        return Diagnosis(considered, feasible, tuple(reasons), "")
-    words = kind.messages
-    listed = ", ".join(f"{reason.count} {words.phrases.get(reason.reason, reason.reason)}" for reason in reasons)
-    causes = listed or words.none  # an empty pool has no rejections, and the kind has a word for that
-    return Diagnosis(considered, 0, tuple(reasons), f"0/{considered} {words.candidates}: {causes}")
+def _first_mistake_in_request(cycle: Cycle, reasons: Sequence[ReasonCount], kind: Kind) -> str | None:
+    """Return the text of the first mistake in the item's own request that has caused rejections, if there is one."""
+    reasons_for_mistakes = kind.messages.errors
+    for counted in reasons:
+        if counted.reason not in reasons_for_mistakes:
+            continue
+        code = code_of_reason(cycle, counted.plugin, counted.reason)
+        rejected_rows = np.flatnonzero(cycle.filter() == code)
+        if len(rejected_rows) == 0:
+            continue
+        nearest = cycle.nearest(rejected_rows, code)
+        if nearest is not None and nearest.error:
+            return nearest.error
+    return None

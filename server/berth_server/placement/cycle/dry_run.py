@@ -10,11 +10,12 @@ from typing import Final
 from berth_server.api import results
 from berth_server.api.verdict import Verdict
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.eligibility import Settled
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.placement.cycle.rows import best_rows, candidate_at
+from berth_server.placement.cycle.rows import NO_ROW, best_rows, candidate_at
 from berth_server.state.reservations import Reservations
 
 BEST_ROWS: Final = 3
@@ -30,27 +31,33 @@ def dry_run(
     stale heartbeat.
     """
     cycle = evaluation.cycle
-    item = evaluation.item
-    kind = evaluation.kind
     verdict = evaluation.verdict()
-    # `settled` objects to an item that needs no candidate or cannot get one, and `delayed` to one in its retry delay.
-    ineligibility = kind.eligibility.settled(item) or kind.eligibility.delayed(
-        item, wall=reader.clock.wall(), monotonic=reader.clock.monotonic()
-    )
+    ineligibility = _ineligibility(reader, evaluation)
     if ineligibility is not None:
         return answered(reader, cycle, EMPTY_DIAGNOSIS, ineligibility, verdict)
-    held = reservations.of_item(item.uid)
-    row = evaluation.row  # the index of the chosen candidate, or -1
-    fits = row >= 0
+
+    held = reservations.of_item(evaluation.item.uid)
+    row = evaluation.row
     reservation = None if held is None else reservation_info(reader.clock, held)
-    group = item.group or ""
-    result: results.PlanOutcome = (
-        results.Fits(candidate_at(cycle, row), reservation, group)
-        if fits
-        else results.Unschedulable(reservation, group)
-    )
-    diagnosis = evaluation.diagnosis(None if fits else now)
-    return answered(reader, cycle, diagnosis, result, verdict, best_rows(cycle, evaluation.ranked, BEST_ROWS))
+    group = evaluation.item.group or ""
+
+    outcome: results.PlanOutcome
+    if row == NO_ROW:
+        outcome = results.Unschedulable(reservation, group)
+        diagnosis = evaluation.diagnosis(now)
+    else:
+        outcome = results.Fits(candidate_at(cycle, row), reservation, group)
+        diagnosis = evaluation.diagnosis()
+    best = best_rows(cycle, evaluation.ranked, BEST_ROWS)
+    return answered(reader, cycle, diagnosis, outcome, verdict, best)
+
+
+def _ineligibility(reader: Reader, evaluation: Evaluation) -> Settled | None:
+    """Return why the item needs no candidate, cannot get one, or is in its retry delay. Its group is no obstacle."""
+    eligibility = evaluation.kind.eligibility
+    if settled := eligibility.settled(evaluation.item):
+        return settled
+    return eligibility.delayed(evaluation.item, wall=reader.clock.wall(), monotonic=reader.clock.monotonic())
 
 
 def answered(

@@ -9,6 +9,7 @@ The verdict is the first of these that applies:
 A row is the index of a candidate in the item's pool. A code is the number of a rejection reason, or 0 for none.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
@@ -30,6 +31,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.cycle.diagnosis import diagnose, summarize
+from berth_server.placement.cycle.rows import FEASIBLE
 from berth_server.state.view import Rows
 
 ASSIGNED: Final = "Assigned"
@@ -89,10 +91,12 @@ class Evaluation:
         """Return the verdict if it does not depend on the candidates, or else None."""
         item = self.item
         reader = self._reader
-        if (settled := self.kind.eligibility.settled(item)) is not None:
+        settled = self.kind.eligibility.settled(item)
+        if settled is not None:
             return verdict_of_settled(item, settled)
         if item.admitted is not None:  # the item comes from a manifest, which the API server might refuse
-            return (self._admission or Admission(reader)).refusal([item])
+            admission = self._admission or Admission(reader)
+            return admission.refusal([item])
         if item.uid in reader.state.reserved:
             return Verdict(VerdictCode.PLACED, RESERVED, f"{item.title} has a reservation.")
         return None
@@ -142,21 +146,21 @@ class Evaluation:
     def ranked(self) -> Ranked:
         """The scores of the feasible rows."""
         if self._ranked is None:
-            self._ranked = ranking(self.cycle, np.flatnonzero(self.codes == 0))
+            feasible_rows = np.flatnonzero(self.codes == FEASIBLE)
+            self._ranked = ranking(self.cycle, feasible_rows)
         return self._ranked
 
     @property
     def row(self) -> int:
-        """The row of the candidate that the item would go to, or -1 if none is feasible."""
-        best = self.ranked.best() if self._engine is None else self._decided(self._engine).row
+        """The row of the candidate that the item would go to, or NO_ROW if none is feasible."""
+        best = self.ranked.best() if self._engine is None else self._choice_of(self._engine).row
         # `chosen` may override the scores, for example for the item's nominated Node.
         return chosen(self.cycle, best)
 
     def summary(self) -> Diagnosis:
         """Count the rejections, without the nearest misses that `diagnosis` adds."""
         if self._summary is None:
-            counts = np.bincount(self.codes).tolist() if self._engine is None else self._decided(self._engine).counts
-            self._summary = summarize(self.cycle, counts, self.kind)
+            self._summary = summarize(self.cycle, self._count_rows_by_code(), self.kind)
         return self._summary
 
     def diagnosis(self, now: int | None = None) -> Diagnosis:
@@ -166,7 +170,13 @@ class Evaluation:
         """
         return diagnose(self.cycle, self.codes, self.summary(), self.kind, now)
 
-    def _decided(self, engine: Engine) -> Choice:
+    def _count_rows_by_code(self) -> Sequence[int]:
+        if self._engine is not None:
+            return self._choice_of(self._engine).counts
+        counts: list[int] = np.bincount(self.codes).tolist()
+        return counts
+
+    def _choice_of(self, engine: Engine) -> Choice:
         if self._choice is None:
             self._choice = engine.decide(self.cycle)
         return self._choice

@@ -45,19 +45,35 @@ def why_left_to_caller(reader: Reader, subjects: Sequence[Item | Group], *, only
     whose caller waits in line. Unless `only_present`, a caller that is between two calls counts as waiting.
     """
     waiters = reader.waiters.present if only_present else reader.waiters
-    names = placers_of(subjects)
-    if not names or any(subject.uid in waiters for subject in subjects):
+    placers = placers_of(subjects)
+    if not placers:
         return None
-    # The members of a tree may have different values. Any will do, but prefer one that is not empty.
-    message = f"waits for {max(names) or 'a controller'} to place it (label {PLACED_BY})"
-    root = next((subject for subject in subjects if isinstance(subject, Group) and not subject.parent), None)
-    # A tree has another rank than FRESH if it has scheduled members, but fewer than its minimum.
-    if root is None or rank_of(reader.state, reader.kinds, root) is Rank.FRESH:
+    if any(subject.uid in waiters for subject in subjects):
+        return None
+
+    # The members of a tree may have different values. Any will do, and `max` prefers one that is not empty.
+    placer = max(placers) or "a controller"
+    message = f"waits for {placer} to place it (label {PLACED_BY})"
+
+    root = _root_of(subjects)
+    if root is None or not _is_partly_bound(reader, root):
         return Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(WAITING_FOR_CALLER,))
     count = headcount(reader.state, root)
     message += f", while {root.title} is bound in part ({count.there} of {count.minimum})"
     message += "; remove the label to let Berth place the rest"
     return Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(WAITING_FOR_CALLER, PARTLY_BOUND))
+
+
+def _root_of(subjects: Sequence[Item | Group]) -> Group | None:
+    for subject in subjects:
+        if isinstance(subject, Group) and not subject.parent:
+            return subject
+    return None
+
+
+def _is_partly_bound(reader: Reader, root: Group) -> bool:
+    """Whether a tree has scheduled members, but fewer than its minimum."""
+    return rank_of(reader.state, reader.kinds, root) is not Rank.FRESH
 
 
 def is_left_to_caller(wait: Wait | None) -> bool:
@@ -73,11 +89,17 @@ def left_alone(title: str, wait: Wait) -> CycleResult[Any]:
 
 def handed_to(context: ContextParts, waiter: Waiter, attempt_id: str, subject: Item | Group) -> CycleResult[Any]:
     """Wake the caller for whom an attempt has reserved, and return the attempt's result."""
-    of_item = context.reservations.of_item(subject.uid)
-    waiter.serve([of_item] if of_item else context.reservations.of_group(subject.uid))
-    context.attempts.record(attempt_id, CycleResult(Done.RESERVED, None))  # the next key of its class may fit too
-    # A tree may have members beyond those that were reserved, and no event would wake its key for them.
-    until = context.reader.clock.monotonic() + RESERVED_RETRY_SECONDS if isinstance(subject, Group) else None
+    own_reservation = context.reservations.of_item(subject.uid)
+    reserved = [own_reservation] if own_reservation else context.reservations.of_group(subject.uid)
+    waiter.serve(reserved)
+
+    # Record the success first, so that the queue knows that the next key of the same class may fit too.
+    context.attempts.record(attempt_id, CycleResult(Done.RESERVED, answer=None))
+
+    until = None
+    if isinstance(subject, Group):
+        # A tree may have members beyond those that were reserved, and no event would wake its key for them.
+        until = context.reader.clock.monotonic() + RESERVED_RETRY_SECONDS
     reason = WaitReason.RESERVED_FOR_OTHER
     return left_alone(subject.title, Wait(reason, "is reserved for its caller", until, reasons=(reason.value,)))
 

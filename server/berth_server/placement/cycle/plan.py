@@ -49,12 +49,13 @@ from berth_server.placement.cycle.left_to_callers import (
 )
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest
+from berth_server.placement.cycle.rows import NO_ROW
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservations import Reservation
 from berth_server.state.trial import Trial
 
 _Result = CycleResult[results.PlanResult]
-_OF_INELIGIBLE: Final[Mapping[IneligibleReason, Done | WaitReason]] = {
+_OUTCOME_OF_INELIGIBLE: Final[Mapping[IneligibleReason, Done | WaitReason]] = {
     IneligibleReason.TERMINAL: Done.SETTLED,
     IneligibleReason.TERMINATING: Done.SETTLED,
     IneligibleReason.NO_RUNTIME: Done.SETTLED,
@@ -77,6 +78,21 @@ class _Batch(NamedTuple):
     trial: Trial
     admission: Admission
 
+    def place_if_fits(self, item: Item, cycle: Cycle, plan: results.PlanResult) -> None:
+        """If the dry run `plan` has found a place for the item, let the later dry runs see the item there."""
+        if not isinstance(plan.result, results.Fits):
+            return
+        if plan.result.reservation is not None:
+            return  # a reserved item already uses capacity
+        if plan.verdict.is_negative:
+            return  # the filters accept the item, but a ResourceQuota, for example, would refuse it
+
+        candidate_uid = plan.result.candidate.uid
+        row = cycle.view.columns.row_of_uid[candidate_uid]
+        volumes_and_devices = cycle.reserve(row)  # this only chooses them
+        self.trial.place(item, candidate_uid, volumes_and_devices)
+        self.admission.charge([item])
+
 
 class Planner:
     """Implements Plan and PlanBatch. Each item is decided atomically."""
@@ -96,22 +112,42 @@ class Planner:
 
     async def plan(self, request: PlanRequest, batch: _Batch | None = None) -> results.PlanResult:
         """Choose a candidate and, unless this is a dry run, reserve it."""
-        reader = self._reader
         if request.dry_run:
             return await self._dry_run(request, batch)
         existing(request.item)  # raises for a manifest, which can only have a dry run
-        # A *warm-up* is slow work ahead of the cycle, such as evaluating device selectors. An attempt waits here only
-        # for the indexes that all items share. The warm-up of its own item would hold up the queue, so `WarmUps` limits
-        # that below, and may put the key back.
-        item = await reader.locate_for_cycle(request.item, request.read, indexes_only=bool(request.attempt_id))
+
+        # Slow work ahead of the cycle, such as evaluating device selectors, would hold up a driver's queue. So a driver
+        # waits here only for the indexes that all items share, and `_run_attempt` limits the rest of that work.
+        is_from_driver = bool(request.attempt_id)
+        item = await self._reader.locate_for_cycle(request.item, request.read, indexes_only=is_from_driver)
+
         with self._telemetry.tracer.span("scheduling_cycle", run_uid=item.uid) as trace:
-            # This is None for a caller. It raises if the attempt is over, or must give way to a higher priority.
+            # This raises if the attempt is over, or must give way to a higher priority.
             attempt = self._attempts.planning(request.attempt_id, item.uid, trace)
-            postponed = None if attempt is None else self._warm_ups.postponed(item.uid, item.namespace, [item])
-            result: _Result = postponed or self._cycle(item, request)
-            if attempt is not None and result.code is WaitReason.UNSCHEDULABLE:
-                result = await self._post_filtered(item, request, attempt, result)
+            if attempt is None:
+                result = self._cycle(item, request)
+            else:
+                result = await self._run_attempt(item, request, attempt)
             return self._attempts.record(request.attempt_id, result).unwrap()
+
+    async def _run_attempt(self, item: Item, request: PlanRequest, attempt: Attempt) -> _Result:
+        """Run the cycle for a driver: the warm-up comes before it, and PostFilter after it if nothing fits."""
+        if postponed := self._warm_ups.postponed(item.uid, item.namespace, [item]):
+            return postponed
+        result = self._cycle(item, request)
+        if result.code is WaitReason.UNSCHEDULABLE:
+            return await self._run_post_filter(item, request, attempt, result)
+        return result
+
+    async def _run_post_filter(self, item: Item, request: PlanRequest, attempt: Attempt, result: _Result) -> _Result:
+        """Run PostFilter after a cycle that has found no place, and add its outcome to the key's wait."""
+        wait = result.outcome
+        assert isinstance(wait, Wait)
+        pause = self._attempts.steps(attempt.id)
+        preempted = await self._post_filter.run(
+            PostFilterRequest(item, wait.message, request.owner, request.read.profile, pause)
+        )
+        return CycleResult(preempted.applied_to(wait), result.answer, decision_id=result.decision_id)
 
     async def _dry_run(self, request: PlanRequest, batch: _Batch | None) -> results.PlanResult:
         """Evaluate the item after the earlier dry runs of the batch. If it fits, the later ones see it placed."""
@@ -121,25 +157,9 @@ class Planner:
         item = await reader.locate_for_cycle(request.item, request.read)
         cycle = reader.new_cycle(item, request.read.profile, trial)
         plan = dry_run(reader, self._reservations, Evaluation(reader, cycle, admission=admission))
-        # A reserved item already uses capacity, so it is not placed again.
-        fits = plan.result if isinstance(plan.result, results.Fits) and plan.result.reservation is None else None
-        # The filters may accept an item that the verdict still rules out, as when a ResourceQuota would refuse it.
-        if batch is not None and fits is not None and not plan.verdict.is_negative:
-            row = cycle.view.columns.row_of_uid[fits.candidate.uid]
-            assumed = cycle.reserve(row)  # only chooses the volumes and devices
-            batch.trial.place(item, fits.candidate.uid, assumed)
-            batch.admission.charge([item])
+        if batch is not None:
+            batch.place_if_fits(item, cycle, plan)
         return plan
-
-    async def _post_filtered(self, item: Item, request: PlanRequest, attempt: Attempt, result: _Result) -> _Result:
-        """Run PostFilter after a cycle that has found no place, and add its outcome to the key's wait."""
-        wait = result.outcome
-        assert isinstance(wait, Wait)
-        pause = self._attempts.steps(attempt.id)
-        preempted = await self._post_filter.run(
-            PostFilterRequest(item, wait.message, request.owner, request.read.profile, pause)
-        )
-        return CycleResult(preempted.applied_to(wait), result.answer, decision_id=result.decision_id)
 
     async def plan_batch(
         self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool
@@ -153,20 +173,27 @@ class Planner:
         pause = ShortSteps(self._reader.clock)
         for request in batch:
             await pause()
-            try:
-                planned.append(request if isinstance(request, results.Failure) else await self.plan(request, earlier))
-            except (PlacementError, CustomPluginError) as error:
-                failure = error if isinstance(error, PlacementError) else plugin_failed(error.plugin, str(error))
-                planned.append(results.Failure.of(failure))
+            if isinstance(request, results.Failure):
+                planned.append(request)
+            else:
+                planned.append(await self._plan_or_fail(request, earlier))
         return planned
+
+    async def _plan_or_fail(self, request: PlanRequest, batch: _Batch | None) -> results.PlanResult | results.Failure:
+        try:
+            return await self.plan(request, batch)
+        except PlacementError as error:
+            return results.Failure.of(error)
+        except CustomPluginError as error:
+            return results.Failure.of(plugin_failed(error.plugin, str(error)))
 
     def _cycle(self, item: Item, request: PlanRequest) -> _Result:
         # 1. Take a snapshot of the item's pool.
         cycle = self._snapshot(item, request.read.profile)
 
         # 2. Stop if the item is not eligible, is reserved, is left to a caller, or cannot be evaluated.
-        if stopped := self._stopped_early(cycle, request):
-            return stopped
+        if early_result := self._result_without_evaluation(cycle, request):
+            return early_result
 
         # 3. PreFilter, Filter and Score.
         try:
@@ -177,7 +204,7 @@ class Planner:
             return CycleResult(Wait(WaitReason.PLUGIN_FAILED), error)
 
         # 4. Without a feasible candidate, the item waits.
-        if row < 0:
+        if row == NO_ROW:
             return self._unschedulable(cycle, diagnosis, request.owner)
 
         # 5. The attempt of a driver may have to leave the place to someone else.
@@ -187,7 +214,7 @@ class Planner:
         # 6. Reserve. Binding is a separate call.
         return self._reserve(cycle, row, diagnosis, request)
 
-    def _stopped_early(self, cycle: Cycle, request: PlanRequest) -> _Result | None:
+    def _result_without_evaluation(self, cycle: Cycle, request: PlanRequest) -> _Result | None:
         """Return the result for an item that needs no evaluation, or None for any other item."""
         item = cycle.item
         if why := self._reader.ineligibility(item):
@@ -223,24 +250,26 @@ class Planner:
     def _ineligible(self, cycle: Cycle, why: Ineligibility) -> _Result:
         """Return the result for an item that cannot be placed, whatever the candidates are."""
         if isinstance(why, Member):
-            error = not_eligible(cycle.item, why)
-            # The driver plans a member alone only while its PodGroup does not exist.
-            message = group_not_found(self._reader, cycle.item)
-            # The item's status shows the first reason. Programs that call ListPending may look for the second.
-            reasons = (IncompleteReason.GROUP_NOT_FOUND.value, MEMBER_OF_GROUP)
-            return CycleResult(Wait(WaitReason.NOT_ELIGIBLE, message, reasons=reasons), error)
+            return self._member_without_group(cycle.item, why)
+
         verdict = verdict_of_settled(cycle.item, why)
         answer = answered(self._reader, cycle, EMPTY_DIAGNOSIS, why, verdict)
-        if isinstance(why, Ineligible):
-            code = _OF_INELIGIBLE[why.why]
-            if isinstance(code, Done):
-                return CycleResult(code, answer, cause=why.why.value, detail=why.detail)
-            if code is WaitReason.RETRY_DELAY:
-                return CycleResult(Wait(code, until=why.retry_at), answer)
-            return CycleResult(Wait(code, why.detail, reasons=(why.why.value,)), answer)
-        if isinstance(why, Invalid):
-            return CycleResult(Done.INVALID, answer, cause=why.violations[0].reason, detail=why.violations[0].message)
-        return CycleResult(Done.SETTLED, answer)  # the item is already assigned
+        match why:
+            case Ineligible():
+                return _result_of_ineligible(why, answer)
+            case Invalid():
+                violation = why.violations[0]
+                return CycleResult(Done.INVALID, answer, cause=violation.reason, detail=violation.message)
+            case _:
+                return CycleResult(Done.SETTLED, answer)  # the item is already assigned
+
+    def _member_without_group(self, item: Item, why: Member) -> _Result:
+        """Return the result for a group's member. The driver plans one alone only while its PodGroup does not exist."""
+        error = not_eligible(item, why)
+        message = group_not_found(self._reader, item)
+        # The item's status shows the first reason. Programs that call ListPending may look for the second.
+        reasons = (IncompleteReason.GROUP_NOT_FOUND.value, MEMBER_OF_GROUP)
+        return CycleResult(Wait(WaitReason.NOT_ELIGIBLE, message, reasons=reasons), error)
 
     def _already_reserved(self, cycle: Cycle, held: Reservation, request: PlanRequest) -> _Result:
         """Return the reservation that the item has, so that a repeated Plan has the same result."""
@@ -254,7 +283,7 @@ class Planner:
         return CycleResult(Done.RESERVED, answered(self._reader, cycle, EMPTY_DIAGNOSIS, outcome, PLACED))
 
     def _filter_and_score(self, cycle: Cycle, profile: str) -> tuple[int, results.Diagnosis]:
-        """Return the chosen candidate's index (-1 if none is feasible) and a diagnosis that counts the rejections."""
+        """Return the chosen row, or NO_ROW if none is feasible, and a diagnosis that counts the rejections."""
         reader = self._reader
         metrics = self._telemetry.metrics
         evaluation = Evaluation(reader, cycle, engine=reader.engine(profile, cycle.item.kind))
@@ -268,12 +297,16 @@ class Planner:
 
     def _unschedulable(self, cycle: Cycle, diagnosis: results.Diagnosis, owner: str) -> _Result:
         item = cycle.item
-        recorded = decision_results.of_cycle(cycle, row=-1, diagnosis=diagnosis)  # no candidate was chosen
+        recorded = decision_results.of_cycle(cycle, NO_ROW, diagnosis)
         decision_id = self._decisions.record(item, recorded, owner, cycle.profile.name)
-        # An empty pool has no rejections, and the kind has a word for that.
-        reasons = tuple(reason.reason for reason in diagnosis.reasons) or (self._reader.kind(item).messages.none,)
-        verdict = unschedulable(self._reader.kind(item), diagnosis)
+
+        kind = self._reader.kind(item)
+        verdict = unschedulable(kind, diagnosis)
         answer = answered(self._reader, cycle, diagnosis, results.Unschedulable(), verdict)
+
+        reasons = tuple(counted.reason for counted in diagnosis.reasons)
+        if not reasons:
+            reasons = (kind.messages.none,)  # an empty pool has no rejections, and the kind has a word for that
         wait = Wait(WaitReason.UNSCHEDULABLE, diagnosis.message, reasons=reasons)
         return CycleResult(wait, answer, decision_id=decision_id)
 
@@ -298,3 +331,13 @@ class Planner:
         self._telemetry.tracer.annotate("decision_id", held.decision_id)
         outcome = results.Reserved(reservation_info(self._reader.clock, held))
         return CycleResult(result.outcome, answered(self._reader, cycle, diagnosis, outcome, FITS))
+
+
+def _result_of_ineligible(ineligible: Ineligible, answer: results.PlanResult) -> _Result:
+    reason = ineligible.why
+    outcome = _OUTCOME_OF_INELIGIBLE[reason]
+    if isinstance(outcome, Done):
+        return CycleResult(outcome, answer, cause=reason.value, detail=ineligible.detail)
+    if outcome is WaitReason.RETRY_DELAY:
+        return CycleResult(Wait(outcome, until=ineligible.retry_at), answer)
+    return CycleResult(Wait(outcome, ineligible.detail, reasons=(reason.value,)), answer)

@@ -11,6 +11,7 @@ because all its callers share one identity.
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from itertools import chain
 from typing import Final
 
 import numpy as np
@@ -23,12 +24,13 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.waiters import Waiter
-from berth_server.state.reservations import Reservations, State
+from berth_server.placement.cycle.rows import FEASIBLE
+from berth_server.state.reservations import Reservation, Reservations, State
 from berth_server.state.view import View
 
 TRUSTED: Final = frozenset({"driver", "unix", "local"})
 """The identities without a quota."""
-_SOON: Final = 0.1
+_MIN_RETRY_SECONDS: Final = 0.1
 """The shortest retry delay that a refusal suggests, in seconds."""
 
 
@@ -63,8 +65,9 @@ class Quota(Frozen):
         if identity_of(waiter.owner) in TRUSTED:
             return
         waiter.is_counted = not _needs_new_candidates(self._reader, waiter.items)
-        counted = waiter.items if waiter.is_counted and not continues_turn else ()
-        if error := self._refusal(counted, waiter.owner, key, is_in_line=False):
+        needs_share_check = waiter.is_counted and not continues_turn
+        items = waiter.items if needs_share_check else ()
+        if error := self._refusal(items, waiter.owner, key, is_in_line=False):
             raise error
 
     def refusal_in_line(self, key: str, items: Sequence[Item]) -> PlacementError | None:
@@ -77,82 +80,105 @@ class Quota(Frozen):
     def _refusal(self, items: Sequence[Item], owner: str, replaced: str, *, is_in_line: bool) -> PlacementError | None:
         """Return the error if the owner may not add `items` to its holds and waits, leaving out that of `replaced`.
 
-        With `is_in_line`, the items are about to be served in the queue. See `_waits_of` for the difference.
+        With `is_in_line`, the items are about to be served in the queue. Otherwise they come with a new call.
         """
         identity = identity_of(owner)
         if identity in TRUSTED:
             return None
-        reserved, first_end = self._holds_of(identity)
-        holds = self._waits_of(identity, only_served=is_in_line) | reserved  # a wait counts like a hold
+
+        reservations = self._counted_reservations(identity)
+        waits = self._served_waits(identity) if is_in_line else self._open_waits(identity)
+        holds = waits | _items_by_hold(reservations)  # a wait counts like a hold
         holds.pop(replaced, None)
-        excess = self._excess(list(holds.values()), items)
-        if not excess:
+
+        excess = self._excess_of_count(len(holds)) or self._excess_of_share(holds.values(), items)
+        if excess is None:
             return None
         return PlacementError(
             Reason.TOO_MANY_HELD,
             f"{identity} {excess}: bind or release some reservations, or wait until one expires.",
             metadata={"subject": identity},
-            # The time until the first hold expires, or None if the caller has only waits.
-            retry_after=first_end and max(first_end - self._reader.clock.monotonic(), _SOON),
+            retry_after=self._seconds_until_first_expiry(reservations),
         )
 
-    def _holds_of(self, identity: str) -> tuple[dict[str, list[Item]], float | None]:
-        """Return the items of each hold by the UID of its item or root, and when the first hold expires."""
-        holds: dict[str, list[Item]] = {}
-        ends = []
+    def _counted_reservations(self, identity: str) -> list[Reservation]:
+        counted = []
         for held in self._reservations:
-            # The owner in a Pod's status can be forged, so an inherited reservation counts only after a renewal.
-            is_counted = held.state is State.HELD and not held.attempt_id and not held.is_inherited
-            if is_counted and identity_of(held.owner) == identity:
-                holds.setdefault(held.group or held.item.uid, []).append(held.item)
-                ends.append(held.held_until)
-        return holds, min(ends, default=None)
+            if held.state is not State.HELD or held.attempt_id:
+                continue
+            if held.is_inherited:
+                continue  # the owner in a Pod's status can be forged, so this reservation counts only after a renewal
+            if identity_of(held.owner) == identity:
+                counted.append(held)
+        return counted
 
-    def _waits_of(self, identity: str, *, only_served: bool) -> dict[str, list[Item]]:
-        """Return the items that count for each of a caller's waits, by the UID of its key.
+    def _open_waits(self, identity: str) -> dict[str, list[Item]]:
+        """Return the items that count for each wait of a caller that has a call open, by the UID of the key.
 
-        With `only_served`, a wait counts only once places are freed or kept for it. Otherwise two waits that exceed
-        the limit together would block each other for ever.
+        A turn between two calls is left out. The caller's wait may have run out, and it may turn to something else.
         """
-        waiters = self._reader.waiters
-        has_kept_place = self._reader.state.holds.is_nominee
-        # A caller whose wait has run out may turn to something else at once, so its turn does not hinder a new call.
-        # The turns in `present` have an open call, and those in `expected` are between two calls.
-        turns = (waiters.present | waiters.expected) if only_served else waiters.present
         waits = {}
-        for uid, waiter in turns.items():
+        for uid, waiter in self._reader.waiters.present.items():
             if identity_of(waiter.owner) != identity:
                 continue
-            if waiter.is_counted and not only_served:
-                waits[uid] = list(waiter.items)
-                continue
-            served = [item for item in waiter.items if has_kept_place(item.uid)]
             # Even with no items to count, a wait adds to the number of holds.
-            if served or not only_served:
-                waits[uid] = served
+            waits[uid] = list(waiter.items) if waiter.is_counted else self._items_with_kept_place(waiter)
         return waits
 
-    def _excess(self, holds: Sequence[Sequence[Item]], items: Sequence[Item]) -> str:
-        """Describe the limit that `items` would exceed beside the `holds`, or return ""."""
-        most = self._limits.max_per_caller
+    def _served_waits(self, identity: str) -> dict[str, list[Item]]:
+        """Return the items for which places are freed or kept, for each wait of a caller that has such items.
+
+        The other waits are left out. Otherwise two waits that exceed the limit together would block each other for
+        ever.
+        """
+        all_turns = self._reader.waiters.present | self._reader.waiters.expected
+        waits = {}
+        for uid, waiter in all_turns.items():
+            if identity_of(waiter.owner) != identity:
+                continue
+            served_items = self._items_with_kept_place(waiter)
+            if served_items:
+                waits[uid] = served_items
+        return waits
+
+    def _items_with_kept_place(self, waiter: Waiter) -> list[Item]:
+        holds = self._reader.state.holds
+        return [item for item in waiter.items if holds.is_nominee(item.uid)]
+
+    def _excess_of_count(self, hold_count: int) -> str | None:
+        """Describe the excess if a caller with this many holds may not get another."""
+        limit = self._limits.max_per_caller
+        if hold_count < limit:
+            return None
+        return f"holds {hold_count} reservations, and {limit} is the limit (reservations.maxPerCaller)"
+
+    def _excess_of_share(self, holds: Iterable[Sequence[Item]], new_items: Sequence[Item]) -> str | None:
+        """Describe the excess if `new_items` and the `holds` together would take too much of a pool's resource."""
         percent = self._limits.max_percent_of_pool
-        if len(holds) >= most:
-            return f"holds {len(holds)} reservations, and {most} is the limit (reservations.maxPerCaller)"
         if percent == 100:
-            return ""  # so that a caller can wait for more than the pool has until an autoscaler adds it
-        held = [item for hold in holds for item in hold]
-        pools = {item.pool for item in held}
-        before = _requested(held)
+            return None  # so that a caller can wait for more than the pool has until an autoscaler adds it
+
+        held_items = list(chain.from_iterable(holds))
+        held_amounts = _total_requests(held_items)
         # Only pools in which the caller holds something count. A first hold may have any size, so that one large item
         # can be placed.
-        for (pool, resource), asked in _requested(item for item in items if item.pool in pools).items():
-            example = next(item for item in items if item.pool == pool)  # a view of a pool is taken for an item
-            capacity = _capacity(self._reader.state.view(example), resource)
-            together = asked + before[pool, resource]
-            if asked and together * 100 > capacity * percent:
+        used_pools = {item.pool for item in held_items}
+        limited_items = [item for item in new_items if item.pool in used_pools]
+
+        for (pool, resource), new_amount in _total_requests(limited_items).items():
+            any_item_of_pool = next(item for item in limited_items if item.pool == pool)
+            capacity = _total_capacity(self._reader.state.view(any_item_of_pool), resource)
+            total = new_amount + held_amounts[pool, resource]
+            if new_amount and total * 100 > capacity * percent:
                 limit = f"{percent} % is the limit (reservations.maxPercentOfPool)"
-                return f"would hold {together} of {capacity} {resource} of this pool, and {limit}"
-        return ""
+                return f"would hold {total} of {capacity} {resource} of this pool, and {limit}"
+        return None
+
+    def _seconds_until_first_expiry(self, reservations: Sequence[Reservation]) -> float | None:
+        if not reservations:
+            return None  # the caller has only waits
+        first_expiry = min(held.held_until for held in reservations)
+        return max(first_expiry - self._reader.clock.monotonic(), _MIN_RETRY_SECONDS)
 
 
 def identity_of(owner: str) -> str:
@@ -161,13 +187,22 @@ def identity_of(owner: str) -> str:
     return identity
 
 
+def _items_by_hold(reservations: Iterable[Reservation]) -> dict[str, list[Item]]:
+    """Return the items of each hold, by the UID of the single item or of the tree's root."""
+    holds: dict[str, list[Item]] = {}
+    for held in reservations:
+        holds.setdefault(held.group or held.item.uid, []).append(held.item)
+    return holds
+
+
 def _needs_new_candidates(reader: Reader, items: Sequence[Item]) -> bool:
     """Whether the items could not be placed even if all present candidates were empty."""
-    # One item for each pool and set of requests.
+    # One item stands for all that have the same pool and requests.
     examples = {(item.pool, item.requests): item for item in items}.values()
-    views = {item.pool: reader.state.view(item) for item in examples}
-    if any(asked > _capacity(views[pool], resource) for (pool, resource), asked in _requested(items).items()):
-        return True
+    view_by_pool = {item.pool: reader.state.view(item) for item in examples}
+    for (pool, resource), amount in _total_requests(items).items():
+        if amount > _total_capacity(view_by_pool[pool], resource):
+            return True
     return any(_fits_no_candidate(reader, item) for item in examples)
 
 
@@ -176,24 +211,31 @@ def _fits_no_candidate(reader: Reader, item: Item) -> bool:
     cycle = reader.new_cycle(item)
     columns = cycle.view.columns
     try:
-        # The filters give each candidate a code: 0 if it is feasible, and `resolvable` if an eviction can help.
-        is_possible = np.isin(cycle.filter(), [0, *cycle.profile.resolvable])
+        codes = cycle.filter()
     except PluginError:
         return False  # its attempt reports that
+
+    codes_that_evictions_lift = cycle.profile.resolvable
+    is_possible = np.isin(codes, [FEASIBLE, *codes_that_evictions_lift])
     for resource, amount in item.requests:
-        if (index := columns.resources.get(resource)) is not None:
+        index = columns.resources.get(resource)
+        if index is not None:
             is_possible &= columns.capacity[index] >= amount
     return not is_possible.any()
 
 
-def _capacity(view: View, resource: str) -> int:
-    columns = view.columns
-    index = columns.resources.get(resource)
+def _total_capacity(view: View, resource: str) -> int:
+    """Return how much of a resource all candidates of the view's pool have together."""
+    index = view.columns.resources.get(resource)
+    if index is None:
+        return 0
     # Sum as Python integers, because the total can exceed 64 bits. A negative capacity means "not advertised".
-    return 0 if index is None else sum(max(amount, 0) for amount in columns.capacity[index].tolist())
+    capacities = view.columns.capacity[index].tolist()
+    return sum(max(amount, 0) for amount in capacities)
 
 
-def _requested(items: Iterable[Item]) -> Counter[tuple[PoolKey, str]]:
+def _total_requests(items: Iterable[Item]) -> Counter[tuple[PoolKey, str]]:
+    """Return the sum of the items' requests, by pool and resource."""
     total = Counter[tuple[PoolKey, str]]()
     for item in items:
         total.update({(item.pool, resource): amount for resource, amount in item.requests})

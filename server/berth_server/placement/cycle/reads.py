@@ -11,7 +11,7 @@ from berth_server.api.requests import (
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import invalid_spec_diagnosis
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.placement.cycle.rows import best_rows, candidate_at, filter_row, named_rows
+from berth_server.placement.cycle.rows import NO_ROW, best_rows, candidate_at, filter_row, named_rows
 
 
 async def filter_candidates(reader: Reader, request: FilterRequest) -> results.FilterResult:
@@ -21,10 +21,12 @@ async def filter_candidates(reader: Reader, request: FilterRequest) -> results.F
     evaluation = Evaluation(reader, cycle)
     snapshot = reader.snapshot(cycle)
     verdict = evaluation.verdict()
+
     if fault := evaluation.kind.eligibility.unevaluable(item):
         # The filters cannot run on an invalid spec, so the result has no rows.
         reason, detail = fault
         return results.FilterResult(snapshot, item.pool, invalid_spec_diagnosis(reason, detail), (), verdict=verdict)
+
     codes = evaluation.codes
     columns = cycle.view.columns
     # The epoch changes with the pool's set of candidates. The page token records it.
@@ -41,26 +43,21 @@ async def score_candidates(reader: Reader, request: ScoreRequest) -> results.Sco
     snapshot = reader.snapshot(cycle)
     verdict = evaluation.verdict()
     names = list(dict.fromkeys(request.candidates))
+
     if fault := evaluation.kind.eligibility.unevaluable(item):
         # The filters cannot run on an invalid spec. So nothing is chosen or scored, and all names are listed apart.
         reason, detail = fault
         return results.ScoreResult(
             snapshot, item.pool, invalid_spec_diagnosis(reason, detail), None, (), names, verdict
         )
+
     codes = evaluation.codes
     ranked = evaluation.ranked
-    known = cycle.view.columns.row_of_name
-    if names:
-        rows = named_rows(cycle, codes, ranked, [name for name in names if name in known])
-    else:
-        rows = best_rows(cycle, ranked, request.limit)
-    best = evaluation.row  # -1 if no candidate is feasible
-    return results.ScoreResult(
-        snapshot,
-        item.pool,
-        evaluation.diagnosis(),
-        None if best < 0 else candidate_at(cycle, best),
-        rows,
-        [name for name in names if name not in known],
-        verdict,
-    )
+    pool_names = cycle.view.columns.row_of_name
+    known_names = [name for name in names if name in pool_names]
+    unknown_names = [name for name in names if name not in pool_names]
+    rows = named_rows(cycle, codes, ranked, known_names) if names else best_rows(cycle, ranked, request.limit)
+
+    chosen_row = evaluation.row
+    chosen = None if chosen_row == NO_ROW else candidate_at(cycle, chosen_row)
+    return results.ScoreResult(snapshot, item.pool, evaluation.diagnosis(), chosen, rows, unknown_names, verdict)

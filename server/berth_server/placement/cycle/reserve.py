@@ -32,7 +32,7 @@ from berth_server.placement.cycle.descriptions import (
 )
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.quota import Quota
-from berth_server.placement.cycle.rows import rejection_at
+from berth_server.placement.cycle.rows import FEASIBLE, rejection_at
 from berth_server.placement.cycle.validity import invalidity
 from berth_server.state.reservations import End, Reservation, Reservations, State
 
@@ -77,11 +77,13 @@ class Reserver:
         why = self._reader.ineligibility(item) or unjudged(self._reader.kind(item), item, cycle.view, cycle.profile)
         if why is not None:
             raise not_eligible(item, why)
+
         held = self._reservations.of_item(item.uid)
         if held is not None:
             return self._renew(cycle, held, request)
         row = row_of(cycle, request.candidate, self._reader.kind(item))
-        return self._attempts.record(request.attempt_id, self.hold(cycle, row, request)).unwrap()
+        result = self.hold(cycle, row, request)
+        return self._attempts.record(request.attempt_id, result).unwrap()
 
     def hold(
         self, cycle: Cycle, row: int, request: PlanRequest | ReserveRequest, diagnosis: results.Diagnosis | None = None
@@ -91,19 +93,20 @@ class Reserver:
         `diagnosis` comes from the cycle that chose the row. It is None if the caller named the candidate.
         """
         item = cycle.item
-        clock = self._reader.clock
-        if code := cycle.filter_one(row):  # the reason of a rejection, or 0 if the item fits
+        code = cycle.filter_one(row)
+        if code != FEASIBLE:
             self._telemetry.metrics.reservation_conflicts["reserve"].inc()
             error = conflict(item, cycle.view.columns.names[row], rejection_at(cycle, row, code))
             return CycleResult(CONFLICT, error)
-        if not request.attempt_id:
+
+        is_from_driver = bool(request.attempt_id)
+        if not is_from_driver:
             # Only callers have a quota. This reservation replaces the item's wait in line, if it has one.
             self._quota.check((item,), request.owner, replaced=item.uid)
-        assumed = cycle.reserve(row)  # chooses the volumes and devices
-        recorded = decision_results.of_cycle(cycle, row, diagnosis or EMPTY_DIAGNOSIS)
-        # The basis tells a replay whether the caller has chosen the candidate, or Berth from this snapshot.
-        basis = Basis.CALLER if diagnosis is None else Basis.SNAPSHOT
-        decision_id = self._decisions.record(item, recorded, request.owner, cycle.profile.name, basis)
+
+        volumes_and_devices = cycle.reserve(row)
+        decision_id = self._record_decision(cycle, row, request.owner, diagnosis)
+        clock = self._reader.clock
         reservation = self._reservations.hold(
             item,
             self._reader.state.candidates[cycle.view.columns.uids[row]],
@@ -112,11 +115,18 @@ class Reserver:
             held_until=clock.monotonic() + request.hold,
             wall=clock.wall(),
             profile=cycle.profile.name,
-            assumed=assumed,
-            term=0.0 if request.attempt_id else request.hold,  # a driver binds at once, and never renews
+            assumed=volumes_and_devices,
+            term=0.0 if is_from_driver else request.hold,  # a driver binds at once, and never renews
         )
         reservation.decision_id = decision_id
         return CycleResult(Done.RESERVED, reservation)
+
+    def _record_decision(self, cycle: Cycle, row: int, owner: str, diagnosis: results.Diagnosis | None) -> str:
+        """Store the decision for watchers and replays, and return its ID."""
+        result = decision_results.of_cycle(cycle, row, diagnosis or EMPTY_DIAGNOSIS)
+        # The basis tells a replay whether the caller has chosen the candidate, or Berth from this snapshot.
+        basis = Basis.CALLER if diagnosis is None else Basis.SNAPSHOT
+        return self._decisions.record(cycle.item, result, owner, cycle.profile.name, basis)
 
     def _renew(self, cycle: Cycle, held: Reservation, request: ReserveRequest) -> Reservation:
         """Handle a repeated Reserve: check that the reservation still fits, and extend it."""
@@ -132,7 +142,9 @@ class Reserver:
         if held.state is not State.HELD:
             raise in_progress(held)
         row_of(cycle, request.candidate, self._reader.kind(item))  # raises if the candidate is gone or was recreated
-        if (invalid := invalidity(self._reader, self._reservations, held)) is not None:
+
+        invalid = invalidity(self._reader, self._reservations, held)
+        if invalid is not None:
             self._reservations.drop(held, invalid.end)
             self._telemetry.metrics.reservation_conflicts["reserve"].inc()
             raise invalid.error

@@ -8,10 +8,9 @@ without a guard, the rival gets a *head start*: Berth puts its own key back for 
 capacity is still free.
 """
 
-from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from functools import cache
-from itertools import count
 from math import floor, inf
 from typing import Any, Final
 
@@ -28,6 +27,8 @@ from berth_server.objects.related import Related
 from berth_server.placement.context.cycle_result import CycleResult, put_back
 from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.rival_table import RivalTable, first_of
+from berth_server.placement.cycle.rows import FEASIBLE
 from berth_server.queue.wait import WaitReason
 from berth_server.state.cluster import ClusterState
 from berth_server.state.holds import above_holds
@@ -56,28 +57,44 @@ def has_extender(state: ClusterState, kind: str) -> bool:
     return extender_marker(kind).key in state.related
 
 
-class Rivals:
-    """Postpones a placement while another scheduler may be binding to the same freed capacity.
+class _YieldTimes:
+    """Since when each queue key has given way, so that a stream of rivals cannot starve a key."""
 
-    A key gives way for at most MAX_YIELD_SECONDS in a row, so a stream of rivals cannot starve it.
-    """
+    def __init__(self) -> None:
+        self._began_at: dict[str, float] = {}
+        """By the UID of the key. The earliest time comes first."""
+
+    def has_yielded_enough(self, uid: str, now: float) -> bool:
+        return uid in self._began_at and now >= self._began_at[uid] + MAX_YIELD_SECONDS
+
+    def note_yield(self, uid: str, now: float) -> None:
+        self._began_at.setdefault(uid, now)
+        # Forget the keys that never came back, because they were deleted or no longer fit.
+        while True:
+            oldest_uid = next(iter(self._began_at))
+            if self._began_at[oldest_uid] >= now - 2 * MAX_YIELD_SECONDS:
+                return
+            del self._began_at[oldest_uid]
+
+    def reset(self, uid: str) -> None:
+        self._began_at.pop(uid, None)
+
+
+class Rivals:
+    """Postpones a placement while another scheduler may be binding to the same freed capacity."""
 
     def __init__(self, reader: Reader, ingest: Ingest) -> None:
-        ingest.subscribe(self._updated)
+        ingest.subscribe(self._on_update)
         self._reader = reader
-        self._alike: dict[Hashable, dict[str, Item]] = {}
-        """Template -> UID -> rival. Rivals of one template fit alike, so if one does not fit, the rest are skipped."""
-        self._template_of: dict[str, Hashable] = {}
-        """The UID of a rival -> its key in `_alike`."""
+        self._table = RivalTable()
         self._freed_at: dict[str, float] = {}
         """When capacity was last freed while a rival was pending, by the candidate's UID."""
-        self._yielding_since: dict[str, float] = {}
-        """The UID of a queue key -> when it began to give way. The earliest comes first."""
+        self._yield_times = _YieldTimes()
 
-    def _updated(self, change: Update) -> None:
+    def _on_update(self, change: Update) -> None:
         """Follow the rivals, and the candidates on which they may fit now."""
         self.follow(change.before, change.after)
-        if not self._alike:
+        if not self._table:
             self._freed_at.clear()
             return
         for event in change.events:
@@ -88,49 +105,32 @@ class Rivals:
 
     def follow(self, before: Item | None, after: Item | None) -> None:
         """Add, update or remove one item in the table of rivals."""
-        if before is not None and before.uid in self._template_of:
-            template = self._template_of.pop(before.uid)
-            del self._alike[template][before.uid]
-            if not self._alike[template]:
-                del self._alike[template]
+        if before is not None:
+            self._table.discard(before.uid)
         if after is not None and not after.assigned and is_rival(after, self._reader.kind(after)):
-            # The Pods of a StatefulSet or an indexed Job differ in a label, which nearly never decides where they fit.
-            shape = (after.owners, id(after.spec), after.requests, after.priority) if after.owners else after.template
-            template = after.namespace, shape
-            self._template_of[after.uid] = template
-            self._alike.setdefault(template, {})[after.uid] = after
+            self._table.add(after)
 
     def pending(self, pool: PoolKey) -> list[Collection[Item]]:
         """Return the rivals in a pool, by template, the highest priority first. Valid until the next await."""
-        templates = [alike.values() for alike in self._alike.values()]
-        in_pool = [alike for alike in templates if next(iter(alike)).pool == pool]
-        return sorted(in_pool, key=lambda alike: -next(iter(alike)).priority)
+        return self._table.in_pool(pool)
 
     def postponed(self, uid: str, placed: Sequence[Placed], profile: str) -> CycleResult[Any] | None:
         """Return the result that puts a key back because a rival may be taking its place right now, or else None."""
         if not self._freed_at:
             return None
         now = self._reader.clock.monotonic()
-        # Only places that were freed a moment ago can be in a race.
-        exposed = (member for member in placed if self._is_exposed(member.item))
-        just_freed = [
-            member for member in exposed if now < self._freed_at.get(member.candidate, -inf) + HEAD_START_SECONDS
-        ]
-        has_yielded_enough = now >= self._yielding_since.get(uid, now) + MAX_YIELD_SECONDS
-        must_yield = just_freed and not has_yielded_enough and self._race(just_freed, profile)
-        if not must_yield:
-            self._yielding_since.pop(uid, None)
-            return None
-        self._yielding_since.setdefault(uid, now)
-        while self._yielding_since[oldest := next(iter(self._yielding_since))] < now - 2 * MAX_YIELD_SECONDS:
-            del self._yielding_since[oldest]  # that key was deleted, or no longer fits
-        # All keys that wait for this capacity return at the same moment, so that the queue's order decides among them.
-        freed_at = max(self._freed_at[member.candidate] for member in just_freed)
-        intervals_passed = floor((now - freed_at) / LOOK_AGAIN_SECONDS)
-        again = freed_at + (intervals_passed + 1) * LOOK_AGAIN_SECONDS
-        return put_back(WaitReason.HEAD_START, "another scheduler may be binding to the same capacity", again)
+        at_risk = [member for member in placed if self._is_unguarded(member.item) and self._is_just_freed(member, now)]
 
-    def _is_exposed(self, item: Item) -> bool:
+        may_yield = at_risk and not self._yield_times.has_yielded_enough(uid, now)
+        if may_yield and self._would_rivals_displace(at_risk, profile):
+            self._yield_times.note_yield(uid, now)
+            retry_at = self._next_look(at_risk, now)
+            return put_back(WaitReason.HEAD_START, "another scheduler may be binding to the same capacity", retry_at)
+
+        self._yield_times.reset(uid)
+        return None
+
+    def _is_unguarded(self, item: Item) -> bool:
         """Whether a rival can take the item's place unnoticed.
 
         The extender decides every race for a candidate's capacity. But the other scheduler allocates devices before the
@@ -141,33 +141,54 @@ class Rivals:
         needs_devices = self._reader.profile_of(item).may_release(item)  # true if Berth allocates devices for the item
         return needs_devices and not item.nominated
 
-    def _race(self, placed: Sequence[Placed], profile: str) -> bool:
+    def _is_just_freed(self, member: Placed, now: float) -> bool:
+        freed_at = self._freed_at.get(member.candidate)
+        return freed_at is not None and now < freed_at + HEAD_START_SECONDS
+
+    def _next_look(self, at_risk: Sequence[Placed], now: float) -> float:
+        """Return when to try a key again.
+
+        The intervals count from when the capacity was freed. So all keys that wait for this capacity return at the same
+        moment, and the queue's order decides among them.
+        """
+        freed_at = max(self._freed_at[member.candidate] for member in at_risk)
+        intervals_passed = floor((now - freed_at) / LOOK_AGAIN_SECONDS)
+        return freed_at + (intervals_passed + 1) * LOOK_AGAIN_SECONDS
+
+    def _would_rivals_displace(self, placed: Sequence[Placed], profile: str) -> bool:
         """Whether the rivals that fit on the candidates of `placed` would leave too little for Berth's items.
 
         The rivals are placed in a trial first, the highest priority first. Then Berth's items are checked beside them.
         """
-        reader = self._reader
         trial = Trial(self._reader.state)
         candidates = {member.candidate for member in placed}
-        taken = set[str]()
-        # Counting saves a cycle for nearly every rival in a full cluster.
-        may_fit = cache(lambda requests: any(self._has_capacity(candidate, requests) for candidate in candidates))
-        templates = [alike for alike in self.pending(placed[0].item.pool) if may_fit(next(iter(alike)).requests)]
+        templates = self._templates_that_may_fit(placed[0].item.pool, candidates)
         if len(templates) > MAX_CYCLES:
             return True
-        cycles = count(1)
-        for alike in templates:
-            first = next(iter(alike))
-            # Items that their scheduler has not rejected yet may be a burst, which it will spread over all candidates.
-            was_rejected = bool(first.message)
-            for rival in alike if was_rejected else [first]:
-                if next(cycles) > MAX_CYCLES:
+
+        taken_candidates: set[str] = set()
+        cycles = 0
+        for rivals in templates:
+            for rival in _likely_competitors(rivals):
+                cycles += 1
+                if cycles > MAX_CYCLES:
                     return True
-                candidate = place_rival(reader, trial, rival, candidates)
+                candidate = place_rival(self._reader, trial, rival, candidates)
                 if candidate is None:
-                    break
-                taken.add(candidate)
-        return any(displaced(reader, trial, (member for member in placed if member.candidate in taken), profile))
+                    break  # the other rivals of this template do not fit either
+                taken_candidates.add(candidate)
+
+        beside_rivals = [member for member in placed if member.candidate in taken_candidates]
+        return any(displaced(self._reader, trial, beside_rivals, profile))
+
+    def _templates_that_may_fit(self, pool: PoolKey, candidates: Collection[str]) -> list[Collection[Item]]:
+        """Leave out the rivals that are too large for all `candidates`. In a full cluster, nearly all rivals are."""
+
+        @cache
+        def has_capacity_anywhere(requests: Requests) -> bool:
+            return any(self._has_capacity(candidate, requests) for candidate in candidates)
+
+        return [rivals for rivals in self.pending(pool) if has_capacity_anywhere(first_of(rivals).requests)]
 
     def _has_capacity(self, uid: str, requests: Requests) -> bool:
         """Whether the candidate with this UID has enough free resources for `requests`. It runs no filter."""
@@ -177,36 +198,14 @@ class Rivals:
         return all(use.get(name, 0) + amount <= capacity.get(name, inf) for name, amount in requests)
 
 
-class Sharing:
-    """Counts the candidates that have items of both Berth and another scheduler, where such races can happen."""
-
-    def __init__(self, reader: Reader) -> None:
-        self._reader = reader
-        self._own = set[tuple[str, str]]()
-        """(kind of item, name of a candidate) where Berth's items run. `_foreign` is the same for other schedulers."""
-        self._foreign = set[tuple[str, str]]()
-
-    def add(self, item: Item) -> None:
-        """Note an item's candidate. It counts as Berth's if its replacement would be, as when routing was turned on."""
-        eligibility = self._reader.kind(item).eligibility
-        # An exempt item is a system Pod, which is left to kube-scheduler on purpose.
-        if _competes(item) and not eligibility.is_exempt(item):
-            is_ours = eligibility.is_replacement_ours(item)
-            (self._own if is_ours else self._foreign).add((item.kind, item.assigned_name))
-
-    def unguarded(self) -> int:
-        """Count the shared candidates, unless the extender guards them."""
-        return sum(not has_extender(self._reader.state, kind) for kind, _ in self._own & self._foreign)
-
-
-def is_foreign(reader: Reader, item: Item) -> bool:
-    """Whether another scheduler has placed the item, and it is no daemon."""
-    return _competes(item) and not reader.kind(item).eligibility.is_ours(item)
-
-
-def _competes(item: Item) -> bool:
-    """Whether an item uses capacity and is no daemon. Every Node has daemons, and they rarely wait for capacity."""
-    return item.holds_capacity and not item.is_daemon
+def _likely_competitors(rivals: Collection[Item]) -> Collection[Item]:
+    """Return those rivals of one template that are expected to go for freed capacity."""
+    first = first_of(rivals)
+    was_rejected = bool(first.message)
+    if was_rejected:
+        return rivals
+    # Items that their scheduler has not rejected yet may be a burst, which it will spread over all candidates.
+    return [first]
 
 
 def place_rival(
@@ -220,15 +219,18 @@ def place_rival(
     # The other scheduler does not see Berth's holds, so use a copy of the rival against which none counts.
     cycle = reader.new_cycle(above_holds(rival), trial=trial)
     columns = cycle.view.columns
-    feared_rows = np.array(sorted(columns.row_of_uid[uid] for uid in feared if uid in columns.row_of_uid), np.intp)
+    rows_of_feared = [columns.row_of_uid[uid] for uid in feared if uid in columns.row_of_uid]
+    feared_rows = np.array(sorted(rows_of_feared), np.intp)
+    rows = feared_rows if only_there else np.arange(len(columns))
+
     try:
-        rows = feared_rows if only_there else np.arange(len(columns))
-        feasible = rows[cycle.filter(rows) == 0]
+        feasible = rows[cycle.filter(rows) == FEASIBLE]
         ranked = cycle.score(feasible)
         if not len(ranked.rows):
             return None
-        bonus = _SCORE_MARGIN * np.isin(ranked.rows, feared_rows)
-        row = int(ranked.rows[np.argmax(ranked.total + bonus)])
+        is_feared = np.isin(ranked.rows, feared_rows)
+        scores = ranked.total + np.where(is_feared, _SCORE_MARGIN, 0)
+        row = int(ranked.rows[np.argmax(scores)])
         trial.place(rival, columns.uids[row], cycle.reserve(row))
     except PluginError:
         return None  # nothing is known about this rival, and it must not fail the attempt of another item

@@ -14,6 +14,10 @@ from berth_server.framework.cycle import Cycle, Ranked
 from berth_server.framework.steering import steering_of
 from berth_server.objects.candidate import CandidateRef
 
+FEASIBLE: Final = 0
+"""The code of a row that no filter rejects."""
+NO_ROW: Final = -1
+"""Stands in place of a row if there is no such candidate, for example because none is feasible."""
 _MAX_DETAIL: Final = 2048
 """A detail can quote any text of a manifest, and is repeated for up to 1,000 rows."""
 
@@ -23,21 +27,32 @@ def candidate_at(cycle: Cycle, row: int) -> CandidateRef:
     return CandidateRef(cycle.view.columns.names[row], cycle.view.columns.uids[row])
 
 
+def plugin_and_reason(cycle: Cycle, code: int) -> tuple[str, str]:
+    """Return the name of the plugin and the reason that a rejection's code stands for."""
+    return cycle.profile.reasons[code - 1]  # the list has no entry for FEASIBLE
+
+
+def code_of_reason(cycle: Cycle, plugin: str, reason: str) -> int:
+    """Return the code of a plugin's reason. This is the inverse of `plugin_and_reason`."""
+    return cycle.profile.reasons.index((plugin, reason)) + 1
+
+
 def rejection_at(cycle: Cycle, row: int, code: int) -> results.Rejection:
     """Return the readable form of rejection `code` for `row`."""
-    plugin, reason = cycle.profile.reasons[code - 1]  # codes begin at 1
+    plugin, reason = plugin_and_reason(cycle, code)
     return results.Rejection(plugin, reason, cycle.detail(row, code)[:_MAX_DETAIL], cycle.lacks(row, code))
 
 
 def best_rows(cycle: Cycle, ranked: Ranked, limit: int) -> list[results.ScoredCandidate]:
     """Return the best `limit` rows with all their scores."""
-    return [_scored(cycle, ranked, position) for position in ranked.order()[:limit].tolist()]
+    best_positions = ranked.order()[:limit].tolist()
+    return [_scored_candidate(cycle, ranked, position) for position in best_positions]
 
 
 def filter_row(cycle: Cycle, codes: Codes, row: int, *, all_plugins: bool) -> results.FilterRow:
     """Return a row with its first rejection. With `all_plugins`, include the rejections of all plugins."""
     code = int(codes[row])
-    if not code:
+    if code == FEASIBLE:
         return results.FilterRow(candidate_at(cycle, row), [])
     rejections = cycle.filter_all(row) if all_plugins else [code]
     return results.FilterRow(candidate_at(cycle, row), [rejection_at(cycle, row, code) for code in rejections])
@@ -45,32 +60,41 @@ def filter_row(cycle: Cycle, codes: Codes, row: int, *, all_plugins: bool) -> re
 
 def named_rows(cycle: Cycle, codes: Codes, ranked: Ranked, names: list[str]) -> list[results.ScoredCandidate]:
     """Return the named rows: feasible ones best first, then the others in name order with their rejections."""
-    wanted = {cycle.view.columns.row_of_name[name] for name in names}
-    order = ranked.order()  # the positions in `ranked.rows`, best first
+    wanted_rows = {cycle.view.columns.row_of_name[name] for name in names}
     is_wanted = np.zeros(len(codes), np.bool_)
-    is_wanted[list(wanted)] = True
-    rows_best_first = ranked.rows[order]
-    wanted_positions = order[is_wanted[rows_best_first]]
-    feasible = [_scored(cycle, ranked, position) for position in wanted_positions.tolist()]
-    rejected = [
-        results.ScoredCandidate(candidate_at(cycle, row), rejection=rejection_at(cycle, row, int(codes[row])))
-        for row in sorted(wanted)
-        if codes[row]
-    ]
-    return feasible + rejected
+    is_wanted[list(wanted_rows)] = True
+
+    # `ranked` has only the feasible rows. A position is an index into its arrays.
+    positions_best_first = ranked.order()
+    rows_best_first = ranked.rows[positions_best_first]
+    wanted_positions = positions_best_first[is_wanted[rows_best_first]]
+    candidates = [_scored_candidate(cycle, ranked, position) for position in wanted_positions.tolist()]
+
+    for row in sorted(wanted_rows):
+        code = int(codes[row])
+        if code != FEASIBLE:
+            rejection = rejection_at(cycle, row, code)
+            candidates.append(results.ScoredCandidate(candidate_at(cycle, row), rejection=rejection))
+    return candidates
 
 
-def _scored(cycle: Cycle, ranked: Ranked, position: int) -> results.ScoredCandidate:
+def _scored_candidate(cycle: Cycle, ranked: Ranked, position: int) -> results.ScoredCandidate:
     """Return a feasible row with its scores. `position` is its index in the arrays of `ranked`."""
     row = ranked.rows.item(position)
-    scores = [
-        results.PluginScore(plugin.NAME, raw, normalized.item(position), weight)
-        for (plugin, weight), raw, normalized in zip(
-            cycle.profile.scores, cycle.raw(row), ranked.normalized, strict=True
-        )
-    ]
-    # A row has a cost if a waiting gang wants its capacity. Steering then ranks it lower, and `steered` says why.
-    has_cost = ranked.costs is not None and ranked.costs.item(position) > 0
-    steering = steering_of(cycle) if has_cost else None
-    steered = "" if steering is None else steering.detail(row)
+    scores = []
+    for (plugin, weight), raw, normalized in zip(cycle.profile.scores, cycle.raw(row), ranked.normalized, strict=True):
+        scores.append(results.PluginScore(plugin.NAME, raw, normalized.item(position), weight))
+
+    steered = _steering_detail(cycle, ranked, position)
     return results.ScoredCandidate(candidate_at(cycle, row), ranked.total.item(position), scores, steered=steered)
+
+
+def _steering_detail(cycle: Cycle, ranked: Ranked, position: int) -> str:
+    """If a row ranks lower because a waiting gang wants its capacity, return the text that says so, or else ""."""
+    has_steering_cost = ranked.costs is not None and ranked.costs.item(position) > 0
+    if not has_steering_cost:
+        return ""
+    steering = steering_of(cycle)
+    if steering is None:
+        return ""
+    return steering.detail(ranked.rows.item(position))

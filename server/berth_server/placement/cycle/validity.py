@@ -11,7 +11,7 @@ A *lasting* reservation is one that is not bound at once: a caller's, or one tha
 """
 
 from collections.abc import Collection, Sequence
-from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple
 from zlib import crc32
 
@@ -23,11 +23,12 @@ from berth_server.framework.recheck import CandidateGone, Rejected, recheck
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.kinds.pod.preemption import blocking_keys
+from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import conflict, not_eligible, stale_item, stale_target
 from berth_server.placement.cycle.loss_causes import newcomer_loss, supply_loss
-from berth_server.placement.cycle.rows import rejection_at
+from berth_server.placement.cycle.rows import plugin_and_reason, rejection_at
 from berth_server.state.reservations import End, Reservation, Reservations, State
 from berth_server.state.trial import Trial
 
@@ -67,41 +68,75 @@ def invalidity(reader: Reader, reservations: Reservations, reservation: Reservat
         return invalid  # ending other reservations would not help
     if not reservation.is_callers:
         return invalid  # a driver's item simply goes back to the queue
-    # Both tables are by `Reservation.key`, because the reservations of a tree stay or end together.
-    contenders = {reservation.key: [reservation], **_contenders(reader, reservations, reservation)}
-    uids = {
-        key: {held.item.uid for held in (*members, *reservations.of_key(key))} for key, members in contenders.items()
-    }
-    # Leave out the contenders, and also the nominees: see `cycle_of`.
-    trial = Trial(reader.state, without=set(reader.state.holds.nominees()).union(*uids.values()))
-    for key in sorted(contenders, key=lambda key: strength(reader, reservations, contenders[key]), reverse=True):
+    return _settle_contest(reader, reservations, reservation)
+
+
+def _settle_contest(reader: Reader, reservations: Reservations, own: Reservation) -> Invalidity | None:
+    """End the contenders that do not fit beside the stronger ones. If `own` is one of them, return why instead."""
+    # The reservations of a tree stay or end together, so they are one contender. They share their `Reservation.key`.
+    contenders = {own.key: [own], **_other_contenders(reader, reservations, own)}
+    uids_by_key = {key: _item_uids(reservations, key, members) for key, members in contenders.items()}
+
+    left_out = set(reader.state.holds.nominees())  # `cycle_of` explains why nominees do not count
+    for uids in uids_by_key.values():
+        left_out.update(uids)
+    trial = Trial(reader.state, without=left_out)
+
+    strongest_first = sorted(contenders, key=lambda key: strength(reader, reservations, contenders[key]), reverse=True)
+    for key in strongest_first:
         checkpoint = trial.mark()
-        for uid in uids[key]:
+        for uid in uids_by_key[key]:
             trial.restore(uid)
-        invalid = next(filter(None, (misfit(reader, held, trial) for held in contenders[key])), None)
-        if invalid is not None:
-            if key == reservation.key:
-                return invalid
-            trial.undo(checkpoint)
-            reservations.drop_all(contenders[key], invalid.end)
-    return misfit(reader, reservation)
+
+        invalid = _first_misfit(reader, contenders[key], trial)
+        if invalid is None:
+            continue
+        if key == own.key:
+            return invalid
+        trial.undo(checkpoint)
+        reservations.drop_all(contenders[key], invalid.end)
+    return misfit(reader, own)
 
 
-def _contenders(reader: Reader, reservations: Reservations, own: Reservation) -> dict[str, list[Reservation]]:
+def _other_contenders(reader: Reader, reservations: Reservations, own: Reservation) -> dict[str, list[Reservation]]:
     """Return the lasting reservations that may be in the way of `own`, and are invalid too, by their keys."""
-    items = reader.state.items
-    found: dict[str, list[Reservation]] = {}
+    contenders: dict[str, list[Reservation]] = {}
     for other in reservations:
         is_lasting = other.is_callers or other.state is State.PRE_BINDING
         if other.key == own.key or not is_lasting:
             continue
         if not reservations.is_revocable(other):
             continue  # a bind has been sent for it or its tree
-        if other.candidate.uid == own.candidate.uid or may_repel(items[other.item.uid], items[own.item.uid]):
-            with suppress(PluginError, PlacementError):  # its own check reports that
-                if misfit(reader, other):
-                    found.setdefault(other.key, []).append(other)
-    return found
+        if _may_be_in_the_way(reader, other, own) and _is_known_to_misfit(reader, other):
+            contenders.setdefault(other.key, []).append(other)
+    return contenders
+
+
+def _may_be_in_the_way(reader: Reader, other: Reservation, own: Reservation) -> bool:
+    if other.candidate.uid == own.candidate.uid:
+        return True
+    items = reader.state.items
+    return may_repel(items[other.item.uid], items[own.item.uid])
+
+
+def _is_known_to_misfit(reader: Reader, reservation: Reservation) -> bool:
+    try:
+        return misfit(reader, reservation) is not None
+    except (PluginError, PlacementError):
+        return False  # the reservation's own check reports the error
+
+
+def _item_uids(reservations: Reservations, key: str, members: Sequence[Reservation]) -> set[str]:
+    """Return the UIDs of all items of a contender, also of the members of its tree that still fit."""
+    return {held.item.uid for held in (*members, *reservations.of_key(key))}
+
+
+def _first_misfit(reader: Reader, members: Sequence[Reservation], trial: Trial) -> Invalidity | None:
+    for member in members:
+        invalid = misfit(reader, member, trial)
+        if invalid is not None:
+            return invalid
+    return None
 
 
 def may_repel(item: Item, other: Item) -> bool:
@@ -130,7 +165,8 @@ def strength(reader: Reader, reservations: Reservations, members: Sequence[Reser
 
 def fingerprint_of(item: Item) -> int:
     """Return a checksum of what can change in a waiting item and affect the filters. All replicas agree on it."""
-    return crc32(repr((item.generation, item.requests, sorted(item.labels.items()))).encode())
+    changeable = (item.generation, item.requests, sorted(item.labels.items()))
+    return crc32(repr(changeable).encode())
 
 
 def has_changed(reservation: Reservation, item: Item) -> bool:
@@ -144,53 +180,76 @@ def misfit(reader: Reader, reservation: Reservation, trial: Trial | None = None)
     With a `trial`, the filters see that trial in place of the live state.
     """
     item = reader.state.items.get(reservation.item.uid)
-    candidate = reservation.candidate
     if item is None or item.attempt != reservation.item.attempt:
         return Invalidity(End.ITEM_CHANGED, stale_item(reservation.item))  # deleted, or a Run that was retried
+
     why = reader.member_ineligibility(item) if reservation.group else reader.ineligibility(item)
     if why is not None:
         return Invalidity(End.ITEM_CHANGED, not_eligible(item, why))
+
     if reservation.checked_generation == reader.state.generation:
         return None  # nothing has changed since the filters accepted it
+    return _run_filters_again(reader, reservation, item, trial)
+
+
+def _run_filters_again(reader: Reader, reservation: Reservation, item: Item, trial: Trial | None) -> Invalidity | None:
     kind = reader.kind(item)
+    candidate = reservation.candidate
     cycle = cycle_of(reader, reservation) if trial is None else reader.new_cycle(item, reservation.profile, trial)
-    match recheck(kind, cycle, candidate.uid, _waived(cycle, reservation)):
+
+    match recheck(kind, cycle, candidate.uid, _waived_codes(cycle, reservation)):
         case Ineligible() as why:  # the item has a constraint that Berth cannot evaluate
             return Invalidity(End.REJECTED, not_eligible(item, why))
         case CandidateGone():
-            namesake = reader.state.candidate_named(item.pool, candidate.name)
-            # If the candidate was recreated under the same name, the error has its new UID.
-            uid = namesake.uid if namesake is not None and namesake.uid != candidate.uid else ""
-            return Invalidity(End.CANDIDATE_GONE, stale_target(item, candidate.ref, uid, kind))
+            new_uid = _uid_of_recreated(reader, item, candidate)
+            return Invalidity(End.CANDIDATE_GONE, stale_target(item, candidate.ref, new_uid, kind))
         case Rejected(row, code):
             error = conflict(item, candidate.name, rejection_at(cycle, row, code))
-            is_crowded = code in cycle.profile.resolvable  # the rejections that an eviction can end
-            return Invalidity(_end_of(reader, reservation, cycle, row, code), error, is_crowded)
+            end = _cause_of_rejection(reader, reservation, cycle, row, code)
+            return Invalidity(end, error, is_crowded=_can_eviction_lift(cycle, code))
     return None
 
 
-def _end_of(reader: Reader, reservation: Reservation, cycle: Cycle, row: int, code: int) -> End:
-    """Return the cause to report for a reservation whose place a filter rejects with `code`."""
-    state = reader.state
-    item = cycle.item
-    candidate = state.candidates[reservation.candidate.uid]
-    plugin, _ = cycle.profile.reasons[code - 1]  # codes begin at 1
-    shortage = supply_loss(cycle.view, reservation, candidate, plugin)  # set if a device or capacity has gone
-    # No other item can be to blame for a rejection that no eviction would lift, such as a taint.
-    if code not in cycle.profile.resolvable:
-        is_about_supply = plugin == DYNAMIC_RESOURCES or bool(cycle.lacks(row, code))
-        return shortage if shortage and is_about_supply else End.REJECTED
-    if has_changed(reservation, item):
-        return End.ITEM_CHANGED
+def _uid_of_recreated(reader: Reader, item: Item, candidate: Candidate) -> str:
+    """Return the new UID of a candidate that was recreated under the same name, or "" if it was not."""
+    namesake = reader.state.candidate_named(item.pool, candidate.name)
+    if namesake is None or namesake.uid == candidate.uid:
+        return ""
+    return namesake.uid
 
-    def fits_without(uids: Collection[str]) -> bool:
-        trial = Trial(state, without={*uids, *state.holds.nominees()} - {item.uid})
-        again = reader.new_cycle(item, reservation.profile, trial)
-        return recheck(reader.kind(item), again, candidate.uid, _waived(again, reservation)) is None
+
+def _can_eviction_lift(cycle: Cycle, code: int) -> bool:
+    """Whether other items can be to blame for a rejection. That is true for a lack of cpu, but not for a taint."""
+    return code in cycle.profile.resolvable
+
+
+def _cause_of_rejection(reader: Reader, reservation: Reservation, cycle: Cycle, row: int, code: int) -> End:
+    """Return the cause to report for a reservation whose place a filter rejects with `code`."""
+    candidate = reader.state.candidates[reservation.candidate.uid]
+    plugin, _reason = plugin_and_reason(cycle, code)
+    lost_supply = supply_loss(cycle.view, reservation, candidate, plugin)  # set if a device or capacity has gone
+
+    if not _can_eviction_lift(cycle, code):
+        is_about_supply = plugin == DYNAMIC_RESOURCES or bool(cycle.lacks(row, code))
+        if lost_supply and is_about_supply:
+            return lost_supply
+        return End.REJECTED
+
+    if has_changed(reservation, cycle.item):
+        return End.ITEM_CHANGED
 
     # The items that have arrived since the last check are blamed only if the reservation fits without them.
     newcomers = reader.newcomers.get(reservation.id, {})
-    return newcomer_loss(newcomers, fits_without) or shortage or End.CROWDED
+    lost_to_newcomers = newcomer_loss(newcomers, partial(_fits_without, reader, reservation, cycle.item))
+    return lost_to_newcomers or lost_supply or End.CROWDED
+
+
+def _fits_without(reader: Reader, reservation: Reservation, item: Item, uids: Collection[str]) -> bool:
+    """Whether the reservation would be valid without the items that have these UIDs, and without all nominees."""
+    left_out = {*uids, *reader.state.holds.nominees()} - {item.uid}
+    cycle = reader.new_cycle(item, reservation.profile, Trial(reader.state, without=left_out))
+    objection = recheck(reader.kind(item), cycle, reservation.candidate.uid, _waived_codes(cycle, reservation))
+    return objection is None
 
 
 def cycle_of(reader: Reader, reservation: Reservation) -> Cycle:
@@ -202,15 +261,20 @@ def cycle_of(reader: Reader, reservation: Reservation) -> Cycle:
     """
     state = reader.state
     cycle = reader.new_cycle(state.items[reservation.item.uid], reservation.profile)
-    # `pre_bound` is set once the reservation waits for its claims. The new view leaves out all nominees.
-    if cycle.view.nominees and (reservation.is_callers or reservation.pre_bound):
-        return Cycle(cycle.profile, cycle.item, state.view(cycle.item, state.holds.nominees()))
-    return cycle
+    if not cycle.view.nominees:
+        return cycle
+    is_lasting = reservation.is_callers or reservation.pre_bound  # `pre_bound` is set once it waits for its claims
+    if not is_lasting:
+        return cycle
+    view_without_nominees = state.view(cycle.item, state.holds.nominees())
+    return Cycle(cycle.profile, cycle.item, view_without_nominees)
 
 
-def _waived(cycle: Cycle, reservation: Reservation) -> tuple[int, ...]:
+def _waived_codes(cycle: Cycle, reservation: Reservation) -> tuple[int, ...]:
     """Return the codes of the rejections that do not end this reservation."""
+    caused_by_own_tree = reservation.waived  # by the members that were placed after this one
     if not reservation.is_callers:
-        return reservation.waived  # the rejections that later members of its own tree cause
-    reasons = enumerate(cycle.profile.reasons, 1)
-    return *reservation.waived, *(code for code, reason in reasons if reason in _ONLY_WHEN_PLACED)
+        return caused_by_own_tree
+    reasons_by_code = enumerate(cycle.profile.reasons, start=1)
+    only_when_placed = [code for code, reason in reasons_by_code if reason in _ONLY_WHEN_PLACED]
+    return *caused_by_own_tree, *only_when_placed

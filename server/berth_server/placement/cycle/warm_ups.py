@@ -32,6 +32,27 @@ _RETRY_SECONDS: Final = 60.0
 """A fallback: the end of the warm-up activates the key."""
 
 
+class _TimeBudgets:
+    """How much of the driver's time each namespace may still spend on warm-ups. Each budget is a token bucket."""
+
+    def __init__(self) -> None:
+        self._full_again_at: dict[str, float] = {}
+        """When each namespace has its whole burst again. With a share of 0.2, 0.1 s of work delays that by 0.5 s."""
+
+    def seconds_left(self, namespace: str, now: float) -> float:
+        seconds_until_full = self._full_at(namespace, now) - now
+        return _BURST_SECONDS - seconds_until_full * _SHARE
+
+    def spend(self, namespace: str, *, began: float, ended: float) -> None:
+        if namespace not in self._full_again_at:
+            # Before the table grows, drop the namespaces that have their whole burst again.
+            self._full_again_at = {name: at for name, at in self._full_again_at.items() if at > began}
+        self._full_again_at[namespace] = self._full_at(namespace, began) + (ended - began) / _SHARE
+
+    def _full_at(self, namespace: str, now: float) -> float:
+        return max(self._full_again_at.get(namespace, now), now)
+
+
 class WarmUps:
     """Runs the warm-ups of queued keys, with one background task for each namespace that is over its share."""
 
@@ -39,8 +60,7 @@ class WarmUps:
         self._reader = reader
         self._queue = queue
         self._log = log
-        self._repaid_at: dict[str, float] = {}
-        """Namespace -> when its full burst is available again. With a share of 0.2, 0.1 s of work adds 0.5 s."""
+        self._budgets = _TimeBudgets()
         self._deferred: dict[str, dict[str, Iterator[None]]] = {}
         """The remaining steps, by namespace and key. Each namespace in it has one task."""
         self._finished: set[str] = set()
@@ -54,20 +74,20 @@ class WarmUps:
 
     def try_now(self, namespace: str, items: Sequence[Item]) -> bool:
         """Warm the items up as far as the namespace's share allows. Return whether that was enough."""
-        steps = self._steps(items)
-        has_first_step = bool(list(islice(steps, 1)))  # this runs the first step
-        if not has_first_step:
+        steps = self._steps_of(items)
+        # What comes before the first step, such as laying out the cluster's devices, is not the namespace's doing. So
+        # the first step is free.
+        try:
+            next(steps)
+        except StopIteration:
             return True  # nearly every item has nothing to do
-        # What comes before the first step, such as laying out the cluster's devices, is not the namespace's doing.
+
         began = self._reader.clock.monotonic()
-        repaid_at = max(self._repaid_at.get(namespace, began), began)
-        # The time until `repaid_at`, multiplied by the share, is the part of the burst that is used up.
-        seconds_left = _BURST_SECONDS - (repaid_at - began) * _SHARE
-        is_done = seconds_left > 0 and self._run(steps, until=began + seconds_left)
-        # Before the table grows, drop the namespaces that have their full burst again.
-        if namespace not in self._repaid_at:
-            self._repaid_at = {name: at for name, at in self._repaid_at.items() if at > began}
-        self._repaid_at[namespace] = repaid_at + (self._reader.clock.monotonic() - began) / _SHARE
+        seconds_left = self._budgets.seconds_left(namespace, began)
+        is_done = False
+        if seconds_left > 0:
+            is_done = self._run_steps(steps, until=began + seconds_left)
+        self._budgets.spend(namespace, began=began, ended=self._reader.clock.monotonic())
         return is_done
 
     def postponed(self, uid: str, namespace: str, items: Sequence[Item]) -> CycleResult[Any] | None:
@@ -75,13 +95,12 @@ class WarmUps:
         if uid in self._finished:
             self._finished.remove(uid)
             return None
-        if uid not in self._deferred.get(namespace, ()):
+
+        is_deferred = uid in self._deferred.get(namespace, ())
+        if not is_deferred:
             if self.try_now(namespace, items):
                 return None
-            if namespace not in self._deferred:
-                self._deferred[namespace] = {}
-                self._tasks.start(self._work_off(namespace), "warm-up")
-            self._deferred[namespace][uid] = self._steps(items)
+            self._defer(uid, namespace, items)
         until = self._reader.clock.monotonic() + _RETRY_SECONDS
         return put_back(WaitReason.WARMING_UP, "its device selectors are being evaluated", until)
 
@@ -89,30 +108,50 @@ class WarmUps:
         """Abandon the background work, because the process ends."""
         self._tasks.cancel()
 
-    async def _work_off(self, namespace: str) -> None:
+    def _defer(self, uid: str, namespace: str, items: Sequence[Item]) -> None:
+        if namespace not in self._deferred:
+            self._deferred[namespace] = {}
+            self._tasks.start(self._run_in_background(namespace), "warm-up")
+        self._deferred[namespace][uid] = self._steps_of(items)
+
+    async def _run_in_background(self, namespace: str) -> None:
         """Run the deferred warm-ups of a namespace in turns, and activate each key when its warm-up has ended."""
-        deferred = self._deferred[namespace]
-        clock = self._reader.clock
-        while deferred:
-            for uid, steps in list(islice(deferred.items(), _SIDE_BY_SIDE)):
+        steps_by_uid = self._deferred[namespace]
+        while steps_by_uid:
+            first_in_line = list(islice(steps_by_uid.items(), _SIDE_BY_SIDE))
+            for uid, steps in first_in_line:
                 await asyncio.sleep(0)
-                try:
-                    is_done = uid not in self._queue or self._run(steps, until=clock.monotonic() + STEP_SECONDS)
-                except Exception:  # noqa: BLE001 -- a bug: the key's attempt reports it too, and the others go on
-                    self._log.exception("internal error during a warm-up", run_uid=uid)
-                    is_done = True
+                is_done = self._run_one_turn(uid, steps)
                 if is_done:
-                    del deferred[uid]
-                    # Add this key, and drop those that have left the queue.
-                    self._finished = {key for key in (*self._finished, uid) if key in self._queue}
-                    self._queue.activate(uid, clock.monotonic())
+                    del steps_by_uid[uid]
+                    self._activate(uid)
         del self._deferred[namespace]
 
-    def _steps(self, items: Sequence[Item]) -> Iterator[None]:
+    def _run_one_turn(self, uid: str, steps: Iterator[None]) -> bool:
+        """Continue a key's warm-up for a moment. Return whether it has ended, or is no longer needed."""
+        try:
+            if uid not in self._queue:
+                return True
+            return self._run_steps(steps, until=self._reader.clock.monotonic() + STEP_SECONDS)
+        except Exception:  # noqa: BLE001 -- a bug: the key's attempt reports it too, and the others go on
+            self._log.exception("internal error during a warm-up", run_uid=uid)
+            return True
+
+    def _activate(self, uid: str) -> None:
+        self._finished.add(uid)
+        # A key that has left the queue gets no further attempt, which would have removed it from the set.
+        self._finished = {key for key in self._finished if key in self._queue}
+        self._queue.activate(uid, self._reader.clock.monotonic())
+
+    def _steps_of(self, items: Sequence[Item]) -> Iterator[None]:
+        """Return an iterator that does one step of the items' warm-ups each time that it is advanced."""
         for item in items:
             for plugin in self._reader.profile_of(item).warming:
                 yield from plugin.warm_up(item, partial(self._reader.state.view, item))
 
-    def _run(self, steps: Iterator[None], *, until: float) -> bool:
+    def _run_steps(self, steps: Iterator[None], *, until: float) -> bool:
         """Run steps until the monotonic time `until`. Return whether none is left."""
-        return all(self._reader.clock.monotonic() < until for _ in steps)
+        for _ in steps:  # noqa: SIM110 -- the loop is what does the work
+            if self._reader.clock.monotonic() >= until:
+                return False
+        return True

@@ -47,13 +47,14 @@ class ExtenderBinder:
         """Check, reserve and bind in one step. Repeating a call is safe."""
         clock = self._reader.clock
         deadline = clock.monotonic() + WAIT_SECONDS
-        stale_version = -1  # the item's version at which a bind has conflicted; none so far
+        conflicted_version: int | None = None
         while True:
             self._begin()
             is_last_try = clock.monotonic() >= deadline
-            if not is_last_try and not self._is_in_view(named, node, stale_version):
+            if not is_last_try and not self._is_in_view(named, node, conflicted_version):
                 await sleep(clock, POLL_SECONDS)
                 continue
+
             item = self._reader.find(named)
             try:
                 return await self._bind(item, node)
@@ -61,53 +62,66 @@ class ExtenderBinder:
                 # The Binding is conditional on the item's version, and the other scheduler often updates its status.
                 if error.reason is not Reason.STALE_ITEM or is_last_try:
                     raise
-                stale_version = item.version
+                conflicted_version = item.version
 
-    def _is_in_view(self, named: ExistingItem, node: str, stale_version: int) -> bool:
+    def _is_in_view(self, named: ExistingItem, node: str, conflicted_version: int | None) -> bool:
         """Whether the view has the Node, and has the item at another version than the one that has just conflicted."""
         state = self._reader.state
         item = state.items.get(named.uid)
-        return item is not None and item.version != stale_version and state.candidate_named(item.pool, node) is not None
+        if item is None or item.version == conflicted_version:
+            return False
+        return state.candidate_named(item.pool, node) is not None
 
     async def _bind(self, item: Item, node: str) -> BindOutcome:
         held = self._reservations.of_item(item.uid)
-        # Where the item is bound or being bound already, or else the requested Node.
-        target = item.assigned_name or (node if held is None else held.candidate.name)
-        if self._reader.kind(item).eligibility.is_ours(item):
-            raise _not_eligible(item, "its schedulerName selects Berth: use Bind of the gRPC API")
-        if target != node:
-            raise _not_eligible(item, f"it is {'already' if item.assigned else 'being'} bound to {target}")
+        self._check_may_bind(item, node, held)
         if item.assigned:
             return BindOutcome.ALREADY_BOUND
+
         if held is None:
             held = self._reserve(item, node)
             self._binder.send(held)
         # The write has been sent, here or by an earlier call. This only waits for its outcome.
-        return (await self._binder.bind(BindRequest(held.id, EXTENDER))).outcome
+        result = await self._binder.bind(BindRequest(held.id, EXTENDER))
+        return result.outcome
+
+    def _check_may_bind(self, item: Item, node: str, held: Reservation | None) -> None:
+        """Raise PlacementError NOT_ELIGIBLE if the item is Berth's own, or is bound or being bound to another Node."""
+        if self._reader.kind(item).eligibility.is_ours(item):
+            raise _not_eligible(item, "its schedulerName selects Berth: use Bind of the gRPC API")
+
+        current_node = item.assigned_name
+        if not current_node and held is not None:
+            current_node = held.candidate.name
+        if current_node and current_node != node:
+            progress = "already" if item.assigned else "being"
+            raise _not_eligible(item, f"it is {progress} bound to {current_node}")
 
     def _reserve(self, item: Item, node: str) -> Reservation:
         if item.terminating or item.stage is not Stage.PENDING:
             raise _not_eligible(item, "it is terminating or has ended")
         clock = self._reader.clock
         until = clock.monotonic() + DEFAULT_HOLD_SECONDS
-        candidate = self._checked(item, node)
+        candidate = self._checked_candidate(item, node)
         return self._reservations.hold(
             item, candidate, owner=EXTENDER, attempt_id="", held_until=until, wall=clock.wall()
         )
 
-    def _checked(self, item: Item, node: str) -> Candidate:
+    def _checked_candidate(self, item: Item, node: str) -> Candidate:
         """Return the candidate with this name. Raises PlacementError if it is unknown, or the item does not fit."""
         state = self._reader.state
         candidate = state.candidate_named(item.pool, node)
         if candidate is None:
             description = self._reader.kind(item).messages.describe(item.pool, node)
             raise PlacementError(Reason.UNKNOWN_CANDIDATE, f"there is no {description}.")
-        rejection = self._checks.rejections(item, [node]).get(node) or self._taken_since(item, candidate)
+
+        rejections = self._checks.rejections(item, [node])
+        rejection = rejections.get(node) or self._why_no_longer_fits(item, candidate)
         if rejection is not None:
             raise PlacementError(Reason.RESERVATION_CONFLICT, f"{item.title} cannot be bound to {node}: {rejection}.")
         return candidate
 
-    def _taken_since(self, item: Item, candidate: Candidate) -> str | None:
+    def _why_no_longer_fits(self, item: Item, candidate: Candidate) -> str | None:
         """Return why the item no longer fits. Berth may have bound an item there since the other scheduler's filter."""
         # A resource that the candidate does not advertise is skipped: devices or another extender may provide it.
         capacity = candidate.capacity or {}
@@ -120,9 +134,15 @@ class ExtenderBinder:
             cycle = Cycle(filters, checked, view)
             misfit = refilter(cycle, candidate.uid, waived=filters.unresolvable)
             if isinstance(misfit, Rejected):
-                short = ", ".join(lack.resource for lack in cycle.lacks(misfit.row, misfit.code))
-                return f"node(s) had insufficient {short}" if short else cycle.detail(misfit.row, misfit.code)
+                return _rejection_text(cycle, misfit)
         return None
+
+
+def _rejection_text(cycle: Cycle, rejected: Rejected) -> str:
+    lacking_resources = [lack.resource for lack in cycle.lacks(rejected.row, rejected.code)]
+    if lacking_resources:
+        return f"node(s) had insufficient {', '.join(lacking_resources)}"
+    return cycle.detail(rejected.row, rejected.code)
 
 
 def _not_eligible(item: Item, why: str) -> PlacementError:

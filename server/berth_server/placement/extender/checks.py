@@ -22,6 +22,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
+from berth_server.placement.cycle.rows import FEASIBLE, NO_ROW, plugin_and_reason
 from berth_server.placement.extender.guard import HoldGuard
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
@@ -48,59 +49,84 @@ class Checks(Frozen):
         custom = self._custom
         if not (custom.filters or state.reserved or state.holds):
             return {}  # nothing could reject a candidate
+
         view = Trial(state, without=gone).view(item) if gone else state.view(item)
         holds = self._guard.holds(view)
         if not (custom.filters or holds):
             return {}  # the state has only the other scheduler's own binds and nominations
-        rows = _rows(view, names)
-        name_of_row = view.columns.names
-        rejected: dict[str, str] = {}
-        with _naming_plugin(item):
-            for reason, guarded in self._guard.rejections(item, view, rows, holds, gone):
-                rejected.update((name_of_row[row], reason) for row in guarded.tolist())
+
+        rows = _rows_of_known(view, names)
+        reason_by_name: dict[str, str] = {}
+        with _reporting_plugin_failure(item):
+            for reason, guarded_rows in self._guard.rejections(item, view, rows, holds, gone):
+                for row in guarded_rows.tolist():
+                    reason_by_name[view.columns.names[row]] = reason
             if custom.filters:
                 # A plugin's reason replaces the guard's, because it will outlast the hold.
-                codes = Evaluation(self._reader, Cycle(custom, item, view)).codes_of(rows)
-                if len(failed := np.flatnonzero(codes)):
-                    # The text for each code. Code 0 has none.
-                    reasons = ["", *(_rejected_by(plugin, reason) for plugin, reason in custom.reasons)]
-                    pairs = zip(rows[failed].tolist(), codes[failed].tolist(), strict=True)
-                    rejected.update((name_of_row[row], reasons[code]) for row, code in pairs)
-                # The custom plugins cannot approve a Node that Berth's view does not have yet.
-                if len(rows) < len(names):
-                    rejected.update((name, UNKNOWN) for name in names if name not in view.columns.row_of_name)
-        return rejected
+                reason_by_name.update(self._custom_rejections(item, view, rows, names))
+        return reason_by_name
+
+    def _custom_rejections(self, item: Item, view: View, rows: Rows, names: Sequence[str]) -> dict[str, str]:
+        """Return the reason for each of the `names` that the custom filters reject. `rows` has the known names."""
+        cycle = Cycle(self._custom, item, view)
+        codes = Evaluation(self._reader, cycle).codes_of(rows)
+        is_rejected = codes != FEASIBLE
+        rejected_rows = rows[is_rejected].tolist()
+        rejected_codes = codes[is_rejected].tolist()
+
+        text_by_code = {code: _rejection_text(cycle, code) for code in set(rejected_codes)}
+        name_of_row = view.columns.names
+        reason_by_name = {}
+        for row, code in zip(rejected_rows, rejected_codes, strict=True):
+            reason_by_name[name_of_row[row]] = text_by_code[code]
+
+        # The custom plugins cannot approve a Node that Berth's view does not have yet.
+        if len(rows) < len(names):
+            for name in names:
+                if name not in view.columns.row_of_name:
+                    reason_by_name[name] = UNKNOWN
+        return reason_by_name
 
     def scores(self, item: Item, names: Sequence[str]) -> list[int]:
         """Return the weighted mean of the plugins' scores for each candidate, scaled to 0..MAX_PRIORITY."""
-        highest = MAX_NODE_SCORE * sum(weight for _, weight in self._custom.scores)
-        if not highest:
+        highest_total = MAX_NODE_SCORE * sum(weight for _plugin, weight in self._custom.scores)
+        if not highest_total:
             return [0] * len(names)
+
         view = self._reader.state.view(item)
-        rows = _rows(view, names)
-        scores = np.zeros(len(view.columns) + 1, np.int64)  # the last entry is for unknown candidates
-        with _naming_plugin(item):
+        rows = _rows_of_known(view, names)
+        with _reporting_plugin_failure(item):
             totals = Cycle(self._custom, item, view).score(rows).total
-            scores[rows] = (totals * MAX_PRIORITY + highest // 2) // highest  # rounds to the nearest integer
-        row_of = view.columns.row_of_name.get
-        offered: list[int] = scores[[row_of(name, -1) for name in names]].tolist()
-        return offered
+
+        # NO_ROW is -1, so an unknown name reads the extra entry at the end, which stays 0.
+        score_by_row = np.zeros(len(view.columns) + 1, np.int64)
+        score_by_row[rows] = (totals * MAX_PRIORITY + highest_total // 2) // highest_total  # rounds to the nearest
+        scores: list[int] = score_by_row[_row_of_each(view, names)].tolist()
+        return scores
 
 
-def _rejected_by(plugin: str, reason: str) -> str:
+def _rejection_text(cycle: Cycle, code: int) -> str:
+    plugin, reason = plugin_and_reason(cycle, code)
     return f"node(s) were rejected by Berth's plugin {plugin} ({reason})"
 
 
-def _rows(view: View, names: Sequence[str]) -> Rows:
+def _row_of_each(view: View, names: Sequence[str]) -> list[int]:
+    """Return the row of each name, or NO_ROW for a name that the view does not have."""
+    get_row = view.columns.row_of_name.get
+    return [get_row(name, NO_ROW) for name in names]
+
+
+def _rows_of_known(view: View, names: Sequence[str]) -> Rows:
     """Return the rows of the known names, ascending and without duplicates, as plugins expect them."""
-    row_of = view.columns.row_of_name.get
-    offered = np.zeros(len(view.columns) + 1, np.bool_)  # the last entry is for unknown names
-    offered[[row_of(name, -1) for name in names]] = True
-    return np.flatnonzero(offered[:-1])
+    row_count = len(view.columns)
+    # NO_ROW is -1, so an unknown name sets the extra entry at the end, which is then cut off.
+    is_offered = np.zeros(row_count + 1, np.bool_)
+    is_offered[_row_of_each(view, names)] = True
+    return np.flatnonzero(is_offered[:row_count])
 
 
 @contextmanager
-def _naming_plugin(item: Item) -> Iterator[None]:
+def _reporting_plugin_failure(item: Item) -> Iterator[None]:
     """Turn the failure of a custom plugin into PlacementError INTERNAL."""
     try:
         yield

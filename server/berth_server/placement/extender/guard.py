@@ -11,7 +11,7 @@ A row is the index of a candidate in the pool. A code is the number of a rejecti
 
 from collections.abc import Collection, Iterator
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -22,6 +22,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
+from berth_server.placement.cycle.rows import FEASIBLE
 from berth_server.state.holds import HeldRow
 from berth_server.state.reservations import EXTENDER, Reservations
 from berth_server.state.trial import Trial
@@ -43,6 +44,13 @@ class GuardFilters(Frozen):
     conflicts: Profile
 
 
+class _TrialWithout(NamedTuple):
+    """A trial that leaves out the items with these UIDs."""
+
+    uids: set[str]
+    trial: Trial
+
+
 class HoldGuard:
     """Protects the holds of one kind of item."""
 
@@ -51,8 +59,8 @@ class HoldGuard:
         self._reservations = reservations
         self._kind = kind
         self._filters = filters
-        self._last_trial: tuple[set[str], Trial] | None = None
-        """(the UIDs left out, the trial without them). It is cached, because a large gang makes it slow to build."""
+        self._last_trial: _TrialWithout | None = None
+        """Kept for the next call, because a large gang makes a trial slow to build."""
 
     def rejections(
         self, item: Item, view: View, rows: Rows, holds: list[HeldRow], gone: Collection[str]
@@ -61,24 +69,15 @@ class HoldGuard:
         if not holds:
             return
         filters = self._filters
-        is_held = np.zeros(len(view.columns), np.bool_)
-        is_held[[row for row, _ in holds]] = True
-        yield CONFLICTS, self._only_by_holds(filters.conflicts, item, view, rows, holds, gone)
+        held_rows = _rows_with_hold(view, rows, holds)
 
+        yield CONFLICTS, self._rejected_only_by_holds(filters.conflicts, item, view, rows, holds, gone)
         # The other scheduler may see a victim go before Berth does. So on a held row, a shortage counts even if Berth
         # still blames the victim for it.
-        held_rows = rows[is_held[rows]]
-        shortage_codes = list(filters.claims.resolvable)  # the rejections that an eviction can end
-        is_short = np.isin(self._codes(filters.claims, item, view, held_rows), shortage_codes)
-        yield CLAIMED, held_rows[is_short]
+        yield CLAIMED, self._short_of_devices_or_volumes(item, view, held_rows)
         # A held device or volume can also be missing on other rows, if several candidates reach it.
-        yield CLAIMED, self._only_by_holds(filters.claims, item, view, rows, holds, gone)
-
-        # The other scheduler may be configured to ignore a resource. So compare only the resources that a hold needs.
-        held_requests = {owner.requests for _, owner in holds}
-        resources = {name for requests in held_requests for name, _ in requests}
-        competing = replace(item, requests=tuple((name, amount) for name, amount in item.requests if name in resources))
-        yield RESERVED, held_rows[self._codes(filters.capacity, competing, view, held_rows) != 0]
+        yield CLAIMED, self._rejected_only_by_holds(filters.claims, item, view, rows, holds, gone)
+        yield RESERVED, self._short_of_held_resources(item, view, held_rows, holds)
 
     def holds(self, view: View) -> list[HeldRow]:
         """Return (row, the item that it is held for) for each hold that counts against the view's item.
@@ -86,37 +85,75 @@ class HoldGuard:
         The holds of the other scheduler's own items are left out, because it knows them.
         """
         reader = self._reader
-        row_of = view.columns.row_of_uid
         holds = [(row, owner) for row, owner in view.holds if reader.kind(owner).eligibility.is_ours(owner)]
+
+        row_of_uid = view.columns.row_of_uid
         for reservation in self._reservations:
-            if reservation.owner != EXTENDER and reservation.item.kind == self._kind:
-                row = row_of.get(reader.state.reserved_on(reservation.item.uid) or "")
-                if row is not None:
-                    holds.append((row, reservation.item))
+            if reservation.owner == EXTENDER or reservation.item.kind != self._kind:
+                continue
+            candidate_uid = reader.state.reserved_on(reservation.item.uid)
+            if candidate_uid is not None and candidate_uid in row_of_uid:
+                holds.append((row_of_uid[candidate_uid], reservation.item))
         return holds
 
-    def _only_by_holds(
+    def _short_of_devices_or_volumes(self, item: Item, view: View, rows: Rows) -> Rows:
+        claim_filters = self._filters.claims
+        codes = self._run_filters(claim_filters, item, view, rows)
+        codes_that_evictions_lift = list(claim_filters.resolvable)
+        short_rows: Rows = rows[np.isin(codes, codes_that_evictions_lift)]
+        return short_rows
+
+    def _short_of_held_resources(self, item: Item, view: View, rows: Rows, holds: list[HeldRow]) -> Rows:
+        """Return the rows that have too little of a resource that a hold needs too.
+
+        No other resource is compared, because the other scheduler may be configured to ignore it.
+        """
+        distinct_requests = {owner.requests for _row, owner in holds}
+        held_resources: set[str] = set()
+        for requests in distinct_requests:
+            held_resources.update(resource for resource, _amount in requests)
+
+        competing = tuple((resource, amount) for resource, amount in item.requests if resource in held_resources)
+        codes = self._run_filters(self._filters.capacity, replace(item, requests=competing), view, rows)
+        short_rows: Rows = rows[codes != FEASIBLE]
+        return short_rows
+
+    def _rejected_only_by_holds(
         self, filters: Profile, item: Item, view: View, rows: Rows, holds: list[HeldRow], gone: Collection[str]
     ) -> Rows:
         """Return the rows that the filters reject, and would accept without the holds and their victims."""
-        rejected: Rows = rows[self._codes(filters, item, view, rows) != 0]
-        if not len(rejected):
-            return rejected
-        held_rows = {row for row, _ in holds}
-        victims = (uid for row in held_rows for uid in view.leaving(row))  # the terminating items
-        absent = {*gone, *victims, *(owner.uid for _, owner in holds)}
-        view_without = self._trial_without(absent).view(item)
-        accepted: Rows = rejected[self._codes(filters, item, view_without, rejected) == 0]
-        return accepted
+        codes = self._run_filters(filters, item, view, rows)
+        rejected_rows: Rows = rows[codes != FEASIBLE]
+        if not len(rejected_rows):
+            return rejected_rows
 
-    def _trial_without(self, absent: set[str]) -> Trial:
-        if self._last_trial is not None:
-            left_out, trial = self._last_trial
-            if left_out == absent:
-                return trial
-        trial = Trial(self._reader.state, without=absent)
-        self._last_trial = absent, trial
-        return trial
+        left_out = _uids_of_owners_and_victims(view, holds).union(gone)
+        view_without_holds = self._trial_without(left_out).view(item)
+        codes_without_holds = self._run_filters(filters, item, view_without_holds, rejected_rows)
+        explained_rows: Rows = rejected_rows[codes_without_holds == FEASIBLE]
+        return explained_rows
 
-    def _codes(self, filters: Profile, item: Item, view: View, rows: Rows) -> Codes:
+    def _trial_without(self, uids: set[str]) -> Trial:
+        if self._last_trial is None or self._last_trial.uids != uids:
+            self._last_trial = _TrialWithout(uids, Trial(self._reader.state, without=uids))
+        return self._last_trial.trial
+
+    def _run_filters(self, filters: Profile, item: Item, view: View, rows: Rows) -> Codes:
         return Evaluation(self._reader, Cycle(filters, item, view)).codes_of(rows)
+
+
+def _rows_with_hold(view: View, rows: Rows, holds: list[HeldRow]) -> Rows:
+    """Return those of the `rows` on which something is held."""
+    has_hold = np.zeros(len(view.columns), np.bool_)
+    has_hold[[row for row, _owner in holds]] = True
+    held_rows: Rows = rows[has_hold[rows]]
+    return held_rows
+
+
+def _uids_of_owners_and_victims(view: View, holds: list[HeldRow]) -> set[str]:
+    """Return the items that the holds are for, and the terminating items on the held rows."""
+    uids = {owner.uid for _row, owner in holds}
+    held_rows = {row for row, _owner in holds}
+    for row in held_rows:
+        uids.update(view.leaving(row))
+    return uids

@@ -34,7 +34,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.cycle.rivals import is_foreign
+from berth_server.placement.cycle.sharing import is_foreign
 from berth_server.placement.preemption.bind_check import BindCheck
 from berth_server.placement.preemption.evictor import Eviction, EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
