@@ -34,12 +34,14 @@ class ExtenderService(Extender):
 
     def __init__(self, service: PlacementService, kind: str, custom: Profile, filters: GuardFilters) -> None:
         self._service = service
-        self._reader = reader = service.reader
+        reader = service.reader
+        self._reader = reader
         self._kind = kind
         guard = HoldGuard(reader, service.reservations, kind, filters)
-        self._checks = checks = Checks(reader, guard, custom)
+        checks = Checks(reader, guard, custom)
+        self._checks = checks
         self._binder = ExtenderBinder(
-            reader, service.reservations, checks, filters, service.binding.binder, self._begin
+            reader, service.reservations, checks, filters, service.binding.binder, self._prepare_for_bind
         )
         self.waker = Waker(reader, checks, service.writes.reconciler, service.telemetry)
         service.state.put_related(extender_marker(kind))  # tells the rest of the scheduler that the extender is on
@@ -47,41 +49,52 @@ class ExtenderService(Extender):
 
     @override
     def filter(self, manifest: bytes, names: Sequence[str]) -> Mapping[str, str]:
-        item = self._item(manifest)
+        item = self._translate(manifest)
         rejected = self._checks.rejections(item, names)
         self.waker.retried(item)  # kube-scheduler is trying the Pod now, so it needs no wake-up
-        if rejected:
-            counts = Counter(rejected.values())
-            for reason, count in counts.items():
-                self._service.metrics.extender_rejections[_CAUSES.get(reason, "plugin")].inc(count)
-            # A manifest without a UID is no Pod of the cluster, so it cannot be woken.
-            if item.uid and all(name in rejected for name in names):
-                self.waker.rejected(item, names, set(counts))
+        if not rejected:
+            return rejected
+
+        self._count_rejections(rejected)
+        if all(name in rejected for name in names):
+            self._wake_later(item, names, rejected)
         return rejected
+
+    def _count_rejections(self, rejected: Mapping[str, str]) -> None:
+        for reason, count in Counter(rejected.values()).items():
+            cause = _CAUSES.get(reason, "plugin")
+            self._service.metrics.extender_rejections[cause].inc(count)
+
+    def _wake_later(self, item: Item, names: Sequence[str], rejected: Mapping[str, str]) -> None:
+        """Pass an item that was rejected on all offered candidates to the waker."""
+        # A manifest without a UID is no Pod of the cluster, so it cannot be woken.
+        if item.uid:
+            self.waker.rejected(item, names, set(rejected.values()))
 
     @override
     def prioritize(self, manifest: bytes, names: Sequence[str]) -> Sequence[int]:
-        return self._checks.scores(self._item(manifest), names)
+        return self._checks.scores(self._translate(manifest), names)
 
     @override
     def preempt(self, manifest: bytes, victims: Mapping[str, Sequence[str]]) -> Sequence[str]:
-        item = self._item(manifest)
+        item = self._translate(manifest)
         names = list(victims)
         # One trial serves all candidates: the victims of one free nothing on another.
-        rejected = self._checks.rejections(item, names, set(chain.from_iterable(victims.values())))
-        if item.uid and rejected and len(rejected) == len(names):
-            self.waker.rejected(item, names, set(rejected.values()))
+        all_victims = set(chain.from_iterable(victims.values()))
+        rejected = self._checks.rejections(item, names, all_victims)
+        if rejected and len(rejected) == len(names):
+            self._wake_later(item, names, rejected)
         return [name for name in names if name not in rejected]
 
     @override
     async def bind(self, namespace: str, name: str, uid: str, candidate: str) -> BindOutcome:
         return await self._binder.bind(ExistingItem(self._kind, namespace, name, uid), candidate)
 
-    def _begin(self) -> None:
+    def _prepare_for_bind(self) -> None:
         self._reader.check_view(_FROM_LEADER)
         self._service.run_due_timers()
 
-    def _item(self, manifest: bytes) -> Item:
+    def _translate(self, manifest: bytes) -> Item:
         """Translate the manifest. The API server has admitted it, so it needs no defaults."""
         reader = self._reader
         reader.check_view(_FROM_LEADER)

@@ -6,14 +6,16 @@ cannot change the Pod's spec.
 """
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import lru_cache, partial
 from typing import Final
+
+import msgspec
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.objects.changes import FREEING, ChangeKind
-from berth_server.objects.frozen import Frozen
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.resources import Identity
 from berth_server.objects.steps import ShortSteps
@@ -29,7 +31,7 @@ from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import WriteRequest, change_object
 
 ANNOTATION: Final = "berth.dev/woken-at"
-_WHAT: Final = "the wake-up of a Pod"
+_WRITE_KEY: Final = "the wake-up of a Pod"
 """With a Pod's UID, the key under which the reconciler repeats the write."""
 MAX_WAITING: Final = 50_000
 """The most rejected Pods to remember. Beyond that, the oldest is left to kube-scheduler's own retry."""
@@ -47,6 +49,25 @@ class _Waiting(Frozen):
     """Whether the hold in its way may be on another candidate, through anti-affinity or a shared claim."""
 
 
+class _ChangesSinceReview(Mutable):
+    """The changes of the cluster since the last review that may let a rejected item pass."""
+
+    candidate_names: set[str] = msgspec.field(default_factory=set)
+    """The candidates that have changed."""
+    has_distant_change: bool = False
+    """Whether an affinity target has gone or a related object has changed. That concerns `is_held_afar`."""
+    has_freed_anywhere: bool = False
+    """Whether capacity was freed by an event that names no candidate."""
+
+    def select_candidates(self, waiting: _Waiting) -> frozenset[str]:
+        """Return the names of the candidates on which a rejected item must be checked again."""
+        if self.has_freed_anywhere:
+            return waiting.names
+        if self.has_distant_change and waiting.is_held_afar:
+            return waiting.names
+        return waiting.names & self.candidate_names
+
+
 class Waker:
     """Remembers rejected items, and wakes them while `run` is running."""
 
@@ -56,15 +77,7 @@ class Waker:
         self._reconciler = reconciler
         self._telemetry = telemetry
         self._waiting: dict[str, _Waiting] = {}
-        self._changed: set[str] = set()
-        """The names of the candidates that changed since the last review."""
-        self._has_departures = False
-        """Whether an affinity target has gone or a related object has changed since the last review.
-
-        That concerns the items with `is_held_afar`, on all their candidates.
-        """
-        self._has_changed_everywhere = False
-        """Whether capacity was freed since the last review by an event that names no candidate."""
+        self._changes = _ChangesSinceReview()
         self._has_changes = asyncio.Event()
         telemetry.metrics.extender_waiting.set_function(lambda: len(self._waiting))
 
@@ -74,43 +87,56 @@ class Waker:
         A member of a group keeps its wake-up, because the group's cycle may have begun before the hold ended.
         """
         if item.group is None:
-            self._reconciler.forget((_WHAT, item.uid))
+            self._reconciler.forget((_WRITE_KEY, item.uid))
 
     def rejected(self, item: Item, names: Sequence[str], reasons: set[str]) -> None:
         """Record that the item was rejected on all offered candidates."""
+        before = self._waiting.pop(item.uid, None)
+        if before is None:
+            before = _Waiting(item, frozenset(), is_held_afar=False)
         # The names add up, because a member of a group is offered one topology domain at a time.
-        before = self._waiting.pop(item.uid, None) or _Waiting(item, frozenset(), is_held_afar=False)
-        known = _shared(before.names.union(names))
-        is_held_afar = before.is_held_afar or not reasons.isdisjoint((CONFLICTS, CLAIMED))
-        self._waiting[item.uid] = _Waiting(item, known, is_held_afar)
+        all_names = _intern(before.names.union(names))
+        is_held_afar = before.is_held_afar or CONFLICTS in reasons or CLAIMED in reasons
+        self._remember(_Waiting(item, all_names, is_held_afar))
+
+        # If kube-scheduler has offered only a sample, and another Node would pass, wake the Pod so that it gets the
+        # next sample. This ends when a sample has no new candidate.
+        may_be_sample = len(names) >= MIN_SAMPLE
+        has_new_names = len(all_names) > len(before.names)
+        if may_be_sample and has_new_names and self._passes_outside(item, all_names):
+            self._wake(item)
+
+    def _remember(self, waiting: _Waiting) -> None:
+        self._waiting[waiting.item.uid] = waiting
         if len(self._waiting) > MAX_WAITING:
-            del self._waiting[next(iter(self._waiting))]
-        has_new_names = len(known) > len(before.names)
-        if len(names) >= MIN_SAMPLE and has_new_names:
-            # kube-scheduler may have offered only a sample. If another Node would pass, wake the Pod so that it gets
-            # the next sample. This ends when a sample has no new candidate.
-            others = [name for name in self._reader.state.view(item).columns.names if name not in known]
-            if self._passes(item, others):
-                self._wake(item)
+            oldest_uid = next(iter(self._waiting))
+            del self._waiting[oldest_uid]
+
+    def _passes_outside(self, item: Item, names: frozenset[str]) -> bool:
+        """Whether a candidate other than the named ones would accept the item."""
+        pool_names = self._reader.state.view(item).columns.names
+        return self._passes(item, [name for name in pool_names if name not in names])
 
     def updated(self, change: Update) -> None:
         """Forget items that no longer wait, and note the candidates that may now pass. Subscribed to `Ingest`."""
         item = change.after or change.before
         if item is not None and (change.after is None or not _is_pending(item)):
             self._waiting.pop(item.uid, None)
-            self._reconciler.forget((_WHAT, item.uid))
-        if not self._waiting:
-            return
+            self._reconciler.forget((_WRITE_KEY, item.uid))
+        if self._waiting:
+            self._note_events(change)
+
+    def _note_events(self, change: Update) -> None:
         candidates = self._reader.state.candidates
         for event in change.events:
             if event.change in (ChangeKind.TARGET_REMOVED, ChangeKind.RELATED_CHANGED):
-                self._has_departures = True
+                self._changes.has_distant_change = True
                 self._has_changes.set()
             elif event.change in FREEING and event.subject in candidates:
-                self._changed.add(candidates[event.subject].name)
+                self._changes.candidate_names.add(candidates[event.subject].name)
                 self._has_changes.set()
             elif event.change is ChangeKind.CAPACITY_RELEASED and not event.subject:
-                self._has_changed_everywhere = True  # a standing reservation has ended
+                self._changes.has_freed_anywhere = True  # a standing reservation has ended
                 self._has_changes.set()
 
     def _is_theirs(self, item: Item) -> bool:
@@ -132,25 +158,18 @@ class Waker:
     async def _review(self) -> None:
         """Wake each rejected item that would now pass on a candidate that has changed."""
         pause = ShortSteps(self._reader.clock)
-        for waiting, names in self._affected():
+        changes = self._changes
+        self._changes = _ChangesSinceReview()
+
+        for waiting in list(self._waiting.values()):
+            names = changes.select_candidates(waiting)
+            if not names:
+                continue
             await pause()
             item = self._reader.state.items.get(waiting.item.uid, waiting.item)
             if item.uid in self._waiting and self._passes(item, list(names)):
                 del self._waiting[item.uid]
                 self._wake(item)
-
-    def _affected(self) -> Iterator[tuple[_Waiting, frozenset[str]]]:
-        """Yield each rejected item that the noted changes concern, with the candidates to check. Reset the notes."""
-        changed = self._changed
-        departures = self._has_departures
-        everywhere = self._has_changed_everywhere
-        self._changed = set()
-        self._has_departures = False
-        self._has_changed_everywhere = False
-        for waiting in list(self._waiting.values()):
-            names = waiting.names if everywhere or (waiting.is_held_afar and departures) else waiting.names & changed
-            if names:
-                yield waiting, names
 
     def _passes(self, item: Item, names: Sequence[str]) -> bool:
         """Whether at least one of the named candidates would now accept the item."""
@@ -161,9 +180,9 @@ class Waker:
 
     def _wake(self, item: Item) -> None:
         # Most wake-ups are never sent: the first Pod that is bound makes kube-scheduler retry the others.
-        self._reconciler.reconcile((_WHAT, item.uid), partial(self._annotation, item), Lane.URGENT)
+        self._reconciler.reconcile((_WRITE_KEY, item.uid), partial(self._build_annotation_write, item), Lane.URGENT)
 
-    def _annotation(self, item: Item) -> WriteRequest[Identity]:
+    def _build_annotation_write(self, item: Item) -> WriteRequest[Identity]:
         stamp = instant(self._reader.clock.wall()).isoformat(timespec="microseconds")
         body = {"metadata": {"annotations": {ANNOTATION: stamp}}}
         # With version 0, the patch requires only the UID.
@@ -176,7 +195,7 @@ class Waker:
                 counters["failed"].inc()
             # The item comes from kube-scheduler's request, so the watch may never report its end.
             if is_deleted or item.uid not in self._reader.state.items:
-                self._reconciler.forget((_WHAT, item.uid))
+                self._reconciler.forget((_WRITE_KEY, item.uid))
 
         return change_object(patch).then(lambda _: counters["sent"].inc(), failed)
 
@@ -186,6 +205,6 @@ def _is_pending(item: Item) -> bool:
 
 
 @lru_cache(maxsize=256)
-def _shared(names: frozenset[str]) -> frozenset[str]:
+def _intern(names: frozenset[str]) -> frozenset[str]:
     """Intern a set, because the Pods of one workload are rejected on the same candidates."""
     return names
