@@ -20,19 +20,23 @@ from berth_server.queue.wait import Wait
 async def with_blocked_member(reader: Reader, tree: Tree, profile: str, wait: Wait, pause: Pause) -> Wait:
     """Return the wait of a rejected tree, with the reason MEMBER_BLOCKED if more capacity would not help."""
     members = [item for leaf in leaves(tree) for item in leaf.pending]
-    refused = await blocking_refusals(reader, tree, profile, pause)
-    if not refused:
+    refusals = await blocking_refusals(reader, tree, profile, pause)
+    if not refusals:
         return wait
-    if len(refused) == len(members):
+    if len(refusals) == len(members):
         return wait  # an autoscaler finds by itself that no Node would help any member
-    first = next(item for item in members if item.uid in refused)
+
+    first_blocked = next(item for item in members if item.uid in refusals)
+    why_blocked = refusals[first_blocked.uid].message
     message = wait.message
-    if refused[first.uid].message not in message:  # the evaluation may have failed before it reached this member
-        message = f"{first.title} fits no Node: {refused[first.uid].message}; {message}"
+    if why_blocked not in message:  # the evaluation may have failed before it reached this member
+        message = f"{first_blocked.title} fits no Node: {why_blocked}; {message}"
+
     # The members' own reasons select the events that wake the tree, such as the creation of the claim.
-    reasons = dict.fromkeys((*wait.reasons, *(refusal.reason for refusal in refused.values()), MEMBER_BLOCKED))
+    reasons_of_members = [refusal.reason for refusal in refusals.values()]
+    distinct_reasons = dict.fromkeys([*wait.reasons, *reasons_of_members, MEMBER_BLOCKED])
     # The message may name a member, so the queue must not share this wait with equal trees.
-    return replace(wait, message=message, reasons=tuple(reasons), shared=False)
+    return replace(wait, message=message, reasons=tuple(distinct_reasons), shared=False)
 
 
 async def blocking_refusals(reader: Reader, tree: Tree, profile: str, pause: Pause) -> dict[str, Refusal]:
@@ -41,29 +45,34 @@ async def blocking_refusals(reader: Reader, tree: Tree, profile: str, pause: Pau
     for leaf in leaves(tree):
         for item in leaf.pending:
             await pause()
-            if refusal := _refusal(reader, item, profile):
+            if refusal := _find_refusal(reader, item, profile):
                 refused[item.uid] = refusal
     return {} if _can_start_without(tree, refused) else refused
 
 
-def _refusal(reader: Reader, item: Item, profile: str) -> Refusal | None:
+def _find_refusal(reader: Reader, item: Item, profile: str) -> Refusal | None:
     """Return why a filter refuses the item whatever the Node is, or None if no filter does."""
     filters = reader.profile_of(item, profile).refusing
     if not filters:
         return None
     view = reader.state.view(item)
-    try:
-        # `guarded` calls the plugin, and turns its exception into a PluginError.
-        answers = (guarded(name, plugin.refusal, item, view) for name, plugin in filters.items())
-        return next(filter(None, answers), None)
-    except PluginError:
-        return None  # an evaluation that reaches this member reports it
+    for name, plugin in filters.items():
+        try:
+            refusal: Refusal | None = guarded(name, plugin.refusal, item, view)
+        except PluginError:
+            return None  # an evaluation that reaches this member reports the plugin's failure
+        if refusal:
+            return refusal
+    return None
 
 
 def _can_start_without(tree: Tree, uids: Container[str]) -> bool:
     """Whether the tree has enough members to reach its minimum without those with these UIDs."""
     if isinstance(tree, Leaf):
-        others = [item for item in tree.pending if item.uid not in uids]
-        # `required` has the members that the gang cannot do without, such as the one master among many workers.
-        return len(others) >= tree.needed and not any(uid in uids for uid in tree.required)
-    return sum(_can_start_without(child, uids) for child in tree.children) >= tree.minimum
+        # Some members are required in any case, such as the one master among many workers.
+        if any(uid in uids for uid in tree.required):
+            return False
+        other_members = [item for item in tree.pending if item.uid not in uids]
+        return len(other_members) >= tree.needed
+    startable_children = [child for child in tree.children if _can_start_without(child, uids)]
+    return len(startable_children) >= tree.minimum

@@ -14,6 +14,7 @@ import asyncio
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from typing import Final
 
 from berth_server.api.decisions import Basis
 from berth_server.api.requests import ReserveGroupRequest
@@ -24,6 +25,7 @@ from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome, Placed, Region
 from berth_server.groups.model.tree import leaves
 from berth_server.objects.frozen import Frozen
+from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context import decision_results
 from berth_server.placement.context.attempts import Attempts
@@ -34,7 +36,9 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import End, MemberAssignment, Reservation, Reservations, Terms
 
 _Member = tuple[Region, Placed]
-"""A placed member, with the topology domains to which its PodGroup is confined."""
+"""A placed member, after the topology domains to which its PodGroup is confined."""
+_CHECK_FAILED: Final = 0
+"""In place of a number of members that fit: one of them does not. `still_fit` returns this too."""
 
 
 class GroupDecision(Frozen):
@@ -69,112 +73,131 @@ class GroupCommitter:
         basis = Basis.INTERLEAVED if self._reader.state.journal.changed_since(decision.generation) else Basis.SNAPSHOT
         root = ready.objects[ready.tree.uid]
         result = decision_results.of_group(self._reader.state, decision.outcome)
-        members = (item for leaf in leaves(ready.tree) for item in leaf.pending)
-        profiles = {self._reader.profile_of(item, request.read.profile).name for item in members}
-        # A record has one profile. If the members use several, it gets the one that the request names.
-        profile = profiles.pop() if len(profiles) == 1 else request.read.profile
+        profile = self._choose_recorded_profile(ready, request.read.profile)
         return self._decisions.record(root, result, request.owner, profile, basis, decision.began)
+
+    def _choose_recorded_profile(self, ready: ReadyTree, requested_profile: str) -> str:
+        """Return the members' profile. A record has only one, so if they use several, return the requested one."""
+        members = (item for leaf in leaves(ready.tree) for item in leaf.pending)
+        profiles = {self._reader.profile_of(item, requested_profile).name for item in members}
+        return profiles.pop() if len(profiles) == 1 else requested_profile
 
     async def commit(self, decision: GroupDecision) -> list[Reservation] | None:
         """Reserve the placed members. Return None, with nothing reserved, if the decision is no longer valid.
 
         Raises PlacementError ATTEMPT_OVER or TOO_MANY_HELD.
         """
-        request = decision.request
-        held: list[Reservation] = []
         async with self._lock:
-            # The quota limits what a caller holds. A driver is exempt, because the lease of its attempt bounds its
-            # hold.
-            if not request.attempt_id:
-                members = [member.item for member in decision.outcome.placed]
-                self._quota.check(members, request.owner, replaced=decision.ready.tree.uid)
-            # A replay needs the state from before the reservations, so record the decision now. If the state has
-            # changed since the evaluation started, a replay cannot repeat the decision, so record it after a successful
-            # commit.
-            has_changed = self._reader.state.journal.changed_since(decision.generation)
-            decision_id = "" if has_changed else self.record(decision)
+            self._check_quota(decision)
+
+            # A replay needs the state from before the reservations, so record the decision now. But if the state has
+            # changed since the evaluation started, no replay can repeat the decision. It is then recorded on success.
+            is_replayable = not self._reader.state.journal.changed_since(decision.generation)
+            decision_id = self.record(decision) if is_replayable else ""
+
+            held: list[Reservation] = []
             try:
-                if await self._take(decision, held):
-                    decision_id = decision_id or self.record(decision)
-                    for reservation in held:
-                        reservation.decision_id = decision_id
-                    return held
-                pause = ShortSteps(self._reader.clock)
-                # A check has failed, so release the chunks that were reserved before it.
-                for chunk in chunks(held):
-                    self._reservations.drop_all(chunk, End.REJECTED)
-                    await pause()
+                if not await self._reserve_in_chunks(decision, held):
+                    await self._release_in_chunks(held)
+                    return None
+                decision_id = decision_id or self.record(decision)
             except BaseException:
                 self._reservations.drop_all(held, End.REJECTED)
                 raise
-        return None
 
-    async def _take(self, decision: GroupDecision, held: list[Reservation]) -> bool:
+            for reservation in held:
+                reservation.decision_id = decision_id
+            return held
+
+    def _check_quota(self, decision: GroupDecision) -> None:
+        """Raise PlacementError TOO_MANY_HELD if a caller would hold more than it may."""
+        request = decision.request
+        if request.attempt_id:
+            return  # a driver is exempt, because the lease of its attempt bounds its hold
+        members = [member.item for member in decision.outcome.placed]
+        self._quota.check(members, request.owner, replaced=decision.ready.tree.uid)
+
+    async def _release_in_chunks(self, held: Sequence[Reservation]) -> None:
+        pause = ShortSteps(self._reader.clock)
+        for chunk in chunks(held):
+            self._reservations.drop_all(chunk, End.REJECTED)
+            await pause()
+
+    async def _reserve_in_chunks(self, decision: GroupDecision, held: list[Reservation]) -> bool:
         """Reserve the members chunk by chunk, and add the reservations to `held`.
 
         Return False as soon as a check fails. The caller must then release what is in `held`.
         """
-        ready = decision.ready
-        outcome = decision.outcome
         request = decision.request
-        state = self._reader.state
         pause = ShortSteps(self._reader.clock)
-        profile = request.read.profile
-        terms = Terms(
-            group=ready.tree.uid,
+        terms = self._build_terms(decision)
+        remaining_chunks = deque(chunks(_list_members(decision.outcome)))
+
+        while True:
+            chunk = remaining_chunks.popleft()
+            if self._has_state_changed(decision, held):
+                fitting_count = self._count_fitting(chunk, request.read.profile, pause)
+                if fitting_count == _CHECK_FAILED:
+                    return False
+                if fitting_count < len(chunk):
+                    # The time was up before the other members were checked, so they become the next chunk.
+                    remaining_chunks.appendleft(chunk[fitting_count:])
+                    chunk = chunk[:fitting_count]
+
+            if not remaining_chunks:
+                return self._reserve_last_chunk(decision, chunk, terms, held)
+            held += self._reservations.hold_some(self._build_assignments(chunk, request.attempt_id), terms)
+            await pause()
+
+    def _reserve_last_chunk(
+        self, decision: GroupDecision, chunk: Sequence[_Member], terms: Terms, held: list[Reservation]
+    ) -> bool:
+        """Complete the hold. Return False if an earlier reservation has ended meanwhile, or a group has changed."""
+        if self._has_state_changed(decision, held):
+            if not all(self._reservations.get(reservation.id) for reservation in held):
+                return False
+            if not tree_holds(self._reader.state, decision.ready.objects, decision.outcome):
+                return False
+
+        assignments = self._build_assignments(chunk, decision.request.attempt_id)
+        # `hold_all` returns the earlier reservations too. Assign in place, because the list is the caller's.
+        held[:] = self._reservations.hold_all(assignments, terms, held)
+        return True
+
+    def _build_terms(self, decision: GroupDecision) -> Terms:
+        request = decision.request
+        return Terms(
+            group=decision.ready.tree.uid,
             owner=request.owner,
             held_until=self._reader.clock.monotonic() + request.hold,
             wall=self._reader.clock.wall(),
-            profile=profile,
+            profile=request.read.profile,
             term=0.0 if request.attempt_id else request.hold,  # a driver reserves for one bind, and never renews
         )
-        # Keep the order of the decision, in which a member follows its affinity target even across PodGroups.
-        regions = {member.item.uid: leaf.region for leaf in placed_leaves(outcome) for member in leaf.placed}
-        remaining = deque(chunks([(regions[member.item.uid], member) for member in outcome.placed]))
 
-        def has_changed() -> bool:
-            """Whether the state has changed since the evaluation started, apart from these reservations."""
-            # Each reservation raises the generation by one.
-            return state.generation != decision.generation + len(held)
+    def _has_state_changed(self, decision: GroupDecision, held: Sequence[Reservation]) -> bool:
+        """Whether the state has changed since the evaluation started, apart from the commit's own reservations."""
+        # Each reservation raises the generation by one.
+        return self._reader.state.generation != decision.generation + len(held)
 
-        while True:
-            chunk = remaining.popleft()
-            fitting = self._fitting(chunk, profile, pause) if has_changed() else len(chunk)
-            if not fitting:
-                return False
-            if fitting < len(chunk):
-                remaining.appendleft(chunk[fitting:])  # the time was up before these members were checked
-            if not remaining:
-                break
-            held += self._reservations.hold_some(self._assignments(chunk[:fitting], request.attempt_id), terms)
-            await pause()
-        # The last chunk completes the hold. An earlier reservation may have ended during a pause, or a group may have
-        # changed.
-        if has_changed():
-            if not all(self._reservations.get(reservation.id) for reservation in held):
-                return False
-            if not tree_holds(state, ready.objects, outcome):
-                return False
-        # `hold_all` returns the earlier reservations too. Assign in place, because the list is the caller's.
-        held[:] = self._reservations.hold_all(self._assignments(chunk, request.attempt_id), terms, held)
-        return True
-
-    def _fitting(self, members: Sequence[_Member], profile: str, step: ShortSteps) -> int:
-        """Check the members in order until the time of `step` is up. Return how many passed, or 0 if one failed."""
-        for _, member in members:
-            current = self._reader.state.items.get(member.item.uid)
-            if current is None or current.uid in self._reader.state.reserved:
-                return 0  # deleted, or reserved by somebody else, since the evaluation
-            if not is_same(current, member.item):
-                return 0
-            if self._reader.member_ineligibility(current):
-                return 0
+    def _count_fitting(self, members: Sequence[_Member], profile: str, step: ShortSteps) -> int:
+        """Check the members in order until the time of `step` is up. Return how many passed, or _CHECK_FAILED."""
+        if not all(self._is_still_placeable(member.item) for _, member in members):
+            return _CHECK_FAILED
         try:
             return still_fit(self._trees.context(profile), members, step.is_used_up)
         except PluginError:
-            return 0  # the next evaluation reports it
+            return _CHECK_FAILED  # the next evaluation reports it
 
-    def _assignments(self, members: Sequence[_Member], attempt_id: str) -> list[MemberAssignment]:
+    def _is_still_placeable(self, evaluated: Item) -> bool:
+        """Whether a member still exists as it was evaluated, is eligible, and has not been reserved by another."""
+        state = self._reader.state
+        current = state.items.get(evaluated.uid)
+        if current is None or current.uid in state.reserved:
+            return False
+        return is_same(current, evaluated) and not self._reader.member_ineligibility(current)
+
+    def _build_assignments(self, members: Sequence[_Member], attempt_id: str) -> list[MemberAssignment]:
         """Return what to reserve for each member. In a driver's attempt, each member gets a child attempt too."""
         attempt = self._attempts.of(attempt_id)
         assignments = []
@@ -185,3 +208,13 @@ class GroupCommitter:
             # `assumed` has the volumes and devices that the evaluation chose for the member.
             assignments.append(MemberAssignment(item, candidate, part_id, member.assumed))
         return assignments
+
+
+def _list_members(outcome: Outcome) -> list[_Member]:
+    """List the placed members in the order of the decision, in which a member follows its affinity target."""
+    region_of_member = {}
+    for leaf in placed_leaves(outcome):
+        for member in leaf.placed:
+            region_of_member[member.item.uid] = leaf.region
+    # The target may be in another PodGroup, so the order of the leaves would not do.
+    return [(region_of_member[member.item.uid], member) for member in outcome.placed]

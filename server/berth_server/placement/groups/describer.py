@@ -7,7 +7,7 @@ candidate or a message: why it was refused, why it was not tried, or why it was 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import zip_longest
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from berth_server.api.group_results import (
     Counts,
@@ -29,9 +29,7 @@ from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.groups.inline_group import shown_uid
 from berth_server.placement.groups.nearest_miss import NearestMisses
 from berth_server.state.cluster import ClusterState
-
-if TYPE_CHECKING:
-    from berth_server.state.view import View
+from berth_server.state.view import View
 
 MAX_DOMAINS: Final = 5000
 """After a response has listed this many topology domains, the remaining groups list none.
@@ -55,7 +53,8 @@ def outcome_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
     if has_placed_nobody and not any(leaf.pending for leaf in leaves(outcome.group)):
         return GroupOutcome.SCHEDULED, ""
     # After a failed greedy pass, `search` says in words how the search for another placement ended.
-    return _OUTCOME[outcome.verdict], "; ".join(filter(None, (outcome.message, outcome.search.value)))
+    parts = [part for part in (outcome.message, outcome.search.value) if part]
+    return _OUTCOME[outcome.verdict], "; ".join(parts)
 
 
 class GroupDescriber:
@@ -71,125 +70,157 @@ class GroupDescriber:
         self._reader = reader
         self._ready = ready
         self._profile = profile
-        self._listed = 0
+        self._listed_domains = 0
         """The number of domains in the response so far. See MAX_DOMAINS."""
 
     def describe(self, outcome: Outcome) -> GroupResult:
         """Describe the tree from the root."""
-        return self._group(outcome.group, outcome)
+        return self._describe_evaluated_group(outcome.group, outcome)
 
-    def _group(self, tree: Tree, outcome: Outcome | None) -> GroupResult:
-        """Describe one group. `outcome` is None if the evaluation did not reach it."""
-        group = self._ready.objects[tree.uid]
-        pod_groups = list(leaves(tree))
-        counts = Counts(
-            minimum=tree.minimum,
-            scheduled=sum(len(leaf.seats) for leaf in pod_groups),
-            pending=sum(len(leaf.pending) for leaf in pod_groups),
-            placed=0 if outcome is None else len(outcome.placed),
-        )
-        ref = GroupName(group.kind, group.namespace, group.name, shown_uid(group.uid))
-        members = self._members(tree, outcome) if isinstance(tree, Leaf) else ()
-        if outcome is None:
-            children = () if isinstance(tree, Leaf) else [self._group(child, None) for child in tree.children]
-            return GroupResult(
-                ref, GroupOutcome.NOT_TRIED, counts, topology_key=tree.key, members=members, children=children
-            )
+    def _describe_evaluated_group(self, tree: Tree, outcome: Outcome) -> GroupResult:
+        members = self._describe_members(tree, outcome) if isinstance(tree, Leaf) else ()
         api_outcome, message = outcome_of(outcome)
-        tried = outcome.tried if self._listed < MAX_DOMAINS else ()
-        self._listed += len(tried)
+        chosen_domain = dict(outcome.region).get(tree.key, "") if api_outcome.is_success else ""
         return GroupResult(
-            ref,
+            self._name_group(tree),
             api_outcome,
-            counts,
+            _count_members(tree, placed=len(outcome.placed)),
             message=message,
             topology_key=tree.key,
-            domain=dict(outcome.region).get(tree.key, "") if api_outcome.is_success else "",
-            domains=[_domain(domain, self._misses.of_domain(tree, domain)) for domain in tried],
+            domain=chosen_domain,
+            domains=self._describe_domains(tree, outcome),
             nearest_miss=self._misses.of_group(outcome),
             search=outcome.search.value,
             members=members,
-            children=() if isinstance(tree, Leaf) else self._children(tree, outcome),
+            children=() if isinstance(tree, Leaf) else self._describe_children(tree, outcome),
         )
 
-    def _children(self, tree: Composite, outcome: Outcome) -> list[GroupResult]:
-        """Describe the children. If the evaluation stopped early, the later children have no outcome."""
-        return [
-            self._group(child, child_outcome) for child, child_outcome in zip_longest(tree.children, outcome.children)
-        ]
+    def _describe_untried_group(self, tree: Tree) -> GroupResult:
+        """Describe a group that the evaluation did not reach."""
+        counts = _count_members(tree, placed=0)
+        result = GroupResult(self._name_group(tree), GroupOutcome.NOT_TRIED, counts, topology_key=tree.key)
+        if isinstance(tree, Leaf):
+            return replace(result, members=self._describe_members(tree, outcome=None))
+        return replace(result, children=[self._describe_untried_group(child) for child in tree.children])
+
+    def _name_group(self, tree: Tree) -> GroupName:
+        group = self._ready.objects[tree.uid]
+        return GroupName(group.kind, group.namespace, group.name, shown_uid(group.uid))
+
+    def _describe_domains(self, tree: Tree, outcome: Outcome) -> list[DomainResult]:
+        if self._listed_domains >= MAX_DOMAINS:
+            return []
+        self._listed_domains += len(outcome.tried)
+        return [_describe_domain(tried, self._misses.of_domain(tree, tried)) for tried in outcome.tried]
+
+    def _describe_children(self, tree: Composite, outcome: Outcome) -> list[GroupResult]:
+        children = []
+        # If the evaluation stopped early, the later children have no outcome.
+        for child, child_outcome in zip_longest(tree.children, outcome.children):
+            if child_outcome is None:
+                children.append(self._describe_untried_group(child))
+            else:
+                children.append(self._describe_evaluated_group(child, child_outcome))
+        return children
 
     # --- members --------------------------------------------------------------------------------------------------
 
-    def _members(self, leaf: Leaf, outcome: Outcome | None) -> list[MemberResult]:
-        """Describe the members: first the scheduled ones, then pending ones in evaluation order, then the rest."""
+    def _describe_members(self, leaf: Leaf, outcome: Outcome | None) -> list[MemberResult]:
+        """Describe the members: first the scheduled ones, then pending ones in evaluation order, then the rest.
+
+        `outcome` is None if the evaluation did not reach the group.
+        """
         group = self._state.groups.get(leaf.uid)
         uids = [] if group is None else self._state.groups.members(group)
-        # The members that were set aside took no part in the evaluation. `_why_aside` has the reasons.
-        aside = {item.uid: item for item in self._ready.aside}
-        # A member that was scheduled during the evaluation is still reported with its evaluated placement.
-        pending = {item.uid for item in leaf.pending}
-        results = [member for uid in uids if uid not in pending and (member := self._scheduled(uid)) is not None]
-        results += self._pending(leaf, outcome)
-        results += [_member(aside[uid], message=self._why_aside(aside[uid])) for uid in uids if uid in aside]
+        results = self._describe_scheduled(leaf, uids)
+        if outcome is None:
+            results += [_describe_member(item, message=_NOT_TRIED) for item in leaf.pending]
+        else:
+            results += self._describe_pending(leaf, outcome)
+        results += self._describe_set_aside(uids)
         return results
 
-    def _pending(self, leaf: Leaf, outcome: Outcome | None) -> Iterator[MemberResult]:
+    def _describe_scheduled(self, leaf: Leaf, uids: Sequence[str]) -> list[MemberResult]:
+        """Describe the members that are assigned or reserved, and count toward the minimum."""
+        state = self._reader.state
+        # A member that was scheduled during the evaluation is still reported with its evaluated placement.
+        evaluated_uids = {item.uid for item in leaf.pending}
+        results = []
+        for uid in uids:
+            item = state.items.get(uid)
+            if item is None or uid in evaluated_uids:
+                continue
+            candidate_uid = counted_seat(state, item)
+            if candidate_uid is not None:
+                results.append(_describe_member(item, candidate=self._name_candidate(candidate_uid), scheduled=True))
+        return results
+
+    def _describe_pending(self, leaf: Leaf, outcome: Outcome) -> Iterator[MemberResult]:
         """Describe each pending member: its candidate, or why it has none."""
-        placed = {} if outcome is None else {member.item.uid: member.candidate for member in outcome.placed}
-        refused = {} if outcome is None else {refused.item.uid: refused.why for refused in outcome.refused}
+        candidate_of_member = {member.item.uid: member.candidate for member in outcome.placed}
+        refusal_of_member = {refused.item.uid: refused.why for refused in outcome.refused}
         # The members are tried in order, and each either has found a place or was refused.
-        tried = 0 if outcome is None else outcome.found + len(outcome.refused)
-        fits = outcome is not None and outcome.fits
+        tried_count = outcome.found + len(outcome.refused)
         views: dict[PoolKey, View] = {}
-        for number, item in enumerate(leaf.pending):
-            if item.uid in placed:
+
+        for position, item in enumerate(leaf.pending):
+            if item.uid in candidate_of_member:
                 if item.pool not in views:
                     views[item.pool] = self._reader.state.view(item)
-                profile = self._reader.profile_of(item, self._profile)
-                own_caveats = self._reader.kind(item).eligibility.caveats(item, views[item.pool], profile)
-                caveats = (*own_caveats, *self._caveats)
-                member = _member(item, candidate=self._candidate(placed[item.uid]))
-                yield replace(member, caveats=caveats) if caveats else member
-            elif item.uid in refused:
-                diagnosis: Diagnosis = refused[item.uid].diagnosis
-                yield _member(item, message=diagnosis.message, diagnosis=diagnosis)
-            elif fits:
-                yield _member(item, message=_SURPLUS)
+                yield self._describe_placed(item, candidate_of_member[item.uid], views[item.pool])
+            elif item.uid in refusal_of_member:
+                diagnosis: Diagnosis = refusal_of_member[item.uid].diagnosis
+                yield _describe_member(item, message=diagnosis.message, diagnosis=diagnosis)
+            elif outcome.fits:
+                yield _describe_member(item, message=_SURPLUS)
+            elif position < tried_count:
+                # This member had found a place, but a group that fails keeps no placements.
+                yield _describe_member(item, message=_WOULD_FIT)
             else:
-                # A group that fails keeps no placements. A member that was tried and not refused had found a place.
-                yield _member(item, message=_WOULD_FIT if number < tried else _NOT_TRIED)
+                yield _describe_member(item, message=_NOT_TRIED)
 
-    def _why_aside(self, item: Item) -> str:
-        """Return why a member was left out of the evaluation."""
+    def _describe_placed(self, item: Item, candidate_uid: str, view: View) -> MemberResult:
+        profile = self._reader.profile_of(item, self._profile)
+        own_caveats = self._reader.kind(item).eligibility.caveats(item, view, profile)
+        caveats = (*own_caveats, *self._caveats)
+        member = _describe_member(item, candidate=self._name_candidate(candidate_uid))
+        return replace(member, caveats=caveats) if caveats else member
+
+    def _describe_set_aside(self, uids: Sequence[str]) -> list[MemberResult]:
+        """Describe the members that took no part in the evaluation."""
+        set_aside = {item.uid: item for item in self._ready.aside}
+        members = [set_aside[uid] for uid in uids if uid in set_aside]
+        return [_describe_member(item, message=self._explain_set_aside(item)) for item in members]
+
+    def _explain_set_aside(self, item: Item) -> str:
         if item.holds_capacity and is_leaving(self._state, item):
-            why_not = (
-                "is terminating"
-                if item.terminating or item.cancelled
-                else f"was on {item.assigned_name}, which is gone"
-            )
-            return f"{item.title} {why_not}, so it does not count toward the minimum."
+            consequence = "so it does not count toward the minimum."
+            if item.terminating or item.cancelled:
+                return f"{item.title} is terminating, {consequence}"
+            return f"{item.title} was on {item.assigned_name}, which is gone, {consequence}"
+
         why = self._reader.member_ineligibility(item)
         if why is not None:
             return not_eligible(item, why).message
         # Nothing rules the member out now. Only the members of a workload, which have owners, can be in another run.
         return "it belongs to another run of its workload" if item.owners else "its retry delay has just ended"
 
-    def _scheduled(self, uid: str) -> MemberResult | None:
-        """Describe a member that is assigned or reserved and counts toward the minimum. Return None for any other."""
-        item = self._reader.state.items.get(uid)
-        if item is None:
-            return None
-        candidate_uid = counted_seat(self._reader.state, item)
-        if candidate_uid is None:
-            return None
-        return _member(item, candidate=self._candidate(candidate_uid), scheduled=True)
-
-    def _candidate(self, uid: str) -> CandidateRef:
+    def _name_candidate(self, uid: str) -> CandidateRef:
         candidate = self._reader.state.candidates.get(uid)
         return CandidateRef("", uid) if candidate is None else candidate.ref  # a deleted candidate has no name
 
 
-def _domain(tried: Tried, miss: NearestMiss | None) -> DomainResult:
+def _count_members(tree: Tree, placed: int) -> Counts:
+    pod_groups = list(leaves(tree))
+    return Counts(
+        minimum=tree.minimum,
+        scheduled=sum(len(leaf.seats) for leaf in pod_groups),
+        pending=sum(len(leaf.pending) for leaf in pod_groups),
+        placed=placed,
+    )
+
+
+def _describe_domain(tried: Tried, miss: NearestMiss | None) -> DomainResult:
     # A region has one (topology key, value) for each level of the tree. The last is that of this group.
     _key, value = tried.region[-1]
     return DomainResult(
@@ -204,7 +235,7 @@ def _domain(tried: Tried, miss: NearestMiss | None) -> DomainResult:
     )
 
 
-def _member(
+def _describe_member(
     item: Item,
     *,
     candidate: CandidateRef | None = None,

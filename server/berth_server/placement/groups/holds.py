@@ -54,8 +54,12 @@ class GroupHolds:
 
         Unlike `Reservations.of_group`, this also finds the reservations of a hold that BindGroup has committed.
         """
-        reserved = filter(None, map(self._reservations.of_item, members_below(self._reader.state, root)))
-        return [held for held in reserved if held.state.is_unsent or _may_be_sent_again(held)]
+        unbound = []
+        for uid in members_below(self._reader.state, root):
+            held = self._reservations.of_item(uid)
+            if held is not None and (held.state.is_unsent or _may_be_sent_again(held)):
+                unbound.append(held)
+        return unbound
 
     def own(self, root: Group, owner: str | None, member: Item | None = None) -> list[Reservation]:
         """Return the tree's hold, or an empty list, after checking that the caller may use it.
@@ -68,15 +72,13 @@ class GroupHolds:
         """
         hold = self._reservations.of_group(root.uid)
         unbound = hold or self.unbound(root)
-        if unbound and owner not in (None, unbound[0].owner):
+        if unbound and owner is not None and owner != unbound[0].owner:
             raise reserved_by_other(root)
         if self.is_of_other_run(unbound, member):
             raise taken_by_other_run(root)
-        unsent = next((reservation for reservation in unbound if reservation.state.is_unsent), None)
-        # Binding has begun if BindGroup has committed the hold, which empties `hold`, or waits for the member's claims.
-        if unsent is not None and (not hold or unsent.state is State.PRE_BINDING):
+        if _has_binding_begun(unbound, is_committed=not hold):
             message = f"{root.title} is being bound: call BindGroup to wait for the result."
-            raise PlacementError(Reason.BIND_IN_PROGRESS, message, metadata=about(root))
+            raise PlacementError(Reason.BIND_IN_PROGRESS, message, metadata=_error_metadata(root))
         return hold
 
     def is_of_other_run(self, held: Sequence[Reservation], member: Item | None) -> bool:
@@ -85,7 +87,8 @@ class GroupHolds:
             return False
         if any(reservation.item.owner_uid == member.owner_uid for reservation in held):
             return False  # a reserved member has the same Job
-        return not self._trees.other_runs(member).isdisjoint(reservation.item.uid for reservation in held)
+        uids_of_other_runs = self._trees.other_runs(member)
+        return any(reservation.item.uid in uids_of_other_runs for reservation in held)
 
     def release(self, root: Group, owner: str | None, member: Item | None) -> int:
         """Release the reservations of a tree, unless they are another run's. Return how many were released."""
@@ -111,42 +114,51 @@ class GroupHolds:
             self._check_tree(await self._trees.assembled_in_steps(root, pause), held)
         except _OutdatedError as error:
             self._telemetry.metrics.reservation_conflicts[stage].inc()
-            if self._is_whole(held):
+            if self._still_exists(held):
                 self._reservations.drop_group(root.uid, error.end)
             message = f"the hold of {root.title} is no longer valid: {error}. Reserve the group again."
-            raise PlacementError(Reason.RESERVATION_CONFLICT, message, metadata=about(root), retry_after=0.0) from None
+            raise PlacementError(
+                Reason.RESERVATION_CONFLICT, message, metadata=_error_metadata(root), retry_after=0.0
+            ) from None
 
     def _check_member(self, held: Reservation) -> None:
         """Raise _OutdatedError if a member can no longer be bound where it is reserved."""
         if self._reservations.get(held.id) is None or not held.state.is_unsent:
             return  # it has ended or is being bound. `_check_tree` finds out whether the whole hold has, too.
-        if (invalid := invalidity(self._reader, self._reservations, held)) is not None:
+        invalid = invalidity(self._reader, self._reservations, held)
+        if invalid is not None:
             raise _OutdatedError(_why_invalid(held, invalid.end, invalid.error), invalid.end)
 
     def _check_tree(self, ready: ReadyTree | IncompleteTree | InvalidTree, held: Sequence[Reservation]) -> None:
         """Raise _OutdatedError if the hold has ended, or no longer satisfies the rules of the tree's groups."""
-        if not self._is_whole(held):
+        if not self._still_exists(held):
             raise _OutdatedError("it ended during the check")
         if not isinstance(ready, ReadyTree):
             raise _OutdatedError(ready.message)
+
         context = self._trees.context(held[0].profile)
-        names = {reservation.item.group or "" for reservation in held}
-        found = self._check_groups(context, ready, ready.tree, names)
-        if found < len(names):
+        held_group_names = {reservation.item.group or "" for reservation in held}
+        found_count = self._check_held_groups(context, ready, ready.tree, held_group_names)
+        if found_count < len(held_group_names):
             raise _OutdatedError("one of its PodGroups is gone")
 
-    def _check_groups(self, context: PlacementContext, ready: ReadyTree, tree: Tree, names: AbstractSet[str]) -> int:
-        """Check that the named PodGroups and their ancestors each reach their minimum within one topology domain.
-
-        Return how many of the named PodGroups are in `tree`.
-        """
+    def _check_held_groups(
+        self, context: PlacementContext, ready: ReadyTree, tree: Tree, held_group_names: AbstractSet[str]
+    ) -> int:
+        """Check the PodGroups that have reserved members, and their ancestors. Return how many PodGroups were found."""
         if isinstance(tree, Leaf):
-            count = int(tree.name in names)
+            found_count = 1 if tree.name in held_group_names else 0
         else:
-            count = sum(self._check_groups(context, ready, child, names) for child in tree.children)
-        if not count:
-            return 0
-        group = ready.objects[tree.uid]
+            found_count = 0
+            for child in tree.children:
+                found_count += self._check_held_groups(context, ready, child, held_group_names)
+
+        if found_count > 0:
+            self._check_group(context, ready.objects[tree.uid], tree)
+        return found_count
+
+    def _check_group(self, context: PlacementContext, group: Group, tree: Tree) -> None:
+        """Raise _OutdatedError unless a group reaches its minimum within one topology domain."""
         if not headcount(self._reader.state, group).may_bind:
             raise _OutdatedError(f"{group.title} would stay below its minimum of {group.minimum}")
         try:
@@ -154,14 +166,25 @@ class GroupHolds:
             context.placements(tree, ())
         except PinnedError:
             raise _OutdatedError(f"{group.title} is no longer within one domain of {group.key}", End.REJECTED) from None
-        return count
 
-    def _is_whole(self, held: Sequence[Reservation]) -> bool:
+    def _still_exists(self, held: Sequence[Reservation]) -> bool:
         """Whether the hold still exists: it has not ended, and BindGroup has not committed it to be written.
 
         One remaining reservation is enough, because a member that was bound late leaves the hold without ending it.
         """
         return not set(held).isdisjoint(self._reservations.of_group(held[0].group))
+
+
+def _has_binding_begun(unbound: Sequence[Reservation], *, is_committed: bool) -> bool:
+    """Whether BindGroup is at work on a member whose write it has not sent yet.
+
+    That is so if it waits for the member's claims, or has committed the hold. `Reservations.of_group` no longer lists a
+    committed hold.
+    """
+    for reservation in unbound:
+        if reservation.state.is_unsent:
+            return is_committed or reservation.state is State.PRE_BINDING
+    return False
 
 
 def _may_be_sent_again(held: Reservation) -> bool:
@@ -175,10 +198,12 @@ def _why_invalid(held: Reservation, end: End, error: PlacementError) -> str:
         return f"{held.candidate.name} is gone"
     if error.reason is Reason.RESERVATION_CONFLICT:
         return f"{held.item.title} no longer fits on {held.candidate.name} ({error.metadata['reason']})"
-    return f"{held.item.title} can't be placed any more" if end is End.ITEM_CHANGED else error.message.removesuffix(".")
+    if end is End.ITEM_CHANGED:
+        return f"{held.item.title} can't be placed any more"
+    return error.message.removesuffix(".")
 
 
-def about(group: Group) -> dict[str, str]:
+def _error_metadata(group: Group) -> dict[str, str]:
     """Return the metadata of an error about a group."""
     return {"kind": group.kind, "namespace": group.namespace, "name": group.name}
 
@@ -186,7 +211,9 @@ def about(group: Group) -> dict[str, str]:
 def foreign_member(reader: Reader, members: Iterable[Item]) -> PlacementError | None:
     """Return NOT_ELIGIBLE if a waiting member belongs to another scheduler, because its bind would be refused."""
     for item in members:
-        if not reader.kind(item).eligibility.is_ours(item) and (why := reader.member_ineligibility(item)):
+        if reader.kind(item).eligibility.is_ours(item):
+            continue
+        if why := reader.member_ineligibility(item):
             return not_eligible(item, why)
     return None
 
@@ -194,10 +221,10 @@ def foreign_member(reader: Reader, members: Iterable[Item]) -> PlacementError | 
 def taken_by_other_run(root: Group) -> PlacementError:
     """Return the error for a tree that is held or waited for on behalf of another run than the caller has named."""
     message = f"another run in {root.title} is reserved or waits in line: bind or release that run first."
-    return PlacementError(Reason.RESERVED_BY_OTHER, message, metadata={**about(root), "why": "OtherRun"})
+    return PlacementError(Reason.RESERVED_BY_OTHER, message, metadata={**_error_metadata(root), "why": "OtherRun"})
 
 
 def reserved_by_other(root: Group) -> PlacementError:
     """Return the error for a tree that another owner has reserved."""
     message = f"{root.title} is reserved by another owner: wait until that hold ends."
-    return PlacementError(Reason.RESERVED_BY_OTHER, message, metadata=about(root))
+    return PlacementError(Reason.RESERVED_BY_OTHER, message, metadata=_error_metadata(root))

@@ -38,24 +38,36 @@ def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: boo
 
     Resource amounts are costly to compute, so they are included only for the `first` refusal in a domain.
     """
-    diagnosis = (
-        diagnose_rows(cycle, rows, codes, kind) if first else summarize(cycle, np.bincount(codes).tolist(), kind)
-    )
+    if first:
+        diagnosis = diagnose_rows(cycle, rows, codes, kind)
+    else:
+        candidates_per_code = np.bincount(codes).tolist()
+        diagnosis = summarize(cycle, candidates_per_code, kind)
+    return MemberRefusal(diagnosis, _sum_free_on_full_candidates(cycle, rows, codes, diagnosis))
+
+
+def _sum_free_on_full_candidates(cycle: Cycle, rows: Rows, codes: Codes, diagnosis: Diagnosis) -> dict[str, int]:
+    """Return, for each resource that a member lacked, the total that is free on the candidates that were too full.
+
+    Other candidates do not count, because the group cannot use free capacity on cordoned or tainted ones.
+    """
     shortages = [reason for reason in diagnosis.reasons if reason.lacks]
     if not shortages:
-        return MemberRefusal(diagnosis, {})
-    # Count only candidates that were too full. The group cannot use free capacity on cordoned or tainted ones.
+        return {}
+
     # The code of a rejection is 1 + the index of its reason in the profile, because 0 means feasible.
     shortage_codes = [cycle.profile.reasons.index((reason.plugin, reason.reason)) + 1 for reason in shortages]
-    full = rows[np.isin(codes, shortage_codes)]
-    view = cycle.view
-    left = {}
-    free_by_resource = view.free()[:, full]
-    for resource in {lack.resource for reason in shortages for lack in reason.lacks}:
-        index = view.columns.resources.get(resource)
-        free = [] if index is None else free_by_resource[index].tolist()
-        left[resource] = sum(amount for amount in free if amount > 0)
-    return MemberRefusal(diagnosis, left)
+    is_too_full = np.isin(codes, shortage_codes)
+    full_rows = rows[is_too_full]
+    free_by_resource = cycle.view.free()[:, full_rows]
+
+    totals = {}
+    lacking_resources = {lack.resource for reason in shortages for lack in reason.lacks}
+    for resource in lacking_resources:
+        index = cycle.view.columns.resources.get(resource)
+        free_amounts = [] if index is None else free_by_resource[index].tolist()
+        totals[resource] = sum(amount for amount in free_amounts if amount > 0)
+    return totals
 
 
 class NearestMisses:
@@ -74,85 +86,117 @@ class NearestMisses:
             return None
         if any(domain.verdict is OutcomeCode.FITS for domain in outcome.tried):
             return None  # one domain had the capacity
-        if outcome.tried and isinstance(outcome.group, Leaf):
-            most_placed_first = sorted(outcome.tried, key=lambda domain: -domain.placed)
-            misses = (self.of_domain(outcome.group, domain) for domain in most_placed_first)
-            return next(filter(None, misses), None)
         if outcome.tried:
-            return _nearest([self.of_domain(outcome.group, domain) for domain in outcome.tried])
+            return self._find_nearest_domain(outcome.group, outcome.tried)
+
         # The group has no topology key, so no domains were tried.
         if isinstance(outcome.group, Leaf):
-            return self._of_leaf(outcome.group, outcome.found, next(iter(outcome.refused), None))
+            first_refused = outcome.refused[0] if outcome.refused else None
+            return self._of_leaf(outcome.group, outcome.found, first_refused)
         return self._of_children(outcome.children)
+
+    def _find_nearest_domain(self, group: Tree, domains: Sequence[Tried]) -> NearestMiss | None:
+        if not isinstance(group, Leaf):
+            misses = [self.of_domain(group, domain) for domain in domains]
+            return _pick_nearest([miss for miss in misses if miss is not None])
+
+        # For a PodGroup, the domain that has placed the most members lacks the fewest.
+        for domain in sorted(domains, key=lambda domain: -domain.placed):
+            if miss := self.of_domain(group, domain):
+                return miss
+        return None
 
     def of_domain(self, group: Tree, tried: Tried) -> NearestMiss | None:
         """Return what the group lacks in one domain, or None if capacity is not the problem."""
         if tried.verdict is not OutcomeCode.UNSCHEDULABLE:
             return None
         key, value = tried.region[-1]  # the earlier pairs are the domains of the group's ancestors
-        # The key "example.com/rack" and the value "r7" give "rack r7". The value "rack-7" stands alone.
-        level = key.rpartition("/")[2]
-        where = value if value.startswith(level) else f"{level} {value}"
         if isinstance(group, Leaf):
             miss = self._of_leaf(group, tried.placed, tried.first)
+            separator = " "
         else:
             miss = self._of_children(tried.children)
-            where = f"{where},"
-        return miss and replace(miss, domain=value, message=f"{where} {miss.message}")
+            separator = ", "
+        if miss is None:
+            return None
+        return replace(miss, domain=value, message=f"{_name_domain(key, value)}{separator}{miss.message}")
 
     def _of_children(self, children: Sequence[Outcome]) -> NearestMiss | None:
         """Return the miss of the child that lacks the fewest members, with the child's name before its message."""
-        misses = [(child.group.name, self.of_group(child)) for child in children]
-        return _nearest([miss and replace(miss, domain="", message=f"{name}: {miss.message}") for name, miss in misses])
+        misses = []
+        for child in children:
+            miss = self.of_group(child)
+            if miss is not None:
+                misses.append(replace(miss, domain="", message=f"{child.group.name}: {miss.message}"))
+        return _pick_nearest(misses)
 
-    def _of_leaf(self, leaf: Leaf, placed: int, first: Refused | None) -> NearestMiss | None:
-        """Return what a PodGroup lacks, or None if it reached its minimum or no member was refused.
-
-        `placed` is the number of members that fitted, and `first` is the first member that did not.
-        """
-        needed = leaf.needed
-        if first is None or placed >= needed:
+    def _of_leaf(self, leaf: Leaf, placed_count: int, first_refused: Refused | None) -> NearestMiss | None:
+        """Return what a PodGroup lacks, or None if it reached its minimum or no member was refused."""
+        missing_members = leaf.needed - placed_count
+        if first_refused is None or missing_members <= 0:
             return None
-        refusal: MemberRefusal = first.why
-        kind = self._kinds.of(first.item)
-        # `before` is the position of the first refused member. All members before it were placed, so add their requests
-        # back to get what was free initially.
-        before = next(number for number in range(placed, -1, -1) if leaf.pending[number].uid == first.item.uid)
-        amounts = [
-            Lack(
-                name,
-                needs=self._total_request(leaf, name, needed),
-                free=min(left + self._total_request(leaf, name, before), MAX_UNITS),
-            )
-            for name, left in sorted(refusal.left.items())
-        ]
-        # Each amount is paired with the request of the one refused member.
-        totals = [(lack, dict(first.item.requests).get(lack.resource, 0)) for lack in amounts]
+
+        item = first_refused.item
+        refusal: MemberRefusal = first_refused.why
+        position = _find_position(leaf, item.uid, at_most=placed_count)
+        amounts = self._compare_needed_with_free(leaf, refusal, position)
+
+        requests = dict(item.requests)
+        amounts_with_request = [(amount, requests.get(amount.resource, 0)) for amount in amounts]
         other_reasons = [reason for reason in refusal.diagnosis.reasons if not reason.lacks]
-        missing_members = needed - placed
         # The evaluation stops once the minimum is unreachable. Untried members with a different spec might have fitted,
         # and the count is then only an upper bound.
-        is_exact = before >= self._start_of_alike(leaf)
-        message = group_miss_text(kind, missing_members, totals, other_reasons, exact=is_exact)
-        return NearestMiss(
-            leaf.name, missing_members, message, lacks=[lack for lack in amounts if lack.free < lack.needs]
-        )
+        is_exact = position >= self._start_of_alike(leaf)
+        kind = self._kinds.of(item)
+        message = group_miss_text(kind, missing_members, amounts_with_request, other_reasons, exact=is_exact)
+
+        lacks = [amount for amount in amounts if amount.free < amount.needs]
+        return NearestMiss(leaf.name, missing_members, message, lacks=lacks)
+
+    def _compare_needed_with_free(self, leaf: Leaf, refusal: MemberRefusal, position: int) -> list[Lack]:
+        """Return what the group needs and what was free, for each resource that the member at `position` lacked."""
+        amounts = []
+        needed_members = leaf.needed
+        for resource, free_at_refusal in sorted(refusal.left.items()):
+            needs = self._total_request(leaf, resource, needed_members)
+            # All members before the refused one were placed, so add their requests back.
+            free_at_start = free_at_refusal + self._total_request(leaf, resource, position)
+            amounts.append(Lack(resource, needs=needs, free=min(free_at_start, MAX_UNITS)))
+        return amounts
 
     def _total_request(self, leaf: Leaf, resource: str, count: int) -> int:
         """Return the total request of the first `count` pending members."""
         sums = self._sums.setdefault((leaf.uid, resource), [0])
-        for item in leaf.pending[len(sums) - 1 : count]:
-            sums.append(min(sums[-1] + dict(item.requests).get(resource, 0), MAX_UNITS))
+        summed_count = len(sums) - 1
+        for item in leaf.pending[summed_count:count]:
+            request = dict(item.requests).get(resource, 0)
+            sums.append(min(sums[-1] + request, MAX_UNITS))
         return sums[count]
 
     def _start_of_alike(self, leaf: Leaf) -> int:
         """Return the index from which all remaining pending members have the same spec."""
         if leaf.uid not in self._alike_from:
-            last = leaf.pending[-1].spec
-            others = (n for n, item in enumerate(leaf.pending, 1) if item.spec is not last and item.spec != last)
-            self._alike_from[leaf.uid] = max(others, default=0)
+            last_spec = leaf.pending[-1].spec
+            start = 0
+            for index, item in enumerate(leaf.pending):
+                # Replicas usually share one object, which makes the slow comparison unnecessary.
+                if item.spec is not last_spec and item.spec != last_spec:
+                    start = index + 1
+            self._alike_from[leaf.uid] = start
         return self._alike_from[leaf.uid]
 
 
-def _nearest(misses: Sequence[NearestMiss | None]) -> NearestMiss | None:
-    return min(filter(None, misses), key=lambda miss: miss.members, default=None)
+def _find_position(leaf: Leaf, uid: str, at_most: int) -> int:
+    """Return the index of a pending member. It is usually `at_most` itself, so the search goes backwards from there."""
+    indexes = reversed(range(at_most + 1))
+    return next(index for index in indexes if leaf.pending[index].uid == uid)
+
+
+def _name_domain(topology_key: str, value: str) -> str:
+    """Return "rack r7" for the key "example.com/rack" and the value "r7". The value "rack-7" stands alone."""
+    _, _, level = topology_key.rpartition("/")
+    return value if value.startswith(level) else f"{level} {value}"
+
+
+def _pick_nearest(misses: Sequence[NearestMiss]) -> NearestMiss | None:
+    return min(misses, key=lambda miss: miss.members, default=None)

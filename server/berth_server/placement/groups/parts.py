@@ -6,15 +6,17 @@ from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter
 from berth_server.placement.groups.holds import GroupHolds
-from berth_server.placement.groups.placer import GroupPlacer, OutcomeListener
+from berth_server.placement.groups.placer import GroupPlacer
 from berth_server.placement.groups.planner import GroupPlanner
+from berth_server.placement.groups.reserver import OutcomeListener
 from berth_server.placement.groups.trees import Trees
 
 
 class GroupParts:
     """`planner` serves PlanGroup, `placer` serves ReserveGroup, and `holds` checks and releases what was reserved.
 
-    `GroupPlacer` describes the callbacks `decided` and `report`.
+    `decided` gets the outcome of each evaluation that ReserveGroup makes. `report` gets the root's UID, a reason and a
+    message after each cycle of a driver. The last two are empty unless the tree could not be evaluated.
     """
 
     def __init__(

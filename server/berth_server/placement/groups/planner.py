@@ -38,29 +38,29 @@ class GroupPlanner:
 
     async def plan(self, request: PlanGroupRequest) -> PlanGroupResult:
         """Return where each member of a group tree would go, or why it does not fit."""
-        read = request.read
-        # This call only validates: it raises an error if the profile is unknown.
-        self._reader.engines_of(read.profile)
         what = request.what
+        profile = request.read.profile
+        self._reader.engines_of(profile)  # raises an error if the profile is unknown
         pause = ShortSteps(self._reader.clock)
-        ready, draft = await self._trees.resolved(what, read, pause)
+        ready, draft = await self._trees.resolved(what, request.read, pause)
+
         # If the API server would refuse a manifest, for example because of a quota, that is the verdict.
-        refusal = Admission(self._reader).refusal(draft.new_members, draft.new_groups)
+        admission_refusal = Admission(self._reader).refusal(draft.new_members, draft.new_groups)
         if not isinstance(ready, ReadyTree):
             plan = self.not_evaluated(ready)
-            return replace(plan, verdict=refusal or plan.verdict)
+            return replace(plan, verdict=admission_refusal or plan.verdict)
+
         # A request that names a member has selected that member's gang run. The name of a group selects none.
         if isinstance(what, GroupRef):
-            ready = await self.next_run(ready, read.profile, pause)
-        context = self._trees.context(read.profile, pause)
+            ready = await self.next_run(ready, profile, pause)
+        context = self._trees.context(profile, pause)
         if isinstance(what, InlineGroup):
             await check_size(context, ready.tree, "inline_group")
+
         outcome = await evaluate(context, ready.tree, self.explain)
-        plan = self.evaluated(ready, outcome, read.profile, draft.state, draft.caveats())
-        plan = replace(plan, verdict=refusal or await self.verdict(ready, outcome, read.profile, pause))
-        # A request about one member also learns whether the tree would start without that member.
-        member = _named_member(what, draft)
-        return plan if member is None else replace(plan, left_out=left_out(plan).get(member))
+        plan = self.evaluated(ready, outcome, profile, draft.state, draft.caveats())
+        verdict = admission_refusal or await self.verdict(ready, outcome, profile, pause)
+        return _add_verdict_on_named_member(replace(plan, verdict=verdict), what, draft)
 
     async def next_run(self, ready: ReadyTree, profile: str, pause: Pause) -> ReadyTree:
         """If gang runs overlap in a PodGroup, return the tree of the first run that fits. Otherwise return `ready`."""
@@ -80,8 +80,10 @@ class GroupPlanner:
     def not_evaluated(self, tree: IncompleteTree | InvalidTree) -> PlanGroupResult:
         """Return the result for an invalid tree, or for an incomplete one, which the API calls HELD."""
         if isinstance(tree, InvalidTree):
-            return self._result(None, GroupOutcome.POD_GROUP_ERROR, GroupOutcome.POD_GROUP_ERROR.value, tree.message)
-        return self._result(None, GroupOutcome.HELD, tree.why.value, tree.message)
+            return self._build_result(
+                None, GroupOutcome.POD_GROUP_ERROR, GroupOutcome.POD_GROUP_ERROR.value, tree.message
+            )
+        return self._build_result(None, GroupOutcome.HELD, tree.why.value, tree.message)
 
     def evaluated(
         self,
@@ -95,17 +97,20 @@ class GroupPlanner:
 
         For a tree from manifests, pass the state of its `Draft`. Each placed member also gets the `caveats`.
         """
-        root = GroupDescriber(self._reader, ready, profile, state or self._reader.state, caveats).describe(outcome)
+        describer = GroupDescriber(self._reader, ready, profile, state or self._reader.state, caveats)
+        root = describer.describe(outcome)
         pools = sorted({item.pool for leaf in leaves(ready.tree) for item in leaf.pending})
         return replace(self.briefly(ready, outcome), root=root, pools=pools)
 
     def briefly(self, ready: ReadyTree, outcome: Outcome) -> PlanGroupResult:
         """Return a result with only the root's outcome."""
-        of_root, message = outcome_of(outcome)
-        reason = "" if of_root.is_success else of_root.value
-        return self._result(ready, of_root, reason, message)
+        root_outcome, message = outcome_of(outcome)
+        reason = "" if root_outcome.is_success else root_outcome.value
+        return self._build_result(ready, root_outcome, reason, message)
 
-    def _result(self, ready: ReadyTree | None, outcome: GroupOutcome, reason: str, message: str) -> PlanGroupResult:
+    def _build_result(
+        self, ready: ReadyTree | None, outcome: GroupOutcome, reason: str, message: str
+    ) -> PlanGroupResult:
         verdict = verdict_of_tree(ready, outcome, reason, message)
         return PlanGroupResult(self._reader.snapshot_of_all(), outcome, reason, message, verdict=verdict)
 
@@ -114,10 +119,21 @@ class GroupPlanner:
         return refusal_of(self._reader.kind(cycle.item), cycle, rows, codes, first=first)
 
 
-def _named_member(what: GroupRef | ExistingItem | InlineGroup, draft: Draft) -> tuple[str, str] | None:
+def _add_verdict_on_named_member(
+    plan: PlanGroupResult, what: GroupRef | ExistingItem | InlineGroup, draft: Draft
+) -> PlanGroupResult:
+    """If a request is about one member, add whether the tree would start without that member."""
+    kind_and_name = _find_named_member(what, draft)
+    if kind_and_name is None:
+        return plan
+    return replace(plan, left_out=left_out(plan).get(kind_and_name))
+
+
+def _find_named_member(what: GroupRef | ExistingItem | InlineGroup, draft: Draft) -> tuple[str, str] | None:
     """Return the kind and name of the member that a request is about, or None if it is about a whole tree."""
     if isinstance(what, ExistingItem):
         return what.kind, what.name
-    members = draft.new_members
-    is_lone_manifest = isinstance(what, InlineGroup) and len(what.objects) == len(members) == 1
-    return (members[0].kind, members[0].name) if is_lone_manifest else None
+    if isinstance(what, InlineGroup) and len(what.objects) == 1 and len(draft.new_members) == 1:
+        only_member = draft.new_members[0]
+        return only_member.kind, only_member.name
+    return None

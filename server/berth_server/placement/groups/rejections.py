@@ -4,7 +4,7 @@ Each reason has queueing hints, which name the cluster events after which the qu
 one member lacked CPU and another met a taint, both freed capacity and a changed Node wake the tree.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -16,12 +16,11 @@ from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.tree import leaves
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.item import Item
 from berth_server.placement.cycle.diagnosis import summarize
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows
-
-if TYPE_CHECKING:
-    from berth_server.objects.item import Item
 
 TOPOLOGY: Final = "TopologyConstraint"
 """An extra reason for every unschedulable group with a topology key, because a label change may make it fit."""
@@ -43,6 +42,13 @@ HINTS: Final[QueueingHints] = {
 """The queueing hints of the three extra reasons."""
 
 
+class _FirstRejection(Frozen):
+    """The first member that did not fit, with its diagnosis."""
+
+    item: Item
+    message: str
+
+
 class Rejections:
     """A callback that the evaluation calls for each member that fits no candidate (`Explain`).
 
@@ -56,23 +62,28 @@ class Rejections:
         """The reasons so far. The dict serves as an ordered set."""
         self._seen: set[tuple[str, int]] = set()
         """The (kind of item, code of a rejection) pairs that are already in `_reasons`."""
-        self._first = ""
-        """The diagnosis of the first member that did not fit. `_at_fault` is that member."""
-        self._at_fault: Item | None = None
+        self._first: _FirstRejection | None = None
 
     def __call__(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> object:  # noqa: FBT001 -- see Explain
         """Record the reasons of one rejection, and return the explanation of `explain`, if there is one."""
+        self._collect_reasons(cycle, codes)
+        if self._first is None or not self._first.message:
+            candidates_per_code = np.bincount(codes).tolist()
+            diagnosis = summarize(cycle, candidates_per_code, self._kinds.of(cycle.item))
+            self._first = _FirstRejection(cycle.item, diagnosis.message)
+
+        if self._explain is None:
+            return None
+        return self._explain(cycle, rows, codes, first)
+
+    def _collect_reasons(self, cycle: Cycle, codes: Codes) -> None:
         # `codes` has one entry for each candidate: 0 if it passed, or else 1 + an index into `profile.reasons`.
         for code in sorted(set(codes.tolist())):
-            if code and (cycle.item.kind, code) not in self._seen:
-                self._seen.add((cycle.item.kind, code))
-                _plugin, reason = cycle.profile.reasons[code - 1]
-                self._reasons[reason] = None
-        if not self._first:
-            self._at_fault = cycle.item
-            # `bincount` gives the number of candidates with each code.
-            self._first = summarize(cycle, np.bincount(codes).tolist(), self._kinds.of(cycle.item)).message
-        return None if self._explain is None else self._explain(cycle, rows, codes, first)
+            if code == 0 or (cycle.item.kind, code) in self._seen:
+                continue
+            self._seen.add((cycle.item.kind, code))
+            _plugin, reason = cycle.profile.reasons[code - 1]
+            self._reasons[reason] = None
 
     def reasons(self, ready: ReadyTree, outcome: Outcome) -> tuple[str, ...]:
         """Return all rejection reasons. If there are none, return the reasons that mean "there are no candidates"."""
@@ -82,15 +93,20 @@ class Rejections:
             known.append(TOPOLOGY)
         if outcome.skipped:
             known.append(SKIPPED)
-        return tuple(known) or tuple(sorted({kind.messages.none for kind in self._kinds}))
+        if known:
+            return tuple(known)
+        no_candidates_reasons = {kind.messages.none for kind in self._kinds}
+        return tuple(sorted(no_candidates_reasons))
 
     def with_first_rejection(self, message: str, ready: ReadyTree) -> str:
         """Return the group's message, followed by the diagnosis of the first member that did not fit.
 
         All members get this message, so it names that member unless they are all alike.
         """
-        item = self._at_fault
-        if item is None:
+        first = self._first
+        if first is None:
             return message
-        alike = all(pending.spec == item.spec for leaf in leaves(ready.tree) for pending in leaf.pending)
-        return f"{message}; {self._first}" if alike else f"{message}; {item.title} does not fit: {self._first}"
+        members = (item for leaf in leaves(ready.tree) for item in leaf.pending)
+        if all(member.spec == first.item.spec for member in members):
+            return f"{message}; {first.message}"
+        return f"{message}; {first.item.title} does not fit: {first.message}"

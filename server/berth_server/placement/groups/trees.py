@@ -5,10 +5,11 @@ below the root, and to check them. The result is a `ReadyTree`, which can be eva
 lacks objects, or an `InvalidTree`.
 
 Several *runs* can overlap in one PodGroup, such as two Jobs of a CronJob. A tree is assembled for one run at a time.
-The argument `member` selects that run: it is the UID of any member of the run, or "" for the run that is tried first.
+The argument `member` selects that run: it is the UID of any member of the run, or ANY_RUN.
 """
 
 from collections.abc import AsyncIterator, Iterator
+from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason, invalid_field, not_watched
 from berth_server.api.requests import ExistingItem, GroupRef, InlineGroup, ReadOptions
@@ -34,6 +35,9 @@ from berth_server.placement.groups.inline_group import Draft, draft_of
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 
+ANY_RUN: Final = ""
+"""In place of a member's UID: no run is selected, so the tree is assembled for the run that is tried first."""
+
 
 class Trees:
     """Finds and assembles group trees. Read-only."""
@@ -51,24 +55,31 @@ class Trees:
         if isinstance(what, GroupRef):
             if what.kind in self._reader.kinds.followed:
                 await self._reader.wait_for(what.kind, what.min_version, read)
-            return self._named(what)
+            return self._find_by_name(what)
+
         try:
             item = await self._reader.locate(what, read)
         except PlacementError as error:
             # A caller's turn in line, or its hold, outlasts the deletion of the member by which it named the tree.
             is_gone = error.reason in {Reason.UNKNOWN_ITEM, Reason.STALE_ITEM}
-            if is_gone and (root := self._once_named_by(what)):
+            if is_gone and (root := self._find_root_named_by_deleted(what)):
                 return root
             raise
+        return self._find_pod_group(item)
+
+    def _find_pod_group(self, item: Item) -> Group | IncompleteTree:
         if not item.group:
             raise invalid_field("member", f"{item.title} is not in a group: call Plan with dry_run instead")
         group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group)
+        if group is not None:
+            return group
+
         # A member without a declaration, such as a gang label, names a PodGroup of the Workload API. If Berth does not
         # watch those, the error must say so.
-        if group is None and item.declaration is None:
+        if item.declaration is None:
             self._check_workload_api()
         missing = f"{item.title} names PodGroup {item.namespace}/{item.group}, which does not exist"
-        return group or IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, missing)
+        return IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, missing)
 
     async def resolved(
         self, what: GroupRef | ExistingItem | InlineGroup, read: ReadOptions, pause: Pause
@@ -79,11 +90,13 @@ class Trees:
         """
         if not isinstance(what, InlineGroup):
             root = await self.find(what, read)
-            return await self.assembled_in_steps(root, pause, self.member_uid(what)), Draft(self._reader.state, root)
+            tree = await self.assembled_in_steps(root, pause, self.member_uid(what))
+            return tree, Draft(self._reader.state, root)
+
         self.check_followed()
         await self._reader.require_view(read)
         draft = await draft_of(self._reader, what)
-        return self._assembled(draft.state, draft.root), draft
+        return self._assemble_in(draft.state, draft.root), draft
 
     def member_uid(self, what: GroupRef | ExistingItem) -> str:
         """Return the UID of the member that a request names, or "" if it names a group."""
@@ -94,17 +107,17 @@ class Trees:
 
         The member may have been deleted, if a caller still waits for its tree or holds it under that member's name.
         """
-        if root := self._once_named_by(what):
+        if root := self._find_root_named_by_deleted(what):
             return self._reader.waiters.named_by[root.uid]
         return self._reader.state.items.get(self.member_uid(what))
 
-    def _once_named_by(self, what: GroupRef | ExistingItem) -> Group | None:
+    def _find_root_named_by_deleted(self, what: GroupRef | ExistingItem) -> Group | None:
         """Return the root of the tree that a caller still waits for or holds under the name of a deleted member."""
         state = self._reader.state
         if isinstance(what, GroupRef) or what.uid in state.items:
             return None
         for root_uid, member in self._reader.waiters.named_by.items():
-            if (member.uid, member.namespace) == (what.uid, what.namespace):
+            if member.uid == what.uid and member.namespace == what.namespace:
                 return state.groups.get(root_uid)
         return None
 
@@ -114,7 +127,7 @@ class Trees:
         For example, two Jobs of one CronJob overlap, and their Pods name the same PodGroup. The run of a member is
         that of its Job, so `member` may have been deleted.
         """
-        group = self._shared_group(member)
+        group = self._find_group_shared_by_runs(member)
         if member is None or group is None:
             return set()
         state = self._reader.state
@@ -126,23 +139,30 @@ class Trees:
         is_only_run = len(runs) == 1 and member.uid in state.items
         if is_only_run:
             return set()
-        others = (run for run in runs if all(item.owner_uid != member.owner_uid for item in run))
-        return {item.uid for run in others for item in run}
+
+        other_uids: set[str] = set()
+        for run in runs:
+            is_own_run = any(item.owner_uid == member.owner_uid for item in run)
+            if not is_own_run:
+                other_uids.update(item.uid for item in run)
+        return other_uids
 
     def live_member(self, member: Item | None) -> str:
-        """Return the UID with which to select the run of `member`, or "" if runs cannot overlap in its PodGroup.
+        """Return the UID that selects the run of `member`, or ANY_RUN if runs cannot overlap in its PodGroup.
 
         `member` itself may have been deleted or placed, so a waiting Pod of the same Job is preferred.
         """
-        group = self._shared_group(member)
+        group = self._find_group_shared_by_runs(member)
         if member is None or group is None:
-            return ""
+            return ANY_RUN
         state = self._reader.state
-        members = (state.items[uid] for uid in state.groups.linked(group))
-        of_same_job = (item for item in members if item.owner_uid == member.owner_uid)
-        return next((item.uid for item in of_same_job if is_waiting(item) and not item.gates), member.uid)
+        for uid in state.groups.linked(group):
+            item = state.items[uid]
+            if item.owner_uid == member.owner_uid and is_waiting(item) and not item.gates:
+                return item.uid
+        return member.uid
 
-    def _shared_group(self, member: Item | None) -> Group | None:
+    def _find_group_shared_by_runs(self, member: Item | None) -> Group | None:
         """Return the member's PodGroup if runs can overlap in it. That needs Jobs, and a group of the Workload API."""
         if member is None or not member.group or not owner_of(member).is_job:
             return None
@@ -150,30 +170,35 @@ class Trees:
         is_of_workload_api = group is not None and not group.source
         return group if is_of_workload_api else None
 
-    def assembled(self, found: Group | IncompleteTree, member: str = "") -> ReadyTree | IncompleteTree | InvalidTree:
+    def assembled(
+        self, found: Group | IncompleteTree, member: str = ANY_RUN
+    ) -> ReadyTree | IncompleteTree | InvalidTree:
         """Assemble the current tree that a group belongs to. `member` selects the run."""
-        return self._assembled(self._reader.state, self._root_now(found), member)
+        return self._assemble_in(self._reader.state, self._find_current_root(found), member)
 
     async def assembled_in_steps(
-        self, found: Group | IncompleteTree, pause: Pause, member: str = ""
+        self, found: Group | IncompleteTree, pause: Pause, member: str = ANY_RUN
     ) -> ReadyTree | IncompleteTree | InvalidTree:
         """Like `assembled`, but yields to the event loop at intervals.
 
         Members that are added meanwhile are left out, and the returned members may be outdated.
         """
         state = self._reader.state
-        root = self._root_now(found)
+        root = self._find_current_root(found)
         roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated, member=member)
         if not isinstance(root, Group):
             return root
         for chunk in chunks(members_below(state, root)):
             roster.add(chunk)
             await pause()
-        current_root = self._root_now(root)
-        if isinstance(current_root, Group) and current_root.name != root.name:
+
+        current_root = self._find_current_root(root)
+        if not isinstance(current_root, Group):
+            return current_root
+        if current_root.name != root.name:
             # The root was renamed during the pauses. The roster has the members under the old name, so start again.
             return await self.assembled_in_steps(current_root, pause, member)
-        return assemble_from(state, current_root, roster) if isinstance(current_root, Group) else current_root
+        return assemble_from(state, current_root, roster)
 
     async def each_run(self, ready: ReadyTree, pause: Pause = never) -> AsyncIterator[ReadyTree]:
         """If runs overlap, yield the tree once for each run that is ready to be evaluated. Otherwise yield nothing."""
@@ -182,16 +207,18 @@ class Trees:
             if isinstance(run, ReadyTree):
                 yield run
 
-    def _root_now(self, root: Group | IncompleteTree) -> Group | IncompleteTree | InvalidTree:
+    def _find_current_root(self, found: Group | IncompleteTree) -> Group | IncompleteTree | InvalidTree:
         """Return the current root above a group, or why the group has none."""
-        if isinstance(root, Group):
-            # Look the group up again, because it may have changed since it was found.
-            current = self._reader.state.groups.get(root.uid)
-            root = current or IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, f"{root.title} is gone")
-        return root_of(self._reader.state, root) if isinstance(root, Group) else root
+        if not isinstance(found, Group):
+            return found
+        # Look the group up again, because it may have changed since it was found.
+        current = self._reader.state.groups.get(found.uid)
+        if current is None:
+            return IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, f"{found.title} is gone")
+        return root_of(self._reader.state, current)
 
-    def _assembled(
-        self, state: ClusterState, root: Group | IncompleteTree | InvalidTree, member: str = ""
+    def _assemble_in(
+        self, state: ClusterState, root: Group | IncompleteTree | InvalidTree, member: str = ANY_RUN
     ) -> ReadyTree | IncompleteTree | InvalidTree:
         if not isinstance(root, Group):
             return root
@@ -204,7 +231,7 @@ class Trees:
 
     def root(self, found: Group | IncompleteTree) -> Group | None:
         """Return the current root of a group's tree, or None if the tree is incomplete or invalid."""
-        root = self._root_now(found)
+        root = self._find_current_root(found)
         return root if isinstance(root, Group) else None
 
     def is_labelled(self, item: Item) -> bool:
@@ -215,14 +242,16 @@ class Trees:
             return False  # the parents of an invalid tree may form a cycle
         groups = self._reader.state.groups
         group = groups.named(POD_GROUP, item.namespace, item.group)
-        while group is not None and PLACED_BY not in group.labels:
+        while group is not None:
+            if PLACED_BY in group.labels:
+                return True
             group = groups.parent(group)
-        return group is not None
+        return False
 
     def root_of_member(self, item: Item) -> Group | None:
         """Like `root`, for the tree that an item belongs to, if any."""
         group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
-        return group and self.root(group)
+        return None if group is None else self.root(group)
 
     def below(self, group: Group) -> Iterator[Group]:
         """Yield a group and its descendants, down to the maximum depth of a tree."""
@@ -241,13 +270,12 @@ class Trees:
                 "group", POD_GROUP, "this server does not watch PodGroups: see `groups` in its configuration"
             )
 
-    # --- by name --------------------------------------------------------------------------------------------------
-
-    def _named(self, ref: GroupRef) -> Group:
+    def _find_by_name(self, ref: GroupRef) -> Group:
         """Return the group that `ref` names. Raises PlacementError UNKNOWN_ITEM, STALE_ITEM or INVALID_FIELD."""
         # The gang's name passes to its latest run, so an earlier run is found by its UID.
         if ref.kind == POD_GROUP and ref.uid and (run := self._reader.gang_run(ref.namespace, ref.name, ref.uid)):
             return run
+
         group = self._reader.state.groups.named(ref.kind, ref.namespace, ref.name)
         metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
         if group is None:

@@ -1,0 +1,223 @@
+"""Turns the manifests of a request into the groups and members that would exist if they were applied.
+
+Each manifest is decoded and passes a simulated admission. The manifest of a member can ask for copies, as the Pod
+template of a Job does. The objects do not exist in the cluster, so they get synthetic UIDs.
+
+`given` is one manifest, and `given.field` is its place in the request, which errors name. If the manifest belongs to a
+Job that exists already, `job_pods` are the Pods of that Job.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final, TypeVar
+
+from berth_server.api.errors import invalid_field, not_watched
+from berth_server.api.requests import InlineObject, check_created
+from berth_server.groups.model.draft_run import drafted_group
+from berth_server.groups.model.objects import GroupResource, group_of
+from berth_server.objects.admission import SMALLEST_OBJECT, Admitted
+from berth_server.objects.declarations import FOREIGN_KINDS, Declaration, ForeignGroup, declaration_of_group
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
+from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
+from berth_server.placement.context.reader import Reader
+
+SYNTHETIC_UID_PREFIX: Final = "inline:"
+KindAndName = tuple[str, str]
+T = TypeVar("T", Group, Item)
+
+
+class DraftObjects:
+    """The groups and members that the manifests of one request define, collected one manifest at a time."""
+
+    def __init__(self, reader: Reader, pause: ShortSteps) -> None:
+        self._reader = reader
+        self._pause = pause
+        self._now = reader.clock.wall()
+        self._created_bytes = 0
+        self._foreign_groups: dict[str, Declaration] = {}
+        """The PodGroups of other projects, such as Volcano, by name."""
+        self._group_name_of_job: dict[str, str] = {}
+        """For each Job that exists, the generated name of its real PodGroup."""
+
+        self.groups: dict[KindAndName, Group] = {}
+        self.members: dict[KindAndName, Item] = {}
+        self.fields: dict[KindAndName, str] = {}
+        """For each group, the place in the request of the first manifest that defines or names it."""
+        self.new_groups: list[Admitted] = []
+        """The results of the simulated admission of the groups."""
+
+    async def add(self, given: InlineObject, job_pods: Sequence[Item]) -> None:
+        """Add one manifest. Raises PlacementError if it is invalid."""
+        if given.what.kind in FOREIGN_KINDS:
+            self._add_foreign_group(given)
+        elif given.what.kind in (POD_GROUP, COMPOSITE_POD_GROUP):
+            self._add_group(given, job_pods)
+        else:
+            await self._add_members(given, job_pods)
+
+    def _add_foreign_group(self, given: InlineObject) -> None:
+        """Note what the PodGroup of another project declares. `derive_groups` builds the group from that."""
+        self._reader.check_kind("Pod", given.field)
+        resource = self._reader.decode(given.what, given.field)
+        assert isinstance(resource, ForeignGroup)
+        declaration = declaration_of_group(resource)
+        self._foreign_groups[declaration.name] = declaration
+        self.fields.setdefault((POD_GROUP, declaration.name), given.field)
+
+    def _add_group(self, given: InlineObject, job_pods: Sequence[Item]) -> None:
+        group, admissions = _decode_group(self._reader, given)
+        self.new_groups += admissions
+        self._count_bytes(admissions, given.field)
+
+        name = group.name
+        if job_pods:
+            name = job_pods[0].group or ""
+            self._group_name_of_job[given.job] = name
+        self._put(self.groups, group, name, given.field)
+        self.fields.setdefault((group.kind, name), given.field)
+
+    async def _add_members(self, given: InlineObject, job_pods: Sequence[Item]) -> None:
+        decoded = _decode_member(self._reader, given)
+        # Copies share their manifest, so it counts once. But the terms, ports and claims of each copy are indexed, and
+        # undone in one step, so those count for each copy.
+        self._created_bytes += (given.copies or 1) * len(decoded.terms) * SMALLEST_OBJECT
+        self._count_bytes([decoded.admitted], given.field)
+
+        group_name = self._group_name_of_job.get(given.job, decoded.group)
+        template = _join_existing_job(replace(decoded, group=group_name), job_pods)
+        self.fields.setdefault((POD_GROUP, template.group or ""), given.field)
+
+        names = [template.name] if given.copies is None else _name_copies(template, given.copies, job_pods)
+        for index, name in enumerate(names):
+            await self._pause()
+            self._put(self.members, self._build_copy(template, given, index), name, given.field)
+
+    def _build_copy(self, template: Item, given: InlineObject, index: int) -> Item:
+        """Return copy number `index`. That is the template itself, unless the copy has claims that exist already."""
+        replica = _find_replica_with_retained_claims(self._reader, given, index)
+        if replica is None:
+            return template
+        self._count_bytes([replica.admitted], given.field)
+        return replace(replica, group=template.group)
+
+    async def derive_groups(self, namespace: str) -> None:
+        """Add the groups that members name but no manifest defines, such as a gang that a label declares."""
+        undefined = [name for kind, name in self.fields if kind == POD_GROUP and (kind, name) not in self.groups]
+        for name in undefined:
+            await self._pause()
+            if group := self._derive_group(namespace, name):
+                self._put(self.groups, group, name, self.fields[POD_GROUP, name])
+
+    def _derive_group(self, namespace: str, name: str) -> Group | None:
+        """Return the group that the new and the stored members declare together, as the cluster would have it."""
+        state = self._reader.state
+        existing = state.groups.named(POD_GROUP, namespace, name)
+        if existing is not None and not existing.source:
+            return None  # a PodGroup of the Workload API has that name
+
+        new_members = [item for item in self.members.values() if item.group == name]
+        stored_members = [state.items[uid] for uid in state.groups.linked(existing)] if existing else []
+        return drafted_group(state, namespace, name, new_members, stored_members, self._foreign_groups.get(name))
+
+    def _put(self, table: dict[KindAndName, T], new: T, name: str, field: str) -> None:
+        """Add a group or member under `name`, with a synthetic UID. Raises PlacementError if the name is taken."""
+        if (new.kind, name) in table:
+            raise invalid_field(f"{field}.metadata.name", f"{new.kind} {name} is given twice: rename one of them")
+        uid = f"{SYNTHETIC_UID_PREFIX}{new.kind}/{new.namespace}/{name}"
+        table[new.kind, name] = replace(new, name=name, uid=uid, arrival=self._now)
+
+    def _count_bytes(self, admissions: Sequence[Admitted | None], field: str) -> None:
+        """Add the size of admitted objects to the total. Raises PlacementError if the total is too large.
+
+        The objects of a draft can be far larger than the request, because of copies and defaults.
+        """
+        self._created_bytes += sum(admitted.size for admitted in admissions if admitted is not None)
+        check_created(self._created_bytes, field)
+
+
+def _decode_group(reader: Reader, given: InlineObject) -> tuple[Group, list[Admitted]]:
+    """Return the group of a manifest of the Workload API, and the result of its admission by each kind of item."""
+    kind = given.what.kind
+    if kind not in reader.kinds.followed:
+        raise not_watched(given.field, kind, f"this server does not watch {kind}s: see `groups` in its configuration")
+    reader.decode(given.what, given.field)  # admission relies on the shape that decoding checks
+
+    manifest = given.what.manifest
+    admissions = []
+    for item_kind in reader.kinds:
+        admitted = reader.admit(item_kind, replace(given.what, manifest=manifest), given.field)
+        admissions.append(admitted)
+        manifest = admitted.manifest  # admission may have changed it, for example by filling in the priority
+
+    resource = reader.decode(replace(given.what, manifest=manifest), given.field)
+    assert isinstance(resource, GroupResource)
+    return group_of(resource), admissions
+
+
+def _decode_member(reader: Reader, given: InlineObject) -> Item:
+    """Return the item of a member's manifest. Raises PlacementError if it names no group, or is already assigned."""
+    reader.check_kind(given.what.kind, given.field)
+    item = reader.hypothetical(given.what, given.field, is_copy=given.copies is not None)
+    if not item.group and item.declaration is not None:
+        # The Pod names another scheduler. The answer shows what Berth would do with its gang.
+        item = replace(item, group=item.declaration.name)
+    if not item.group:
+        link = "spec.schedulingGroup.podGroupName of a Pod, or the annotation berth.dev/pod-group-name of a Run"
+        raise invalid_field(given.field, f"{item.title} names no PodGroup: set {link}")
+
+    # Admission turns a manifest's `nodeName` into `pinned_to`, a mere wish for that Node. But a real Pod with a
+    # `nodeName` would pass no scheduler, so refuse it too.
+    pinned_to = item.admitted.pinned_to if item.admitted else ""
+    candidate_name = item.assigned_name or pinned_to
+    if candidate_name:
+        raise invalid_field(given.field, f"{item.title} is assigned to {candidate_name}: remove the assignment")
+    return item
+
+
+def _join_existing_job(template: Item, job_pods: Sequence[Item]) -> Item:
+    """Give the Pod template of an existing Job the group and owners of that Job's Pods, so it joins their run."""
+    if not job_pods:
+        return template
+    pod = job_pods[0]
+    # A template has the name that declares its gang. The real Pod's group may have the name of one run of that gang.
+    declared_name = pod.declaration.name if pod.declaration else pod.group
+    if template.group != declared_name:
+        return template
+    return replace(template, group=pod.group, owners=pod.owners, owner_uid=pod.owner_uid)
+
+
+def _name_copies(template: Item, copies: int, job_pods: Sequence[Item]) -> list[str]:
+    """Return a name for each copy: first the names of the Job's Pods in the same group, then numbered names."""
+    existing_names = {pod.name for pod in job_pods if pod.group == template.group}
+    names = sorted(existing_names)[:copies]
+    number = 0
+    while len(names) < copies:
+        name = f"{template.name}-{number}"
+        if name not in existing_names:
+            names.append(name)
+        number += 1
+    return names
+
+
+def _find_replica_with_retained_claims(reader: Reader, given: InlineObject, index: int) -> Item | None:
+    """Return replica number `index` of a StatefulSet, if all its claims exist and its Pod does not run.
+
+    That replica would use those claims again. Otherwise return None: the replica is then a plain copy, with new claims.
+    """
+    # `numbered` is set only if the copies differ, as the Pods of a StatefulSet do.
+    if given.what.numbered is None or not given.what.has_claims:
+        return None
+
+    state = reader.state
+    (pod, *claims) = given.what.numbered(index)
+    for claim in claims:
+        claim_name = reader.decode(claim, given.field).metadata.name
+        if (pod.kind, claim.kind, claim.namespace, claim_name) not in state.related:
+            return None
+
+    replica = reader.hypothetical(pod, given.field)
+    stored_uid = state.item_uids.get((replica.kind, replica.namespace, replica.name), "")
+    stored = state.items.get(stored_uid)
+    is_running = stored is not None and stored.holds_capacity
+    return None if is_running else replica
