@@ -15,13 +15,20 @@ Planning, which changes nothing:
 Deciding to evict:
 
 - `default_preemption`: the PostFilter that runs after a failed attempt. Start here for real preemptions.
+- `draining`: lets a preemptor wait while its place is still being freed.
+- `unreadable_groups`: the items whose eviction might split a group that Berth cannot read.
 - `limits`: the rate of evictions, and the repeats of one preemptor.
 - `bind_check`: tries the preemptor's binding as a dry run.
 - `validity`: checks that a plan still holds.
+- `starter`: records the decision, and starts the plan.
+- `waits`: why the preemptor waits afterwards, and for how long.
 
 Evicting:
 
-- `actuator`: carries a plan out, step by step. `ongoing` is its record of one preemption.
+- `actuator`: owns each preemption from its start to its end.
+- `ongoing`, `ongoing_table`: the record of one preemption, and the table of all.
+- `plan_writer`: the order of a preemption's writes and checks.
+- `watcher`, `reviewer`: end the preemptions whose preemptor is placed or gone, or whose place is lost.
 - `evictor`: sends the writes to the victims.
 - `marks`: lets a new leader complete the interrupted eviction of a group.
 - `departures`: follows the victims until they are gone.

@@ -29,7 +29,7 @@ HOLD_SECONDS: Final = 2.0
 
 @dataclass(eq=False)
 class BindCheck:
-    """Sends the dry runs, and remembers their results. An argument `preemptor` is the UID of a key of the queue."""
+    """Sends the dry runs, and remembers their results. An argument `key_uid` is the preemptor's queue key."""
 
     _reader: Reader
     _dispatcher: Dispatcher
@@ -47,35 +47,46 @@ class BindCheck:
     _late: dict[str, str] = field(default_factory=dict)
     """For each dry run in flight that has exceeded HOLD_SECONDS, by the item's UID: the item's namespace."""
 
-    def objection(self, preemptor: str, plan: Preemption) -> str:
+    def objection(self, key_uid: str, plan: Preemption) -> str:
         """Return why the plan's members are not expected to be bound, or "".
 
-        A failed dry run is repeated in the background, and its success wakes the key `preemptor`. Starting the
+        A failed dry run is repeated in the background, and its success wakes the preemptor. Starting the
         preemption to find that out would hold the capacity again and again.
         """
-        member = self._most_doubtful(plan)
-        failures = self._health.failures(member.item.uid)
-        # A dry run says nothing about failures of claims (`in_pre_bind`), and a Run, whose assignment is no binding,
-        # has no dry run. In those cases the history of real binds decides.
-        if failures.is_persistent and (failures.in_pre_bind or not self._target(member)):
-            return f"the last {failures.count} binds of {member.item.title} have failed"
+        member = self._choose_member_to_try(plan)
         item = member.item
-        # While one dry run of a namespace fails or hangs, its other preemptors must not hold the capacity in turns.
-        failed_items = filter(None, map(self._reader.state.items.get, self._failed))
-        is_doubtful = item.namespace in self._late.values() or any(
-            other.namespace == item.namespace for other in failed_items
-        )
-        if not is_doubtful or self._is_admitted(member):
-            return ""
-        self._start(preemptor, member)
-        return self._failed.setdefault(item.uid, _not_accepted(item))
+        failures = self._health.failures(item.uid)
+        # A dry run says nothing about failures of claims, which happen in PreBind, and some members have no dry run.
+        # In those cases the history of real binds decides.
+        if failures.is_persistent and (failures.in_pre_bind or not self._needs_dry_run(member)):
+            return f"the last {failures.count} binds of {item.title} have failed"
 
-    async def dry_run(self, preemptor: str, plan: Preemption) -> str:
+        # While one dry run of a namespace fails or hangs, its other preemptors must not hold the capacity in turns.
+        if not self._has_bad_dry_run_in(item.namespace) or self._is_admitted(member):
+            return ""
+        self._start_dry_run(key_uid, member)
+        return self._failed.setdefault(item.uid, _describe_no_success(item))
+
+    def _has_bad_dry_run_in(self, namespace: str) -> bool:
+        """Whether the dry run of any item in a namespace hangs or has failed."""
+        if namespace in self._late.values():
+            return True
+        for uid in self._failed:
+            item = self._reader.state.items.get(uid)
+            if item is not None and item.namespace == namespace:
+                return True
+        return False
+
+    async def dry_run(self, key_uid: str, plan: Preemption) -> str:
         """Return "" if the API server would bind, or else why not. This takes at most HOLD_SECONDS."""
-        member = self._most_doubtful(plan)
-        if not self._is_admitted(member):
-            await self._start(preemptor, member).wait()
-        return "" if self._is_admitted(member) else self._failed.get(member.item.uid, _not_accepted(member.item))
+        member = self._choose_member_to_try(plan)
+        if self._is_admitted(member):
+            return ""
+
+        await self._start_dry_run(key_uid, member).wait()
+        if self._is_admitted(member):
+            return ""
+        return self._failed.get(member.item.uid, _describe_no_success(member.item))
 
     def forget(self, uid: str) -> None:
         """Forget the dry runs of an item."""
@@ -85,19 +96,20 @@ class BindCheck:
     def _is_admitted(self, member: Placed) -> bool:
         """Whether a member's dry run has succeeded and still counts, or the member needs none."""
         uid = member.item.uid
-        if not self._target(member):
+        if not self._needs_dry_run(member):
             return True
         return self._admitted.get(uid) == self._health.failures(uid).count
 
-    def _start(self, preemptor: str, member: Placed) -> asyncio.Event:
+    def _start_dry_run(self, key_uid: str, member: Placed) -> asyncio.Event:
         """Start a member's dry run, unless one is in flight. Return the event to wait for."""
         item = member.item
         if item.uid not in self._running:
             self._running[item.uid] = asyncio.Event()
-            self._dispatcher.tasks.start(self._run(preemptor, item, self._target(member)), f"dry run of {item.uid}")
+            target = self._find_target_name(member)
+            self._dispatcher.tasks.start(self._send_and_record(key_uid, item, target), f"dry run of {item.uid}")
         return self._running[item.uid]
 
-    async def _run(self, preemptor: str, item: Item, target: str) -> None:
+    async def _send_and_record(self, key_uid: str, item: Item, target: str) -> None:
         """Send one dry run and record its result. A success wakes a preemptor that had to wait for it."""
 
         def stop_waiting() -> None:
@@ -122,7 +134,7 @@ class BindCheck:
             return
         self._admitted[item.uid] = self._health.failures(item.uid).count
         if was_put_off:
-            self._queue.activate(preemptor, clock.monotonic(), reset=True)  # `reset` ends the key's backoff
+            self._queue.activate(key_uid, clock.monotonic(), reset=True)  # `reset` ends the key's backoff
 
     async def _send(self, item: Item, target: str) -> str:
         """Return "" if the API server accepts the dry run, or else why not."""
@@ -130,10 +142,10 @@ class BindCheck:
             await self._dispatcher.send(try_bind(item, target), Lane.BIND)
         except KubeError as error:
             status = status_of(error)
-            return f"the API server refuses to bind {item.title}: {status}" if status else _not_accepted(item)
+            return f"the API server refuses to bind {item.title}: {status}" if status else _describe_no_success(item)
         return ""
 
-    def _most_doubtful(self, plan: Preemption) -> Placed:
+    def _choose_member_to_try(self, plan: Preemption) -> Placed:
         """Return the member whose bind is likeliest to fail: one whose dry run has failed, or else by failed binds."""
 
         def doubt(member: Placed) -> tuple[bool, int]:
@@ -141,7 +153,11 @@ class BindCheck:
 
         return max(plan.placed, key=doubt)
 
-    def _target(self, member: Placed) -> str:
+    def _needs_dry_run(self, member: Placed) -> bool:
+        """Whether a member has a binding to try. A Run has none, because it is assigned through its status."""
+        return bool(self._find_target_name(member))
+
+    def _find_target_name(self, member: Placed) -> str:
         """Return the name of a member's candidate, or "" if that is gone or the assignment is no binding."""
         candidate = self._reader.state.candidates.get(member.candidate)
         if candidate is None:
@@ -150,5 +166,5 @@ class BindCheck:
         return candidate.name if isinstance(assignment, Binding) else ""
 
 
-def _not_accepted(item: Item) -> str:
+def _describe_no_success(item: Item) -> str:
     return f"the API server has not accepted a dry run to bind {item.title}"

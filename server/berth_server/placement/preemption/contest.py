@@ -23,6 +23,7 @@ from typing import Final
 import numpy as np
 
 from berth_server.framework.contracts import PluginError
+from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.outcome import Placed
 from berth_server.kinds.pod.eligibility import is_rival
@@ -44,14 +45,15 @@ _NARROW_ROUNDS: Final = 3
 
 @dataclass(eq=False)
 class Contest:
-    """What one preemptor has learnt about other schedulers. With `taints`, its candidates will be tainted."""
+    """What one preemptor has learnt about other schedulers."""
 
     _reader: Reader
     _rivals: Rivals
     _priority: int
     _profile: str
     _pause: Pause
-    _taints: bool
+    _will_taint: bool
+    """Whether the candidates of the plan will be tainted."""
     lost: int = 0
     """How many plans had intruders."""
     paused_until: int | None = None
@@ -73,136 +75,182 @@ class Contest:
         # Once one replacement has intruded, any other that fits nowhere now will too, so rule those victims out as
         # well. Until then, skip that costly check.
         if self._spared and self._is_replaced(victim):
-            return self._fits_somewhere(self._replacement(victim))
+            return self._fits_somewhere(self._build_replacement(victim))
         return True
 
     async def is_lost(self, plan: Preemption) -> bool:
         """Whether intruders would keep the preemptor from its place. If so, `allows` rules this plan out."""
-        if self._is_paused(plan):
+        if self._evicts_on_lost_place(plan):
             return True
-        replaced = [victim for victim in plan.items if self._is_replaced(victim)]
-        pending = self._pending_rivals(plan)
-        binding = self._rivals_being_bound(plan)
-        if not (replaced or pending or binding):
+        intruders = await self._predict_intruders(plan)
+        if not intruders:
             return False
-        trial = Trial(self._reader.state)
-        candidates = {member.candidate for member in plan.placed}
-        held = self._held_for_others() - candidates
-        for items in chunks([*plan.items, *plan.awaited]):
-            await self._pause()
-            for item in items:
-                trial.remove(item.uid)
+        self._rule_out(intruders)
+        return True
 
-        for rival in binding:
-            trial.place(rival.item, rival.candidate)
-        landed = [*binding, *await self._place_replacements(trial, plan, replaced, candidates | held)]
-        for alike in pending:
-            landed += await self._place_pending(trial, alike, candidates)
-        # A replacement that lands in the place of another preemptor wastes the evictions of that preemptor.
-        intruders = [rival for rival in landed if rival.candidate in held]
-        intruders = intruders or await self._intruders(trial, plan, landed)
-        if intruders:
-            self._learn(intruders)
-        return bool(intruders)
-
-    def _is_paused(self, plan: Preemption) -> bool:
+    def _evicts_on_lost_place(self, plan: Preemption) -> bool:
         """Whether the plan evicts where a place was lost. If so, the next search avoids all such candidates."""
-        state = self._reader.state
-        ends = [end for victim in plan.items if (end := paused_until(state, victim))]
-        if ends:
-            self.paused_until = max(ends)
-        return bool(ends)
+        pause_ends = []
+        for victim in plan.items:
+            pause_end = paused_until(self._reader.state, victim)
+            if pause_end:
+                pause_ends.append(pause_end)
+        if not pause_ends:
+            return False
+        self.paused_until = max(pause_ends)
+        return True
 
-    async def _place_replacements(
-        self, trial: Trial, plan: Preemption, victims: list[Item], feared: set[str]
-    ) -> list[Placed]:
-        """Place the replacements of `victims` in a trial that lacks the plan's victims, and return where they land.
+    async def _predict_intruders(self, plan: Preemption) -> list[Placed]:
+        """Play the plan on a trial. Return the intruders with their candidates. A victim stands for its replacement."""
+        replaced_victims = [victim for victim in plan.items if self._is_replaced(victim)]
+        pending_by_template = self._find_pending_rivals(plan)
+        being_bound = self._find_rivals_being_bound(plan)
+        if not (replaced_victims or pending_by_template or being_bound):
+            return []
 
-        Each result has the victim in place of its replacement. `feared` has the candidates that Berth wants for its own
-        items. The replacements that come at once, as those of a ReplicaSet do, are placed while the victims still
-        terminate. The others are placed after the victims have gone.
-        """
-        reader = self._reader
-        landed = list[Placed]()
-        # A terminating item uses its resources, but no longer counts in the spreading of its workload. So it is put
-        # back without its labels.
-        terminating = [*plan.items, *plan.awaited] if victims else []
-        for item in terminating:
-            await self._pause()
-            candidate = reader.state.occupancy.assigned_to(item) or ""
-            trial.place(replace(item, uid=f"terminating {item.uid}", labels={}), candidate)
-        later = []
-        for victim in victims:
-            await self._pause()
-            is_early = is_replaced_at_once(victim)
-            if is_early and (home := place_rival(reader, trial, self._replacement(victim), feared, only_there=False)):
-                landed.append(Placed(victim, home))
-            else:
-                later.append(victim)
-        for item in terminating:
-            trial.unplace(f"terminating {item.uid}")
-        for victim in later:
-            await self._pause()
-            if home := place_rival(reader, trial, self._replacement(victim), feared, only_there=False):
-                landed.append(Placed(victim, home))
-        return landed
+        trial = Trial(self._reader.state)
+        own_candidates = {member.candidate for member in plan.placed}
+        candidates_of_others = self._find_nominated_candidates() - own_candidates
+        await self._remove_leaving_items(trial, plan)
 
-    async def _intruders(self, trial: Trial, plan: Preemption, landed: Sequence[Placed]) -> list[Placed]:
-        """Return the rivals that have `landed` on the candidate of the first member that no longer fits, if any."""
-        invaded = {rival.candidate for rival in landed}
-        mark = trial.mark()
-        members = [member for member in plan.placed if member.candidate in invaded]
-        for member, is_displaced in zip(members, displaced(self._reader, trial, members, self._profile), strict=True):
-            if is_displaced:
-                trial.undo(mark)
-                return [rival for rival in landed if rival.candidate == member.candidate]
-            await self._pause()
-        trial.undo(mark)
-        return []
+        for rival in being_bound:
+            trial.place(rival.item, rival.candidate)
+        landed = list(being_bound)
+        landed += await self._place_replacements(trial, plan, replaced_victims, own_candidates | candidates_of_others)
+        for rivals in pending_by_template:
+            landed += await self._place_pending(trial, rivals, own_candidates)
 
-    def _rivals_being_bound(self, plan: Preemption) -> list[Placed]:
+        # A replacement that lands in the place of another preemptor wastes the evictions of that preemptor.
+        in_places_of_others = [rival for rival in landed if rival.candidate in candidates_of_others]
+        if in_places_of_others:
+            return in_places_of_others
+        return await self._find_rivals_that_displace_a_member(trial, plan, landed)
+
+    # --- who the rivals are ---------------------------------------------------------------------------------------
+
+    def _find_pending_rivals(self, plan: Preemption) -> list[list[Item]]:
+        """Return the pending rivals that no guard would keep away, as one list for each template, in queue order."""
+        pools = dict.fromkeys(member.item.pool for member in plan.placed)
+        by_template = []
+        for pool in pools:
+            for rivals in self._rivals.pending(pool):
+                any_rival = next(iter(rivals))
+                if not self._is_unguarded(any_rival):
+                    continue
+                # A simulation may have removed some rivals.
+                existing = [rival for rival in rivals if rival.uid in self._reader.state.items]
+                if existing:
+                    by_template.append(sorted(existing, key=_queue_order))
+        # The order must not depend on when this process saw the rivals.
+        return sorted(by_template, key=lambda rivals: _queue_order(rivals[0]))
+
+    def _find_rivals_being_bound(self, plan: Preemption) -> list[Placed]:
         """Return the rivals whose scheduler has chosen one of the plan's candidates already. No taint stops those.
 
         kube-scheduler nominates an item while it writes the item's claims. A nominee that waits for terminating victims
         does not count, because it will be filtered again.
         """
-        reader = self._reader
         state = self._reader.state
         # With the extender, Berth itself binds the other scheduler's Pods, and keeps them out of held capacity.
         if has_extender(state, plan.placed[0].item.kind):
             return []
-        binding = []
-        for candidate in filter(None, map(state.candidates.get, {member.candidate: None for member in plan.placed})):
-            rivals = [item for item in state.holds.nominees_on(candidate) if is_rival(item, reader.kind(item))]
-            occupants = filter(None, map(state.items.get, state.occupancy.ledger.items_on(candidate.uid)))
-            if rivals and not any(item.terminating for item in occupants):
-                binding += [Placed(rival, candidate.uid) for rival in rivals]
-        return binding
 
-    def _held_for_others(self) -> set[str]:
-        """Return the candidates to which items of Berth are nominated."""
-        reader = self._reader
+        being_bound = []
+        for uid in dict.fromkeys(member.candidate for member in plan.placed):
+            candidate = state.candidates.get(uid)
+            if candidate is None:
+                continue
+            rivals = [item for item in state.holds.nominees_on(candidate) if is_rival(item, self._reader.kind(item))]
+            if rivals and not self._has_terminating_item(uid):
+                being_bound += [Placed(rival, uid) for rival in rivals]
+        return being_bound
+
+    def _has_terminating_item(self, candidate_uid: str) -> bool:
         state = self._reader.state
-        nominated = filter(None, map(state.candidate_uids.get, state.holds.where(state.items.keys())))
-        nominees = ((uid, item) for uid in nominated for item in state.holds.nominees_on(state.candidates[uid]))
-        return {uid for uid, item in nominees if reader.kind(item).eligibility.is_ours(item)}
+        for uid in state.occupancy.ledger.items_on(candidate_uid):
+            item = state.items.get(uid)
+            if item is not None and item.terminating:
+                return True
+        return False
 
-    def _pending_rivals(self, plan: Preemption) -> list[list[Item]]:
-        """Return the pending rivals that no guard would keep away, as one list for each template, in queue order."""
+    def _find_nominated_candidates(self) -> set[str]:
+        """Return the UIDs of the candidates to which items of Berth are nominated."""
         state = self._reader.state
-        pools = {member.item.pool: None for member in plan.placed}
-        templates = (alike for pool in pools for alike in self._rivals.pending(pool))
-        unguarded = (alike for alike in templates if self._is_unguarded(next(iter(alike))))
-        # A simulation may have removed some rivals. The order must not depend on when this process saw them.
-        known = (
-            sorted((rival for rival in alike if rival.uid in state.items), key=_queue_order) for alike in unguarded
-        )
-        return sorted(filter(None, known), key=lambda alike: _queue_order(alike[0]))
+        candidate_uids = set()
+        for name in state.holds.where(state.items.keys()):
+            uid = state.candidate_uids.get(name)
+            if not uid:
+                continue
+            nominees = state.holds.nominees_on(state.candidates[uid])
+            if any(self._reader.kind(item).eligibility.is_ours(item) for item in nominees):
+                candidate_uids.add(uid)
+        return candidate_uids
 
-    async def _place_pending(self, trial: Trial, alike: Collection[Item], candidates: set[str]) -> list[Placed]:
+    # --- playing the plan -----------------------------------------------------------------------------------------
+
+    async def _remove_leaving_items(self, trial: Trial, plan: Preemption) -> None:
+        for items in chunks([*plan.items, *plan.awaited]):
+            await self._pause()
+            for item in items:
+                trial.remove(item.uid)
+
+    async def _place_replacements(
+        self, trial: Trial, plan: Preemption, victims: list[Item], wanted_candidates: set[str]
+    ) -> list[Placed]:
+        """Place the replacements of `victims`, and return each victim with the candidate where its replacement lands.
+
+        `wanted_candidates` are those that Berth wants for its own items.
+        """
+        if not victims:
+            return []
+        landed = []
+
+        # Some replacements, such as those of a ReplicaSet, come at once, while the victims still terminate.
+        terminating_uids = await self._put_back_as_terminating(trial, [*plan.items, *plan.awaited])
+        postponed_victims = []
+        for victim in victims:
+            await self._pause()
+            placed = None
+            if is_replaced_at_once(victim):
+                placed = self._place_replacement(trial, victim, wanted_candidates)
+            if placed is None:
+                postponed_victims.append(victim)
+            else:
+                landed.append(placed)
+
+        # The others are placed after the victims have gone.
+        for uid in terminating_uids:
+            trial.unplace(uid)
+        for victim in postponed_victims:
+            await self._pause()
+            if placed := self._place_replacement(trial, victim, wanted_candidates):
+                landed.append(placed)
+        return landed
+
+    async def _put_back_as_terminating(self, trial: Trial, items: list[Item]) -> list[str]:
+        """Place a copy of each item where the item runs, and return the UIDs of the copies.
+
+        A terminating item uses its resources, but no longer counts in the spreading of its workload. So the copy has no
+        labels.
+        """
+        copy_uids = []
+        for item in items:
+            await self._pause()
+            candidate_uid = self._reader.state.occupancy.assigned_to(item) or ""
+            copy = replace(item, uid=f"terminating {item.uid}", labels={})
+            trial.place(copy, candidate_uid)
+            copy_uids.append(copy.uid)
+        return copy_uids
+
+    def _place_replacement(self, trial: Trial, victim: Item, wanted_candidates: set[str]) -> Placed | None:
+        replacement = self._build_replacement(victim)
+        candidate_uid = place_rival(self._reader, trial, replacement, wanted_candidates, only_there=False)
+        return Placed(victim, candidate_uid) if candidate_uid else None
+
+    async def _place_pending(self, trial: Trial, rivals: Collection[Item], candidates: set[str]) -> list[Placed]:
         """Place pending rivals of one template on the candidates, until one does not fit. Return where they land."""
         landed = []
-        for item in alike:
+        for item in rivals:
             await self._pause()
             mark = trial.mark()
             candidate = place_rival(self._reader, trial, item, candidates)
@@ -214,22 +262,49 @@ class Contest:
             landed.append(Placed(item, candidate))
         return landed
 
-    def _learn(self, intruders: Sequence[Placed]) -> None:
+    async def _find_rivals_that_displace_a_member(
+        self, trial: Trial, plan: Preemption, landed: Sequence[Placed]
+    ) -> list[Placed]:
+        """Return the rivals that have `landed` on the candidate of the first member that no longer fits, if any."""
+        invaded_candidates = {rival.candidate for rival in landed}
+        members = [member for member in plan.placed if member.candidate in invaded_candidates]
+        mark = trial.mark()
+        for member, is_displaced in zip(members, displaced(self._reader, trial, members, self._profile), strict=True):
+            if is_displaced:
+                trial.undo(mark)
+                return [rival for rival in landed if rival.candidate == member.candidate]
+            await self._pause()
+        trial.undo(mark)
+        return []
+
+    # --- learning from a lost plan --------------------------------------------------------------------------------
+
+    def _rule_out(self, intruders: Sequence[Placed]) -> None:
         """Rule out, for the next search, the victims or candidates that let these intruders in."""
         self.lost += 1
-        candidates = self._reader.state.candidates
+        # An intruder that is assigned is a victim, which stands for its replacement.
+        self._spared.update(intruder.item.uid for intruder in intruders if intruder.item.assigned)
+
+        pending_intruders = [intruder for intruder in intruders if not intruder.item.assigned]
+        if self.lost < _NARROW_ROUNDS:
+            self._avoid_candidates_of(pending_intruders)
+        else:
+            self._avoid_all_candidates_usable_by(pending_intruders)
+
+    def _avoid_candidates_of(self, intruders: Sequence[Placed]) -> None:
         for intruder in intruders:
-            if intruder.item.assigned:  # a victim, which stands for its replacement
-                self._spared.add(intruder.item.uid)
-            elif self.lost < _NARROW_ROUNDS and intruder.candidate in candidates:
-                self._avoided.add(candidates[intruder.candidate].name)
-        if self.lost >= _NARROW_ROUNDS:
-            pending = {intruder.item.template: intruder.item for intruder in intruders if not intruder.item.assigned}
-            for rival in pending.values():
-                # Avoid every candidate on which evictions could make this rival fit. Its scheduler ignores Berth's
-                # holds, and so does the copy that `above_holds` returns.
-                cycle = self._reader.new_cycle(above_holds(rival))
-                self._avoided.update(cycle.view.columns.names[row] for row in np.flatnonzero(possible_rows(cycle)))
+            if candidate := self._reader.state.candidates.get(intruder.candidate):
+                self._avoided.add(candidate.name)
+
+    def _avoid_all_candidates_usable_by(self, intruders: Sequence[Placed]) -> None:
+        """Avoid every candidate on which evictions could make one of the intruders fit."""
+        one_per_template = {intruder.item.template: intruder.item for intruder in intruders}
+        for rival in one_per_template.values():
+            cycle = self._new_cycle_ignoring_holds(rival)
+            rows = np.flatnonzero(possible_rows(cycle))
+            self._avoided.update(cycle.view.columns.names[row] for row in rows)
+
+    # --- about a single rival -------------------------------------------------------------------------------------
 
     def _is_replaced(self, victim: Item) -> bool:
         """Whether a controller will hand another scheduler a copy of the victim that no guard keeps away."""
@@ -242,9 +317,9 @@ class Contest:
         # The extender keeps held capacity only from rivals that do not outrank the preemptor.
         if has_extender(state, rival.kind) and state.groups.priority_of(rival) <= self._priority:
             return False
-        return not self._taints or tolerates_taint(rival, self._reader.kind(rival).schedulers)
+        return not self._will_taint or tolerates_taint(rival, self._reader.kind(rival).schedulers)
 
-    def _replacement(self, victim: Item) -> Item:
+    def _build_replacement(self, victim: Item) -> Item:
         return self._reader.kind(victim).simulation.recreated(victim)
 
     def _fits_somewhere(self, rival: Item) -> bool:
@@ -252,11 +327,16 @@ class Contest:
         key = rival.namespace, rival.template, rival.uid
         if key not in self._fits_now:
             try:
-                codes = self._reader.new_cycle(above_holds(rival)).filter()  # 0 for each feasible candidate
-                self._fits_now[key] = not codes.all()
+                rejection_codes = self._new_cycle_ignoring_holds(rival).filter()
+                is_rejected_everywhere = rejection_codes.all()
+                self._fits_now[key] = not is_rejected_everywhere
             except PluginError:
                 self._fits_now[key] = False
         return self._fits_now[key]
+
+    def _new_cycle_ignoring_holds(self, rival: Item) -> Cycle:
+        """Return a cycle in which Berth's holds do not count against a rival, because its scheduler ignores them."""
+        return self._reader.new_cycle(above_holds(rival))
 
 
 def _queue_order(rival: Item) -> tuple[int, int, str]:

@@ -16,7 +16,8 @@ from math import inf
 from typing import Final
 
 from berth_server.objects.clock import SECOND
-from berth_server.objects.frozen import Mutable
+from berth_server.objects.frozen import Frozen, Mutable
+from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
@@ -28,11 +29,18 @@ BUDGET_MEMORY_SECONDS: Final = 120.0
 """For this long after an eviction, it counts against a budget whose status has not changed."""
 
 
+class ChargedBudget(Frozen):
+    """What one victim unit costs one PodDisruptionBudget."""
+
+    version: int
+    """The budget's version when the victims were chosen."""
+    evictions: int
+
+
 class BudgetCharge(Mutable, eq=False):
     """The evictions of one victim unit, which the status of its budgets may not show yet."""
 
-    budgets: Mapping[RelatedKey, tuple[int, int]]
-    """For each budget, its version when the victims were chosen and the number of evictions."""
+    budgets: Mapping[RelatedKey, ChargedBudget]
     evicted_at: float = inf
     """When a victim of the unit was last removed. It is infinite until then."""
 
@@ -40,16 +48,16 @@ class BudgetCharge(Mutable, eq=False):
 class Departures:
     """Follows victims until they are gone, so that no plan evicts one twice. Subscribe `updated` to `Ingest`."""
 
-    def __init__(self, reader: Reader, timeout: float, timers: Timers, left: Callable[[str], None]) -> None:
+    def __init__(self, reader: Reader, timeout: float, timers: Timers, on_left: Callable[[str], None]) -> None:
         self._reader = reader
         self._timeout = timeout
         self.evicting: set[str] = set()
         """The UIDs of the victims that the watch does not show as terminating or gone yet."""
         self.stuck: set[str] = set()
-        self._deadlines = timers.deadlines(self._overdue)
+        self._deadlines = timers.deadlines(self._stop_expecting)
         """When each evicted or terminating item is no longer expected to go."""
         self._charges: dict[BudgetCharge, None] = {}
-        self._left = left
+        self._on_left = on_left
         """Called with the UID of an item that is no longer leaving, because it is gone, stuck or spared."""
 
     def is_leaving(self, uid: str) -> bool:
@@ -77,19 +85,27 @@ class Departures:
         before = change.before
         after = change.after
         if after is not None and after.terminating and after.holds_capacity:
-            # `gone_by` is the end of the grace period, which a second deletion can shorten.
-            has_new_deadline = before is None or not before.terminating or before.gone_by != after.gone_by
-            if has_new_deadline:
-                self.evicting.discard(after.uid)
-                self.stuck.discard(after.uid)
-                wall = self._reader.clock.wall()
-                grace_left = ((after.gone_by or wall) - wall) / SECOND
-                self._expect(after.uid, grace_left)
+            self._follow_termination(before, after)
         elif before is not None and (self.is_leaving(before.uid) or before.uid in self.stuck):
-            stays = after is not None and after.holds_capacity and after.assigned_name == before.assigned_name
-            # If the item stays but was terminating before, its deletion was undone.
-            if not stays or before.terminating:
-                self._forget(before.uid)
+            self._forget_unless_still_leaving(before, after)
+
+    def _follow_termination(self, before: Item | None, after: Item) -> None:
+        """Expect a terminating item to be gone by the end of its grace period, which a second deletion can shorten."""
+        is_known = before is not None and before.terminating and before.gone_by == after.gone_by
+        if is_known:
+            return
+        self.evicting.discard(after.uid)
+        self.stuck.discard(after.uid)
+        wall = self._reader.clock.wall()
+        gone_by = after.gone_by or wall
+        self._expect(after.uid, grace=(gone_by - wall) / SECOND)
+
+    def _forget_unless_still_leaving(self, before: Item, after: Item | None) -> None:
+        """Forget an item that has freed its capacity, or whose deletion was undone."""
+        is_still_there = after is not None and after.holds_capacity and after.assigned_name == before.assigned_name
+        is_deletion_undone = is_still_there and before.terminating
+        if not is_still_there or is_deletion_undone:
+            self._forget(before.uid)
 
     def _expect(self, uid: str, grace: float) -> None:
         """Expect an item to be gone after `grace` seconds plus the termination timeout."""
@@ -99,15 +115,15 @@ class Departures:
         self.evicting.discard(uid)
         self.stuck.discard(uid)
         self._deadlines.cancel(uid)
-        self._left(uid)
+        self._on_left(uid)
 
-    def _overdue(self, uid: str) -> None:
+    def _stop_expecting(self, uid: str) -> None:
         """Stop waiting for an item whose time is up."""
         if uid in self.evicting:
             self.evicting.discard(uid)  # the eviction was undone, for example by a restore of etcd
         else:
             self.stuck.add(uid)
-        self._left(uid)
+        self._on_left(uid)
 
     # --- budgets --------------------------------------------------------------------------------------------------
 
@@ -123,14 +139,15 @@ class Departures:
     def spent(self) -> Mapping[tuple[str, int], int]:
         """Return the evictions that a budget's status may not show yet, by the budget's UID and current version."""
         now = self._reader.clock.monotonic()
-        spent = Counter[tuple[str, int]]()
         self._charges = {charge: None for charge in self._charges if now < charge.evicted_at + BUDGET_MEMORY_SECONDS}
+
+        spent = Counter[tuple[str, int]]()
         for charge in self._charges:
-            for key, (version, count) in charge.budgets.items():
+            for key, charged in charge.budgets.items():
                 budget = self._reader.state.related.get(key)
                 if budget is None:
                     continue
-                is_status_unchanged = budget.version == version
+                is_status_unchanged = budget.version == charged.version
                 if is_status_unchanged or now < charge.evicted_at + BUDGET_LAG_SECONDS:
-                    spent[budget.uid, budget.version] += count
+                    spent[budget.uid, budget.version] += charged.evictions
         return spent

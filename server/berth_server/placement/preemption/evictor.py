@@ -1,15 +1,15 @@
 """Evicts victim units in two steps: it announces the eviction in each victim's status, then removes the victims.
 
 A *unit* is one item, or all members of a group of disruption mode `all`. For a Pod, the announcement is the condition
-`DisruptionTarget`, and the removal is its deletion. `Actuator` and `Resizes` call `begin`, `announce`, `remove` and
-`conclude`, in that order.
+`DisruptionTarget`, and the removal is its deletion. A preemption calls `begin`, `announce`, `remove` and `conclude`,
+in that order.
 
 An eviction can be called off until its first removal may have been applied. The announcements are then withdrawn. After
 that removal it is *committed*: the other members of the unit follow, whatever happens to the preemptor. `marks` carries
 that across a failover.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from itertools import count
 from math import inf
@@ -18,6 +18,7 @@ from typing import Final
 import msgspec
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef, OutcomeUnknownError
+from berth_server.objects.clock import Clock
 from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item
 from berth_server.objects.writes import EvictionWrites, Write
@@ -67,6 +68,48 @@ class Eviction(Mutable, eq=False):
     """Whether the API server has forbidden one of the writes."""
 
 
+_CleanUpWrites = Callable[[Eviction], Awaitable[None]]
+
+
+class _CleanUp(Mutable):
+    """The writes that complete or call off an eviction after its preemption has stopped writing."""
+
+    eviction: Eviction
+    send_writes: _CleanUpWrites
+    give_up_at: float
+    """The monotonic time at which the unit's mark expires. Until then, failed writes are retried with a backoff."""
+    failures: int = 0
+
+
+class _SendResult(Frozen):
+    """The result of a write to one victim. With neither a write nor an error, the write was not needed."""
+
+    is_written: bool = False
+    error: KubeError | None = None
+
+
+class _RefusedVictims:
+    """The items whose eviction the API server has refused within the last PROTECTION_SECONDS."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._protected_until: dict[str, float] = {}
+        """By the item's UID. The dict is ordered by the time, so the entries that have expired are at its start."""
+
+    def __contains__(self, uid: str) -> bool:
+        return self._protected_until.get(uid, -inf) > self._clock.monotonic()
+
+    def add(self, uid: str) -> None:
+        """Protect an item from now on, and drop the entries that have expired."""
+        self._protected_until.pop(uid, None)  # so that it moves to the end of the dict
+        self._protected_until[uid] = self._clock.monotonic() + PROTECTION_SECONDS
+        while True:
+            oldest_uid = next(iter(self._protected_until))
+            if oldest_uid in self:
+                return
+            del self._protected_until[oldest_uid]
+
+
 class Evictor:
     """Sends the writes of evictions. A unit that has lost one member is evicted whole."""
 
@@ -87,11 +130,10 @@ class Evictor:
 
         An earlier one must not withdraw the announcement of a later.
         """
-        self._refused: dict[str, float] = {}
-        """When the protection of each item ends, by its UID. The dict is ordered by that time."""
+        self._refused = _RefusedVictims(reader.clock)
         self._retries = timers.deadlines(self._retry)
-        self._clean_ups: dict[int, Callable[[], None]] = {}
-        """What to retry, by serial number."""
+        self._clean_ups: dict[int, _CleanUp] = {}
+        """The clean-ups that wait for a retry, by the serial number of their entry in `_retries`."""
         self._serials = count()
         self._has_resumed = False
         self.uncertain_until = -inf
@@ -99,7 +141,7 @@ class Evictor:
 
     def is_protected(self, uid: str) -> bool:
         """Whether the API server has recently refused to evict the item."""
-        return self._refused.get(uid, -inf) > self._reader.clock.monotonic()
+        return uid in self._refused
 
     def begin(self, eviction: Eviction) -> None:
         """Treat the victims as leaving. The caller must `conclude` the eviction."""
@@ -109,7 +151,8 @@ class Evictor:
 
     async def announce(self, eviction: Eviction) -> bool:
         """Write the announcement to the victims that lack it. Return whether all have it now."""
-        return await for_each(eviction.remaining.keys() - eviction.announced, partial(self._announce, eviction))
+        unannounced = eviction.remaining.keys() - eviction.announced
+        return await for_each(unannounced, partial(self._announce, eviction))
 
     async def remove(self, eviction: Eviction, is_wanted: Callable[[], bool]) -> bool:
         """Remove the victims, and return whether all are gone. `is_wanted` is asked just before the first write."""
@@ -121,26 +164,23 @@ class Evictor:
 
     def conclude(self, eviction: Eviction) -> int:
         """Complete a committed unit in the background, and call off anything else. Return how many items are spared."""
-        now = self._reader.clock.monotonic()
-        completes = eviction.is_committed and eviction.is_unit
-        spared = 0 if completes else self._spare(eviction)
-        if eviction.remaining:
-            self._clean_up(eviction, completes=completes, failures=0, until=now + marks.LIFETIME_SECONDS)
-        return spared
+        give_up_at = self._reader.clock.monotonic() + marks.LIFETIME_SECONDS
+        must_complete = eviction.is_committed and eviction.is_unit
+        if must_complete:
+            self._start_clean_up(eviction, self._remove_remaining, give_up_at)
+            return 0
+
+        spared_count = self._spare(eviction)
+        self._start_clean_up(eviction, self._withdraw_remaining, give_up_at)
+        return spared_count
 
     def resume(self) -> None:
         """Complete or call off the evictions that the previous leader left. Only the first call has an effect."""
         if self._has_resumed:
             return
         self._has_resumed = True
-        for unit in marks.interrupted(self._reader.state, self._reader.clock.wall()):
-            # The preemptor is not known any more, so the victims' message says only "preemptor".
-            writes = self._reader.kind(unit.items[0]).writes.eviction(None, "preemptor", unit.mark)
-            cause = EvictionCause("Preempted with the other members of its group")
-            eviction = Eviction({item.uid: item for item in unit.items}, writes, cause, BudgetCharge({}), is_unit=True)
-            eviction.announced = {item.uid for item in unit.items if item.eviction_mark}
-            eviction.touched = set(eviction.announced)
-            eviction.is_committed = unit.is_split
+        for unit in marks.find_interrupted(self._reader.state, self._reader.clock.wall()):
+            eviction = self._reconstruct_eviction(unit)
             self._telemetry.log.warning(
                 "found an interrupted eviction of a group",
                 item=unit.items[0].title,
@@ -150,16 +190,28 @@ class Evictor:
             self.begin(eviction)
             self.conclude(eviction)
 
+    def _reconstruct_eviction(self, unit: marks.Interrupted) -> Eviction:
+        # The preemptor is not known any more, so the victims' message says only "preemptor".
+        writes = self._reader.kind(unit.items[0]).writes.eviction(None, "preemptor", unit.mark)
+        cause = EvictionCause("Preempted with the other members of its group")
+        victims = {item.uid: item for item in unit.items}
+        eviction = Eviction(victims, writes, cause, BudgetCharge({}), is_unit=True)
+        eviction.announced = {item.uid for item in unit.items if item.eviction_mark}
+        eviction.touched = set(eviction.announced)
+        eviction.is_committed = unit.is_split
+        return eviction
+
     # --- one write ------------------------------------------------------------------------------------------------
 
     async def _announce(self, eviction: Eviction, uid: str) -> bool:
         """Announce the eviction to one victim. Return False if the write has failed."""
-        is_written, error = await self._send(eviction, uid, eviction.writes.announce)
-        if is_written or isinstance(error, OutcomeUnknownError):
+        result = await self._send(eviction, uid, eviction.writes.announce)
+        if result.is_written or isinstance(result.error, OutcomeUnknownError):
             eviction.touched.add(uid)
-        if error is None:
-            eviction.announced.add(uid)
-        return error is None
+        if result.error is not None:
+            return False
+        eviction.announced.add(uid)
+        return True
 
     async def _remove(self, eviction: Eviction, uid: str, is_wanted: Callable[[], bool] = lambda: True) -> bool:
         """Remove one victim. Return True if it is gone or leaving, and False if it stays for now."""
@@ -167,20 +219,21 @@ class Evictor:
         def may_remove(item: Item) -> bool:
             return is_wanted() and self._reader.kind(item).eligibility.can_evict(item)
 
-        is_written, error = await self._send(eviction, uid, eviction.writes.remove, may_remove)
-        if not (is_written or error) and self._victim(eviction, uid) is not None:
+        result = await self._send(eviction, uid, eviction.writes.remove, may_remove)
+        is_skipped = not result.is_written and result.error is None
+        if is_skipped and self._find_running_victim(eviction, uid) is not None:
             return False  # `may_remove` has said no, so the victim is spared
-        if isinstance(error, OutcomeUnknownError):
+        if isinstance(result.error, OutcomeUnknownError):
             eviction.unsure.add(uid)
             self._commit(eviction)
         # Only "not found" proves that the victim is gone. A conflict usually means that its name now has another UID,
         # but only the watch can confirm that.
-        if error is not None and not isinstance(error, NotFoundError):
+        if result.error is not None and not isinstance(result.error, NotFoundError):
             return False
-        victim = eviction.remaining.pop(uid)
-        self._disown(eviction, [uid])
+
+        victim = self._pop_victim(eviction, uid)
         self._departures.evicted(uid)
-        if is_written or uid in eviction.unsure:
+        if result.is_written or uid in eviction.unsure:
             self._commit(eviction)
             self._report(victim, eviction.cause)
         return True
@@ -191,17 +244,48 @@ class Evictor:
         def is_needed(_: Item) -> bool:
             return uid in eviction.touched and self._owners.get(uid) is eviction
 
-        _, error = await self._send(eviction, uid, eviction.writes.withdraw, is_needed)
-        if error is not None:
+        result = await self._send(eviction, uid, eviction.writes.withdraw, is_needed)
+        if result.error is not None:
             return False
-        item = self._victim(eviction, uid)
-        victim = eviction.remaining.pop(uid)
-        self._disown(eviction, [uid])
-        if item is None and uid in eviction.unsure:
+
+        is_gone = self._find_running_victim(eviction, uid) is None
+        victim = self._pop_victim(eviction, uid)
+        if is_gone and uid in eviction.unsure:
             self._report(victim, eviction.cause)  # its removal was applied after all
         return True
 
-    def _victim(self, eviction: Eviction, uid: str) -> Item | None:
+    async def _send(
+        self, eviction: Eviction, uid: str, write: Write | None, is_needed: Callable[[Item], bool] = lambda _: True
+    ) -> _SendResult:
+        """Write to a victim, if it still runs and `is_needed` agrees when the write's turn has come."""
+
+        def build_request() -> WriteRequest[int] | None:
+            item = self._find_running_victim(eviction, uid)
+            if item and write and is_needed(item):
+                return change_item(item, write)
+            return None
+
+        title = eviction.remaining[uid].title
+        try:
+            is_written = await self._dispatcher.send_if_needed(build_request, Lane.EVICT)
+        except (ConflictError, NotFoundError) as error:
+            return _SendResult(error=error)
+        except KubeError as error:
+            self._record_failure(eviction, uid, title, error)
+            return _SendResult(error=error)
+        return _SendResult(is_written)
+
+    def _record_failure(self, eviction: Eviction, uid: str, title: str, error: KubeError) -> None:
+        self._telemetry.metrics.eviction_errors.inc()
+        self._telemetry.log.warning("a write of an eviction failed", item=title, reason=str(error))
+        if isinstance(error, OutcomeUnknownError):
+            applied_by = self._reader.clock.monotonic() + error.timeout + _LATE_SECONDS
+            self.uncertain_until = max(self.uncertain_until, applied_by)
+        elif is_forbidden(error):
+            eviction.is_refused = True
+            self._refused.add(uid)
+
+    def _find_running_victim(self, eviction: Eviction, uid: str) -> Item | None:
         """Return the current version of a victim, or None if it no longer needs to be evicted."""
         item = self._reader.state.items.get(uid)
         if item is None or not item.holds_capacity or item.terminating:
@@ -209,37 +293,11 @@ class Evictor:
         is_where_chosen = item.assigned_name == eviction.remaining[uid].assigned_name
         return item if is_where_chosen else None
 
-    async def _send(
-        self, eviction: Eviction, uid: str, write: Write | None, is_needed: Callable[[Item], bool] = lambda _: True
-    ) -> tuple[bool, KubeError | None]:
-        """Write to a victim that is still there. Return whether a write has succeeded, and the error if one failed."""
-
-        def desired() -> WriteRequest[int] | None:
-            item = self._victim(eviction, uid)
-            return change_item(item, write) if item and write and is_needed(item) else None
-
-        title = eviction.remaining[uid].title
-        try:
-            return await self._dispatcher.send_if_needed(desired, Lane.EVICT), None
-        except (ConflictError, NotFoundError) as error:
-            return False, error
-        except KubeError as error:
-            self._telemetry.metrics.eviction_errors.inc()
-            self._telemetry.log.warning("a write of an eviction failed", item=title, reason=str(error))
-            if isinstance(error, OutcomeUnknownError):
-                applied_by = self._reader.clock.monotonic() + error.timeout + _LATE_SECONDS
-                self.uncertain_until = max(self.uncertain_until, applied_by)
-            elif is_forbidden(error):
-                eviction.is_refused = True
-                self._protect(uid)
-            return False, error
-
-    def _protect(self, uid: str) -> None:
-        """Keep an item from being chosen for PROTECTION_SECONDS, and drop the protections that have ended."""
-        self._refused.pop(uid, None)  # so that it moves to the end of the dict
-        self._refused[uid] = self._reader.clock.monotonic() + PROTECTION_SECONDS
-        while not self.is_protected(oldest := next(iter(self._refused))):
-            del self._refused[oldest]
+    def _pop_victim(self, eviction: Eviction, uid: str) -> Item:
+        """Take a victim that needs no further write out of the eviction, and return it."""
+        victim = eviction.remaining.pop(uid)
+        self._disown(eviction, [uid])
+        return victim
 
     def _commit(self, eviction: Eviction) -> None:
         eviction.is_committed = True
@@ -269,30 +327,42 @@ class Evictor:
             if self._owners.get(uid) is eviction:
                 del self._owners[uid]
 
-    def _clean_up(self, eviction: Eviction, *, completes: bool, failures: int, until: float) -> None:
-        """In the background, remove the remaining victims if `completes`, or else withdraw their announcements.
+    async def _remove_remaining(self, eviction: Eviction) -> None:
+        # The result of the announcements is ignored: one member that refuses must not keep the others running.
+        await self.announce(eviction)
+        await self.remove(eviction, lambda: True)
 
-        Failed writes are retried with a backoff up to the monotonic time `until`, when the unit's mark expires.
-        """
+    async def _withdraw_remaining(self, eviction: Eviction) -> None:
+        await for_each(eviction.remaining, partial(self._withdraw, eviction))
 
-        async def work() -> None:
-            if completes:
-                await self.announce(eviction)  # one member that refuses it must not keep the others running
-                await self.remove(eviction, lambda: True)
-            else:
-                await for_each(eviction.remaining, partial(self._withdraw, eviction))
-            at = self._reader.clock.monotonic() + backoff(failures + 1, jitter=lambda: 0.0, limit=RETRY_LIMIT)
-            if eviction.remaining and at < until:
-                again = partial(self._clean_up, eviction, completes=completes, failures=failures + 1, until=until)
-                serial = next(self._serials)
-                self._clean_ups[serial] = again
-                self._retries.set(serial, at)
-            elif eviction.remaining:
-                self._telemetry.log.error("gave up on an eviction", item=next(iter(eviction.remaining.values())).title)
-                self._spare(eviction)
-                self._disown(eviction, eviction.remaining)
+    def _start_clean_up(self, eviction: Eviction, send_writes: _CleanUpWrites, give_up_at: float) -> None:
+        """If victims remain, call `send_writes` in the background until none does."""
+        if eviction.remaining:
+            self._start_try(_CleanUp(eviction, send_writes, give_up_at))
 
-        self._dispatcher.tasks.start(work(), "clean up an eviction")
+    def _start_try(self, clean_up: _CleanUp) -> None:
+        self._dispatcher.tasks.start(self._try_clean_up(clean_up), "clean up an eviction")
+
+    async def _try_clean_up(self, clean_up: _CleanUp) -> None:
+        eviction = clean_up.eviction
+        await clean_up.send_writes(eviction)
+        if not eviction.remaining:
+            return
+
+        clean_up.failures += 1
+        retry_at = self._reader.clock.monotonic() + backoff(clean_up.failures, jitter=lambda: 0.0, limit=RETRY_LIMIT)
+        if retry_at >= clean_up.give_up_at:
+            self._give_up(eviction)
+            return
+        serial = next(self._serials)
+        self._clean_ups[serial] = clean_up
+        self._retries.set(serial, retry_at)
+
+    def _give_up(self, eviction: Eviction) -> None:
+        first_victim = next(iter(eviction.remaining.values()))
+        self._telemetry.log.error("gave up on an eviction", item=first_victim.title)
+        self._spare(eviction)
+        self._disown(eviction, eviction.remaining)
 
     def _retry(self, serial: int) -> None:
-        self._clean_ups.pop(serial)()
+        self._start_try(self._clean_ups.pop(serial))

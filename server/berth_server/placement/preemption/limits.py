@@ -7,9 +7,17 @@ from math import inf
 from typing import Final
 
 from berth_server.config.preemption import PreemptionConfig
+from berth_server.objects.frozen import Frozen
 
 _MINUTE: Final = 60.0
 _MAX_DOUBLINGS: Final = 10
+
+
+class _Repeats(Frozen):
+    """The preemptions by one preemptor since it was last scheduled."""
+
+    count: int
+    latest_at: float
 
 
 class EvictionLimits:
@@ -28,8 +36,8 @@ class EvictionLimits:
         self._seconds_per_eviction = _MINUTE / config.evictions_per_minute
         self._full_at = -inf
         """When the bucket is full again."""
-        self._repeats: dict[str, tuple[int, float]] = {}
-        """By the preemptor's UID: its preemptions since it was last scheduled, and the time of the latest."""
+        self._repeats: dict[str, _Repeats] = {}
+        """By the preemptor's UID."""
         self.waited_in_vain: set[str] = set()
         """The UIDs of the preemptors for which the devices or volumes of ended items were not released in time."""
 
@@ -48,16 +56,16 @@ class EvictionLimits:
 
     def repeats(self, uid: str) -> int:
         """Count the preemptions by a preemptor since it was last scheduled."""
-        count, _ = self._repeats.get(uid, (0, 0.0))
-        return count
+        repeats = self._repeats.get(uid)
+        return 0 if repeats is None else repeats.count
 
     def repeat_allowed_at(self, uid: str) -> float:
         """Return when a preemptor may evict again."""
-        beyond = self.repeats(uid) - self.config.max_repeats
-        if beyond < 0:
+        repeats_beyond_limit = self.repeats(uid) - self.config.max_repeats
+        if repeats_beyond_limit < 0:
             return -inf
-        _, latest_at = self._repeats[uid]
-        return latest_at + self.config.repeat_pause * 2.0 ** min(beyond, _MAX_DOUBLINGS)
+        doublings = min(repeats_beyond_limit, _MAX_DOUBLINGS)
+        return self._repeats[uid].latest_at + self.config.repeat_pause * 2.0**doublings
 
     def objection(self, uid: str, now: float) -> str:
         """Describe the limit that keeps a preemptor from evicting now, or return ""."""
@@ -69,7 +77,7 @@ class EvictionLimits:
 
     def count_repeat(self, uid: str, now: float) -> None:
         """Count one preemption by a preemptor."""
-        self._repeats[uid] = self.repeats(uid) + 1, now
+        self._repeats[uid] = _Repeats(self.repeats(uid) + 1, now)
 
     def forget(self, uid: str) -> None:
         """Forget a preemptor that was scheduled or deleted."""

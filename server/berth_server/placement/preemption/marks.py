@@ -23,6 +23,8 @@ from berth_server.state.cluster import ClusterState
 
 LIFETIME_SECONDS: Final = 3600
 """After this time, an interrupted eviction is no longer completed: the group has probably recovered."""
+_NO_GROUP: Final = ""
+"""Stands for the group of a marked item if that group is gone, or is no longer of mode `all`."""
 
 
 class Interrupted(Frozen):
@@ -43,30 +45,52 @@ def mark_of(items: Iterable[Item], wall: int) -> str:
 
 def running_members(state: ClusterState, group: Group) -> list[Item]:
     """Return the members below a group that hold capacity and are not terminating."""
-    members = map(state.items.__getitem__, sorted(members_below(state, group)))
+    members = (state.items[uid] for uid in sorted(members_below(state, group)))
     return [member for member in members if member.holds_capacity and not member.terminating]
 
 
-def interrupted(state: ClusterState, wall: int) -> Iterator[Interrupted]:
+def find_interrupted(state: ClusterState, wall: int) -> Iterator[Interrupted]:
     """Yield each unit that has a running member with a mark."""
+    for group_uid, marked in _collect_marked_items(state).items():
+        mark = max(item.eviction_mark for item in marked)  # the latest, because a mark begins with its time
+        group = state.groups.get(group_uid)
+        if group is None or _has_expired(mark, wall):
+            yield Interrupted(marked, mark, is_split=False)
+            continue
+
+        members = running_members(state, group)
+        if _is_whole(mark, members, marked):
+            yield Interrupted(marked, mark, is_split=False)
+        else:
+            yield Interrupted(members, mark, is_split=True)
+
+
+def _collect_marked_items(state: ClusterState) -> dict[str, list[Item]]:
+    """Return the running items that have a mark, by the UID of the group that must be evicted whole."""
     by_group: dict[str, list[Item]] = defaultdict(list)
     for item in state.items.values():
         if item.eviction_mark and item.holds_capacity and not item.terminating:
             group = disruption_root(state, item)
-            # An item whose group is gone, or is no longer of mode `all`, goes under "". Its mark is withdrawn below.
-            by_group["" if group is None else group.uid].append(item)
-    for uid, marked in by_group.items():
-        mark = max(item.eviction_mark for item in marked)  # the latest, because a mark begins with its time
-        group = state.groups.get(uid)
-        (seconds, _, digest) = mark.partition("-")
-        # `abs`, because the last leader's clock may have been ahead of this one.
-        if group is None or abs(wall // SECOND - int(seconds)) > LIFETIME_SECONDS:
-            yield Interrupted(marked, mark, is_split=False)
-            continue
-        members = running_members(state, group)
-        # The second digest leaves out the members that have joined since.
-        is_whole = digest in (_digest(members), _digest(item for item in marked if item.eviction_mark == mark))
-        yield Interrupted(marked if is_whole else members, mark, is_split=not is_whole)
+            group_uid = _NO_GROUP if group is None else group.uid
+            by_group[group_uid].append(item)
+    return by_group
+
+
+def _has_expired(mark: str, wall: int) -> bool:
+    marked_at, _, _ = mark.partition("-")
+    age = wall // SECOND - int(marked_at)
+    # The age can be negative, because the last leader's clock may have been ahead of this one.
+    return abs(age) > LIFETIME_SECONDS
+
+
+def _is_whole(mark: str, members: list[Item], marked: list[Item]) -> bool:
+    """Whether all the items that the mark was made for still run. `members` are the group's running members."""
+    _, _, digest = mark.partition("-")
+    if digest == _digest(members):
+        return True
+    # Members may have joined since. They do not have the mark.
+    original_members = [item for item in marked if item.eviction_mark == mark]
+    return digest == _digest(original_members)
 
 
 def _digest(items: Iterable[Item]) -> str:

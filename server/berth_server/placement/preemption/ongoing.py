@@ -1,7 +1,7 @@
 """The record of one preemption that is being carried out, and the evictions that its plan turns into.
 
-`Actuator` creates and changes these records. The *preemptor* is the waiting item or tree of groups, and its *members*
-are the items that the plan places. A single item is its own only member.
+`Actuator` and its helpers change these records. The *preemptor* is the waiting item or tree of groups, and its
+*members* are the items that the plan places. A single item is its own only member.
 """
 
 import asyncio
@@ -10,11 +10,13 @@ from collections import Counter
 import msgspec
 
 from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.outcome import Placed
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.objects.related import RelatedKey
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.preemption.departures import BudgetCharge
+from berth_server.placement.preemption.departures import BudgetCharge, ChargedBudget
 from berth_server.placement.preemption.evictor import Eviction, EvictionCause
 from berth_server.placement.preemption.marks import mark_of
 from berth_server.placement.preemption.search.result import Preemption
@@ -64,6 +66,20 @@ class Ongoing(Mutable, eq=False):
         """The UID of the preemptor's queue key."""
         return subject_of(self.preemptor).uid
 
+    @property
+    def has_committed_eviction(self) -> bool:
+        """Whether one of `evictions` has removed a victim, or may have."""
+        return any(eviction.is_committed for eviction in self.evictions)
+
+    @property
+    def has_refused_eviction(self) -> bool:
+        """Whether the API server has forbidden one of `evictions`."""
+        return any(eviction.is_refused for eviction in self.evictions)
+
+    def waiting_members(self) -> list[Placed]:
+        """Return the planned placements of the members that are still pending."""
+        return [member for member in self.plan.placed if member.item.uid in self.waiting]
+
 
 def eviction_of(
     reader: Reader, unit: Unit, preemptor: Item | ReadyTree, plan: Preemption, cause: EvictionCause
@@ -71,12 +87,29 @@ def eviction_of(
     """Return the eviction of one of a plan's victim units, with its writes and its charge to the budgets."""
     kind = reader.kind(unit.items[0])
     is_unit = len(unit.items) > 1
-    # The victims' kind builds the writes. It gets a member of that kind, as an item that the capacity is for.
-    member = next((member.item for member in plan.placed if member.item.kind == kind.name), None)
     mark = mark_of(unit.items, reader.clock.wall()) if is_unit else ""
-    # Count the unit's evictions against each PodDisruptionBudget. `unit.budgets` has the budgets' keys for each item.
-    counts = Counter(key for keys in unit.budgets for key in keys)
-    versions = {use.budget.key: use.budget.version for use in plan.budgets} if counts else {}
-    charge = BudgetCharge({key: (versions[key], count) for key, count in counts.items()})
-    writes = kind.writes.eviction(member, subject_of(preemptor).kind.lower(), mark)
-    return Eviction({item.uid: item for item in unit.items}, writes, cause, charge, is_unit)
+    charge = _charge_budgets(unit, plan)
+
+    # The victims' kind builds the writes, which name an item of that kind that the capacity is for.
+    beneficiary = _find_member_of_kind(plan, kind.name)
+    writes = kind.writes.eviction(beneficiary, subject_of(preemptor).kind.lower(), mark)
+    victims = {item.uid: item for item in unit.items}
+    return Eviction(victims, writes, cause, charge, is_unit)
+
+
+def _charge_budgets(unit: Unit, plan: Preemption) -> BudgetCharge:
+    """Count the evictions of a unit against each PodDisruptionBudget that covers one of its items."""
+    counts = Counter[RelatedKey]()
+    for budgets_of_item in unit.budgets:
+        counts.update(budgets_of_item)
+    if not counts:
+        return BudgetCharge({})
+    versions = {use.budget.key: use.budget.version for use in plan.budgets}
+    return BudgetCharge({key: ChargedBudget(versions[key], count) for key, count in counts.items()})
+
+
+def _find_member_of_kind(plan: Preemption, kind: str) -> Item | None:
+    for member in plan.placed:
+        if member.item.kind == kind:
+            return member.item
+    return None
