@@ -7,6 +7,7 @@ The state and its main parts:
 
 - `cluster`: `ClusterState`, which applies every change and joins the parts below.
 - `events`: what the state emits, so that the queue wakes waiting items.
+- `relevance`: which changes of an object matter to scheduling.
 - `occupancy`: which candidates each item occupies.
 - `ledger`: the resource usage of each candidate in exact integers. It is the source of truth.
 - `pool`: the candidates of one pool as numpy arrays, which mirror the ledger.

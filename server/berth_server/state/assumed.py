@@ -30,14 +30,18 @@ class Assumed(Generic[H]):
 
     def set(self, holder: H, assumed: Assumptions) -> None:
         """Replace a holder's assumptions. An empty tuple releases them."""
-        for assumption in self.by_holder.pop(holder, ()):
-            self._holders.get((assumption.plugin, assumption.claim), {}).pop(holder, None)
-            self._refresh_claim(assumption)
+        previous = self.by_holder.pop(holder, ())
+        for assumption in previous:
+            holders = self._holders.get((assumption.plugin, assumption.claim), {})
+            holders.pop(holder, None)
+            self._refresh_claim(assumption.plugin, assumption.claim)
+
         if assumed:
             self.by_holder[holder] = assumed
         for assumption in assumed:
-            self._holders.setdefault((assumption.plugin, assumption.claim), {})[holder] = assumption
-            self._refresh_claim(assumption)
+            holders = self._holders.setdefault((assumption.plugin, assumption.claim), {})
+            holders[holder] = assumption
+            self._refresh_claim(assumption.plugin, assumption.claim)
 
     def of_holder(self, holder: H) -> Assumptions:
         """Return a holder's assumptions."""
@@ -46,22 +50,31 @@ class Assumed(Generic[H]):
     def of_plugin(self, plugin: str, excluded: AbstractSet[H]) -> Mapping[ClaimKey, Assumption]:
         """Return a plugin's assumptions by claim. A claim is left out if all its holders are in `excluded`."""
         by_claim = self._by_plugin.get(plugin, _NONE)
-        of_excluded = (assumption for holder in excluded for assumption in self.of_holder(holder))
-        claims_of_excluded = [assumption.claim for assumption in of_excluded if assumption.plugin == plugin]
+        claims_of_excluded = self._claims_held_by(excluded, plugin)
         if not claims_of_excluded:
             return by_claim
+
         remaining = dict(by_claim)
         for claim in claims_of_excluded:
-            has_only_excluded_holders = self._holders[plugin, claim].keys() <= excluded
+            has_only_excluded_holders = all(holder in excluded for holder in self._holders[plugin, claim])
             if has_only_excluded_holders:
                 remaining.pop(claim, None)
         return remaining
 
-    def _refresh_claim(self, changed: Assumption) -> None:
-        """Update `_by_plugin` for the claim of `changed`, whose holders have changed."""
-        claims = self._by_plugin.setdefault(changed.plugin, {})
-        if holders := self._holders.get((changed.plugin, changed.claim)):
-            claims[changed.claim] = next(iter(holders.values()))  # the assumption of the oldest holder
+    def _claims_held_by(self, holders: AbstractSet[H], plugin: str) -> list[ClaimKey]:
+        """Return the claims for which any of these holders keeps an assumption of the plugin."""
+        claims: list[ClaimKey] = []
+        for holder in holders:
+            claims += [assumption.claim for assumption in self.of_holder(holder) if assumption.plugin == plugin]
+        return claims
+
+    def _refresh_claim(self, plugin: str, claim: ClaimKey) -> None:
+        """Update `_by_plugin` for a claim whose holders have changed."""
+        by_claim = self._by_plugin.setdefault(plugin, {})
+        holders = self._holders.get((plugin, claim))
+        if holders:
+            oldest_holder = next(iter(holders))
+            by_claim[claim] = holders[oldest_holder]
         else:
-            self._holders.pop((changed.plugin, changed.claim), None)
-            claims.pop(changed.claim, None)
+            self._holders.pop((plugin, claim), None)
+            by_claim.pop(claim, None)

@@ -11,15 +11,17 @@ namespaces. The catalog answers two questions without visiting them all:
 """
 
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
-from typing import Any
+from typing import Any, Final
 
-from berth_server.objects.selectors import Operator, SelectingTerm, Selector
+from berth_server.objects.selectors import Operator, Requirement, SelectingTerm, Selector
 from berth_server.state.selecting import BySelector
 
 OwnedTerm = tuple[str, Any]
 """The namespace of the items that have a term, and the term."""
 _Label = tuple[str, str]
 """(key, value)."""
+_SEVERAL_NAMESPACES: Final = None
+"""The `only_namespace` of a term that covers more than one."""
 
 
 class TargetCatalog:
@@ -29,7 +31,7 @@ class TargetCatalog:
 
     def __init__(self) -> None:
         self._selecting: dict[str | None, BySelector[OwnedTerm]] = {}
-        """The terms that select items by label, keyed by the only namespace that they cover, or None for several."""
+        """The terms that select items by label, by the only namespace that they cover, or by _SEVERAL_NAMESPACES."""
         self._by_type: dict[type, dict[OwnedTerm, None]] = {}
         """All other terms, such as host ports, by their Python type. The inner dict is an ordered set."""
         self._namespaces: dict[_Label, list[str]] = {}
@@ -42,20 +44,26 @@ class TargetCatalog:
 
     def add_term(self, namespace: str, term: Hashable) -> None:
         """Add a term that is new in a namespace."""
+        owned_term = (namespace, term)
         if isinstance(term, SelectingTerm):
-            self._selecting.setdefault(term.only_namespace, BySelector()).add((namespace, term), term.selector)
+            terms_of_scope = self._selecting.setdefault(term.only_namespace, BySelector())
+            terms_of_scope.add(owned_term, term.selector)
         else:
-            self._by_type.setdefault(type(term), {})[namespace, term] = None
+            terms_of_type = self._by_type.setdefault(type(term), {})
+            terms_of_type[owned_term] = None
 
     def remove_term(self, namespace: str, term: Hashable) -> None:
         """Undo `add_term`."""
+        owned_term = (namespace, term)
         if isinstance(term, SelectingTerm):
-            self._selecting[term.only_namespace].remove((namespace, term))
-            if not self._selecting[term.only_namespace]:
+            terms_of_scope = self._selecting[term.only_namespace]
+            terms_of_scope.remove(owned_term)
+            if not terms_of_scope:
                 del self._selecting[term.only_namespace]
         else:
-            del self._by_type[type(term)][namespace, term]
-            if not self._by_type[type(term)]:
+            terms_of_type = self._by_type[type(term)]
+            del terms_of_type[owned_term]
+            if not terms_of_type:
                 del self._by_type[type(term)]
 
     def add_label(self, namespace: str, label: _Label) -> None:
@@ -74,7 +82,7 @@ class TargetCatalog:
 
     def selecting(self, namespace: str, labels: Mapping[str, str]) -> Iterator[OwnedTerm]:
         """Yield the terms that may select an item with this namespace and these labels."""
-        for scope in (namespace, None):  # None stands for the terms that cover several namespaces
+        for scope in (namespace, _SEVERAL_NAMESPACES):
             if scope in self._selecting:
                 yield from self._selecting[scope].near(labels)  # a superset of the terms that match
 
@@ -82,14 +90,18 @@ class TargetCatalog:
         """Return the namespaces in which the selector may match an item, or None if it requires no label's value."""
         if selector.requirements is None:
             return ()  # this selector matches nothing
-        # For each In requirement, and each of its values: the namespaces that have that label.
-        by_requirement = [
-            [self._namespaces.get((requirement.key, value), []) for value in requirement.values]
-            for requirement in selector.requirements
-            if requirement.operator is Operator.IN
-        ]
-        if not by_requirement:
+        in_requirements = [each for each in selector.requirements if each.operator is Operator.IN]
+        if not in_requirements:
             return None
+
         # A match must meet every In requirement, so the one that occurs in the fewest namespaces is enough.
-        rarest = min(by_requirement, key=lambda lists: sum(map(len, lists)))
-        return {namespace for namespaces in rarest for namespace in namespaces}
+        rarest = min(in_requirements, key=self._count_occurrences)
+        namespaces: set[str] = set()
+        for value in rarest.values:
+            namespaces.update(self._namespaces.get((rarest.key, value), ()))
+        return namespaces
+
+    def _count_occurrences(self, requirement: Requirement) -> int:
+        """Count the namespaces that have a label which an In requirement accepts, once for each such label."""
+        labels = [(requirement.key, value) for value in requirement.values]
+        return sum(len(self._namespaces.get(label, ())) for label in labels)

@@ -15,7 +15,6 @@ from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
 from berth_server.objects.assumptions import Assumptions
-from berth_server.objects.budget import Budget
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
@@ -23,9 +22,8 @@ from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.related import DEVICE_CLASS, Related, RelatedKey
 from berth_server.objects.resources import BaseNode
-from berth_server.objects.selectors import Selector
 from berth_server.state.assumed import Assumed
-from berth_server.state.events import StateEvent, candidate_events, hold_ended
+from berth_server.state.events import StateEvent, candidate_events, change_of_availability, hold_ended
 from berth_server.state.freshness import Pulse
 from berth_server.state.groups import Groups
 from berth_server.state.heartbeats import Heartbeats
@@ -38,6 +36,14 @@ from berth_server.state.overcommits import Overcommits
 from berth_server.state.pool import Pool
 from berth_server.state.referring import ReferenceIndex
 from berth_server.state.refusals import REFUSAL
+from berth_server.state.relevance import (
+    affects_decisions,
+    blocking_part,
+    changes_node_labels,
+    may_admit_more_items,
+    may_help_waiting_items,
+    requests_less,
+)
 from berth_server.state.selecting import SelectorIndex
 from berth_server.state.view import View
 from berth_server.state.view_sources import SharedState
@@ -77,7 +83,7 @@ class ClusterState:
         self.assumed: Assumed[str] = Assumed()
         """The volumes and devices that are held, by item UID or by the name of a batch of writes."""
         self.holds = HoldTable(self.groups, self.items)
-        self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
+        self.occupancy = Occupancy(self.candidate_uids.get, self._on_occupancy_change)
         """Which items are on which candidates, and the ledger of what they use."""
         self.overcommits = Overcommits()
         self.indexes = Indexes(self.related)
@@ -111,63 +117,86 @@ class ClusterState:
         name = (item.kind, item.namespace, item.name)
         known_uid = self.item_uids.get(name)
         if known_uid is not None and known_uid != item.uid:
-            self.remove_item(known_uid)
+            self.remove_item(known_uid)  # the item was recreated under the same name
+
         before = self.items.get(item.uid)
         self._record_change(Table.ITEMS, item.uid, before)
         self.groups.follow(before, item)  # updates the members of the item's group
         self.items[item.uid] = item
         self.item_uids[name] = item.uid
+
         self.occupancy.place(item, self.reserved_on(item.uid))
-        self._follow_nominee(item)
-        if before is not None and (before.phase, before.unready) != (item.phase, item.unready):
-            # Only disruption budgets depend on phase and readiness. So `health_changed` notifies only
-            # preemption, and the other caches keep their results for the candidate.
-            for candidate in filter(None, map(self.candidates.get, self.occupancy.where(item.uid))):
+        self._sync_nomination(item)
+        if before is not None and (before.phase != item.phase or before.unready != item.unready):
+            self._note_health_change(item.uid)
+
+    def _note_health_change(self, item_uid: str) -> None:
+        """Notify preemption that an item's phase or readiness has changed.
+
+        Only disruption budgets depend on those, so the other caches keep their results for the item's candidate.
+        """
+        for candidate_uid in self.occupancy.where(item_uid):
+            candidate = self.candidates.get(candidate_uid)
+            if candidate is not None:
                 self.pools[candidate.pool].health_changed.add(candidate.name)
 
     def remove_item(self, uid: str) -> None:
         """Remove an item and free its capacity. The caller must release the item's reservation first."""
         item = self.items.pop(uid, None)
-        if item is not None:
-            self._record_change(Table.ITEMS, uid, item)
-            self.groups.follow(item, None)
-            del self.item_uids[item.kind, item.namespace, item.name]
-            self.occupancy.vacate(uid)
-            self._hold_ended_on(self.holds.forget(uid))
-            self._end_holds(uid)
+        if item is None:
+            return
+        self._record_change(Table.ITEMS, uid, item)
+        self.groups.follow(before=item, after=None)
+        del self.item_uids[item.kind, item.namespace, item.name]
+        self.occupancy.vacate(uid)
+        self._emit_hold_ended(self.holds.forget(uid))
+        self._end_holds(uid)
 
     def put_candidate(self, candidate: Candidate, *, monotonic: float, wall: int, pulse: Pulse | None = None) -> None:
         """Add or update a candidate. When loading a dump, pass `pulse` to set its heartbeat status permanently."""
-        key = _name_of(candidate)
-        known_uid = self.candidate_uids.get(key)
-        # The candidate was recreated under the same name, or has moved to another pool.
-        if known_uid is not None and (known_uid != candidate.uid or self.candidates[known_uid].pool != candidate.pool):
+        name = _name_of(candidate)
+        known_uid = self.candidate_uids.get(name)
+        if known_uid == candidate.uid:
+            has_changed_pool = self.candidates[candidate.uid].pool != candidate.pool
+            if has_changed_pool:
+                self._withdraw_candidate(candidate.uid)
+        elif known_uid is not None:
+            # The candidate was recreated under the same name.
             self._withdraw_candidate(known_uid)
-            if known_uid != candidate.uid:
-                self.heartbeats.forget(known_uid)
+            self.heartbeats.forget(known_uid)
+
         before = self.candidates.get(candidate.uid)
         old_availability = self.availability(before) if before is not None else None
         self.candidates[candidate.uid] = candidate
-        self.candidate_uids[key] = candidate.uid
+        self.candidate_uids[name] = candidate.uid
         if pulse is not None:
             self.heartbeats.pin(candidate.uid, pulse)
         elif candidate.silent is not None:  # only a candidate that sends heartbeats has `silent`
             self.heartbeats.observe(candidate.uid, candidate.stamp, monotonic=monotonic, wall=wall)
         availability = self.availability(candidate)
-        if before is not None and old_availability == availability and not _affects_decisions(before, candidate):
-            # Fast path: only the heartbeat changed, as in nearly every update.
-            self.generation += 1
-            return
-        self._record_change(Table.CANDIDATES, candidate.uid, None if before is None else (before, old_availability))
-        pool = self.pools.get(candidate.pool)
-        if pool is None:
-            pool = self.pools[candidate.pool] = Pool(candidate.pool)
-        use = self.occupancy.ledger.use(candidate.uid)
-        pool.put(candidate, availability, use)
-        self.overcommits.check(candidate, use)
-        self._events += candidate_events(candidate, before, old_availability, availability)
+
         if before is None:
-            self._follow_name(key)
+            self._add_candidate(candidate, availability)
+        elif old_availability != availability or affects_decisions(before, candidate):
+            self._record_change(Table.CANDIDATES, candidate.uid, (before, old_availability))
+            self._write_to_pool(candidate, availability)
+            self._events += candidate_events(candidate, before, old_availability, availability)
+        else:
+            self.generation += 1  # only the heartbeat has changed, as in nearly every update
+
+    def _add_candidate(self, candidate: Candidate, availability: int) -> None:
+        self._record_change(Table.CANDIDATES, candidate.uid, before=None)
+        self._write_to_pool(candidate, availability)
+        self._events += candidate_events(candidate, before=None, old_availability=None, availability=availability)
+        self._relocate_items_on_name(_name_of(candidate))
+
+    def _write_to_pool(self, candidate: Candidate, availability: int) -> None:
+        """Write the candidate's row, with the usage that the ledger has for it. Create the pool if it is new."""
+        if candidate.pool not in self.pools:
+            self.pools[candidate.pool] = Pool(candidate.pool)
+        use = self.occupancy.ledger.use(candidate.uid)
+        self.pools[candidate.pool].put(candidate, availability, use)
+        self.overcommits.check(candidate, use)
 
     def remove_candidate(self, uid: str) -> None:
         """Remove a candidate that was deleted or no longer qualifies. Its resource usage stays in the ledger."""
@@ -175,31 +204,29 @@ class ClusterState:
         if candidate is not None:
             self._withdraw_candidate(uid)
             self.heartbeats.forget(uid)
-            self._follow_name(_name_of(candidate))
+            self._relocate_items_on_name(_name_of(candidate))
 
     def put_related(self, related: Related) -> None:
         """Add or update a related object, and emit RELATED_CHANGED if the change may let a waiting item fit."""
         if related.kind == NOMINATION and is_waiting(self.items.get(related.uid)):
             # The item changes first, so that a replay has undone the record when it restores the item.
-            self._store_item(replace(self.items[related.uid], nominated=related.value.candidate))
+            nominee = replace(self.items[related.uid], nominated=related.value.candidate)
+            self._store_item(nominee)
+
         before = self.related.get(related.key)
         self._record_change(Table.RELATED, related.key, before)
         self.related[related.key] = related
         if related.kind in HOLD_KINDS:
-            self._follow_hold(related, is_removed=False)
+            self._apply_hold_record(related, is_removed=False)
             return
+
         self.selectors.put(related)
         self.references.put(related)
         self._shared.indexes.changed(related.kind, before, related)
-        if related.kind == REFUSAL:
-            return  # a refusal only changes the order of feasible candidates, so it makes no item fit
-        # The value of a controller is its label selector.
-        if before is not None and isinstance(related.value, Selector) and before.value == related.value:
-            return  # only the status of a controller changed, which must not wake any item
-        if isinstance(related.value, Budget) and (before is None or not related.value.is_looser_than(before.value)):
-            return  # only a budget that has become looser can help a waiting preemptor
-        # The value of a Node is its labels, which give the topology domains of the candidates on that Node.
-        if related.kind == BaseNode.kind and (before is None or before.value != related.value):
+        if not may_help_waiting_items(before, related):
+            return
+
+        if changes_node_labels(before, related):
             self._forget_domains(related.near.kind)
         if related.kind == DEVICE_CLASS:
             # A DeviceClass can make devices provide a resource that no Node advertises.
@@ -209,18 +236,20 @@ class ClusterState:
     def remove_related(self, key: RelatedKey) -> None:
         """Remove a related object."""
         related = self.related.pop(key, None)
-        if related is not None:
-            self._record_change(Table.RELATED, key, related)
-            if related.kind in HOLD_KINDS:
-                self._follow_hold(related, is_removed=True)
-                return
-            self.selectors.remove(key)
-            self.references.remove(key)
-            self._shared.indexes.changed(related.kind, related, None)
-            if related.kind == BaseNode.kind:
-                self._forget_domains(related.near.kind)
-            if related.kind != REFUSAL:
-                self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
+        if related is None:
+            return
+        self._record_change(Table.RELATED, key, related)
+        if related.kind in HOLD_KINDS:
+            self._apply_hold_record(related, is_removed=True)
+            return
+
+        self.selectors.remove(key)
+        self.references.remove(key)
+        self._shared.indexes.changed(related.kind, related, None)
+        if related.kind == BaseNode.kind:
+            self._forget_domains(related.near.kind)
+        if related.kind != REFUSAL:
+            self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
 
     def put_group(self, group: Group) -> None:
         """Add or update a group."""
@@ -229,14 +258,14 @@ class ClusterState:
         self._record_change(Table.GROUPS, group.uid, known or self.groups.get(group.uid))
         self.groups.put(group)
         if known is None or known.priority != group.priority:
-            self._reprioritized(group)
+            self._on_group_priority_change(group)
 
     def remove_group(self, uid: str) -> None:
         """Remove a group. Its members are not changed."""
         known = self.groups.get(uid)
         self._record_change(Table.GROUPS, uid, known)
         if known is not None:
-            self._reprioritized(known)
+            self._on_group_priority_change(known)
         self.groups.remove(uid)
 
     def advance(self, *, monotonic: float, wall: int) -> None:
@@ -246,8 +275,7 @@ class ClusterState:
             availability = self.availability(candidate)
             old_availability = self.pools[candidate.pool].show_availability(candidate.name, availability)
             self._record_change(Table.CANDIDATES, uid, (candidate, old_availability))
-            kind = ChangeKind.CANDIDATE_UNAVAILABLE if availability else ChangeKind.CANDIDATE_AVAILABLE
-            self._events.append(StateEvent(kind, candidate.pool, uid))
+            self._events.append(StateEvent(change_of_availability(availability), candidate.pool, uid))
 
     # --- reservations ---------------------------------------------------------------------------------------------
 
@@ -260,25 +288,25 @@ class ClusterState:
         """
         if assumed:
             self._assume(item.uid, assumed)
-        self._record_change(Table.HOLDS, item.uid, self._reservation_of(item.uid))
+        self._record_change(Table.HOLDS, item.uid, self._reservation_for_journal(item.uid))
         self.reserved[item.uid] = candidate_uid
         if by_name:
             self._reserved_names[item.uid] = (item.kind, item.pool.namespace, by_name)
         self.occupancy.place(item, self.reserved_on(item.uid))
-        self._hold_ended_on(self.holds.forget(item.uid))
+        self._emit_hold_ended(self.holds.forget(item.uid))
 
     def unreserve(self, item_uid: str) -> None:
         """End an item's reservation, because it was dropped or because the watch showed the assignment."""
         if item_uid not in self.reserved:
             return
         self._assume(item_uid, ())
-        self._record_change(Table.HOLDS, item_uid, self._reservation_of(item_uid))
+        self._record_change(Table.HOLDS, item_uid, self._reservation_for_journal(item_uid))
         del self.reserved[item_uid]
         self._reserved_names.pop(item_uid, None)
         item = self.items.get(item_uid)
         if item is not None:
             self.occupancy.place(item, None)
-            self._follow_nominee(item)
+            self._sync_nomination(item)
         else:
             self.occupancy.vacate(item_uid)
 
@@ -340,10 +368,11 @@ class ClusterState:
         self.assumed.set(holder, assumed)
         if before:
             # Volumes or devices may have been released. Only Pods use those, and the pool of Nodes has no namespace.
-            self._events.extend(StateEvent(ChangeKind.RELATED_CHANGED, key) for key in self.pools if not key.namespace)
+            node_pools = [key for key in self.pools if not key.namespace]
+            self._events += [StateEvent(ChangeKind.RELATED_CHANGED, key) for key in node_pools]
         return True
 
-    def _reservation_of(self, item_uid: str) -> tuple[str, str] | None:
+    def _reservation_for_journal(self, item_uid: str) -> tuple[str, str] | None:
         """Return an item's reservation as the journal stores it: the candidate's UID, and its name or ""."""
         uid = self.reserved.get(item_uid)
         if uid is None:
@@ -372,63 +401,70 @@ class ClusterState:
             if key.kind == kind:
                 pool.forget_facets()
 
-    def _follow_name(self, key: Named) -> None:
+    def _relocate_items_on_name(self, key: Named) -> None:
         """Move the items that know their candidate only by this name, after such a candidate appeared or vanished."""
         reserved_by_name = [uid for uid, name in self._reserved_names.items() if name == key and uid in self.items]
         for uid in (*self.occupancy.named(key), *reserved_by_name):
             self.occupancy.place(self.items[uid], self.reserved_on(uid))
 
-    def _follow_hold(self, record: Related, *, is_removed: bool) -> None:
+    def _apply_hold_record(self, record: Related, *, is_removed: bool) -> None:
         """Update the table of holds, and wake the items that may use what is no longer held."""
         old = self.holds.standing(record.uid)
         self.holds.apply(record, is_removed=is_removed)
         if record.kind == STANDING:
-            self._standing_changed(old, self.holds.standing(record.uid))
+            self._on_standing_change(old, self.holds.standing(record.uid))
         elif record.uid in self.items:
-            self._follow_nominee(self.items[record.uid])
+            self._sync_nomination(self.items[record.uid])
 
-    def _standing_changed(self, old: Standing | None, new: Standing | None) -> None:
+    def _on_standing_change(self, before: Standing | None, after: Standing | None) -> None:
         """Drop the cached results that rest on a standing reservation, and wake the items that it may now let in."""
-        # The soft parts only order the feasible candidates. No filter reads those parts, so their changes wake nobody,
-        # and leave the cached results valid.
-        old = _blocking_part(old)
-        new = _blocking_part(new)
+        old = blocking_part(before)
+        new = blocking_part(after)
         if old == new:
             return
-        pools = {key for standing in filter(None, (old, new)) for key in standing.pools}
-        for key in pools & self.pools.keys():
+
+        affected_pools: set[PoolKey] = set()
+        for standing in (old, new):
+            if standing is not None:
+                affected_pools.update(standing.pools)
+        for key in affected_pools & self.pools.keys():
             self.pools[key].standing_changed()
-        if old is None:
-            return
-        # Wake items if the reservation has ended or has moved, or if its backfill `window` now admits longer items.
-        if new is None or (new.kept, new.assignments) != (old.kept, old.assignments) or new.window > old.window:
-            self._events += [event for key in old.pools for event in hold_ended(key)]
+
+        if old is not None and may_admit_more_items(old, new):
+            for key in old.pools:
+                self._events += hold_ended(key)
 
     def _end_holds(self, item_uid: str) -> None:
         """End the holds of an item that no longer waits."""
         for record in self.holds.records_of(item_uid):
             self.remove_related(record.key)
 
-    def _follow_nominee(self, item: Item) -> None:
+    def _sync_nomination(self, item: Item) -> None:
         """Bring the table of holds in line with the item's nomination. An item that has a reservation needs none."""
-        freed = self.holds.forget(item.uid) if item.uid in self.reserved else self.holds.follow(item)
-        self._hold_ended_on(freed)
+        has_reservation = item.uid in self.reserved
+        freed_candidate = self.holds.forget(item.uid) if has_reservation else self.holds.follow(item)
+        self._emit_hold_ended(freed_candidate)
 
-    def _reprioritized(self, group: Group) -> None:
+    def _on_group_priority_change(self, group: Group) -> None:
         """Wake the items that the nominations of a group's members block, because the group's priority has changed.
 
         A nomination counts only against equal and lower priorities, and a member has the priority of its group.
         """
-        for name in self.holds.where(self.groups.linked(group)):
-            self._hold_ended_on(name)
+        member_uids = self.groups.linked(group)
+        for held_candidate in self.holds.where(member_uids):
+            self._emit_hold_ended(held_candidate)
 
-    def _hold_ended_on(self, name: Named | None) -> None:
+    def _emit_hold_ended(self, name: Named | None) -> None:
         """Emit the events for a hold that has ended on the named candidate. None means that no hold has ended."""
-        uid = None if name is None else self.candidate_uids.get(name)
+        if name is None:
+            return
+        uid = self.candidate_uids.get(name)
         if uid is not None:
             self._events += hold_ended(self.candidates[uid].pool, uid)
 
-    def _occupied(self, candidate_uid: str, item_uid: str, before: Presence | None, after: Presence | None) -> None:
+    def _on_occupancy_change(
+        self, candidate_uid: str, item_uid: str, before: Presence | None, after: Presence | None
+    ) -> None:
         """Update the pool and emit events, after `Occupancy` has added, changed or removed an item on a candidate."""
         candidate = self.candidates.get(candidate_uid)
         if candidate is None:
@@ -436,36 +472,17 @@ class ClusterState:
         use = self.occupancy.ledger.use(candidate_uid)
         self.pools[candidate.pool].show_use(candidate.name, use)
         self.overcommits.check(candidate, use)
-        if before is not None and _requests_less(before, after):
+        if before is not None and requests_less(before, after):
             self._events.append(StateEvent(ChangeKind.CAPACITY_RELEASED, candidate.pool, candidate_uid))
-        # The item's labels and terms matter to the affinity of other items, in every pool of the namespace.
-        if before is None or after is None or before.target != after.target:  # `target` is the labels and terms
-            if before is not None:
-                self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, candidate.pool, item_uid))
-            if after is not None:
-                self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_ADDED, candidate.pool, item_uid))
+
+        # The item's labels and terms, its `target`, matter to the affinity of items in every pool of the namespace.
+        if before is not None and after is not None and before.target == after.target:
+            return
+        if before is not None:
+            self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, candidate.pool, item_uid))
+        if after is not None:
+            self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_ADDED, candidate.pool, item_uid))
 
 
 def _name_of(candidate: Candidate) -> Named:
     return candidate.pool.kind, candidate.pool.namespace, candidate.name
-
-
-def _affects_decisions(before: Candidate, after: Candidate) -> bool:
-    """Whether any field that decisions read has changed, other than availability."""
-    if before.status != after.status:  # the status includes the images, which `traits` leaves out
-        return True
-    # `traits` has the labels and taints. `tallied` names the amounts that are summed up, but have no capacity.
-    return (before.capacity, before.traits, before.tallied) != (after.capacity, after.traits, after.tallied)
-
-
-def _requests_less(before: Presence, after: Presence | None) -> bool:
-    """Whether an item on a candidate requests less of any resource than before. `after` is None if it has left."""
-    left = dict(after.requests) if after is not None else {}
-    return any(left.get(resource, 0) < amount for resource, amount in before.requests)
-
-
-def _blocking_part(standing: Standing | None) -> Standing | None:
-    """Return the part of a standing reservation that filters read, or None if it blocks no item."""
-    if standing is None or standing.is_soft:
-        return None
-    return replace(standing, gathered=())  # the places where members fit right now only steer other items

@@ -43,7 +43,7 @@ class Domains:
         return len(self.values) == int(np.count_nonzero(self.present))
 
     @cached_property
-    def _ones(self) -> Int64s:
+    def _present_as_integers(self) -> Int64s:
         """`present` as integers, because a product of mixed types is slow."""
         return self.present.astype(np.int64)
 
@@ -54,7 +54,9 @@ class Domains:
 
     def sums(self, amounts: Int64s, included: NDArray[np.bool_] | None = None) -> Int64s:
         """Return the sum of `amounts` by domain, over the rows that have the label and are `included`."""
-        is_counted = amounts != 0 if included is None else (amounts != 0) & included
+        is_counted = amounts != 0
+        if included is not None:
+            is_counted = is_counted & included
         (rows,) = is_counted.nonzero()
         # bincount sums in float64, which is exact here because counts are far below 2^53.
         sums = np.bincount(self._padded_codes[rows], weights=amounts[rows], minlength=len(self.values) + 1)
@@ -66,7 +68,7 @@ class Domains:
         With the codes [0, 1, 0, ABSENT], the amounts [1, 2, 3, 4] give [4, 2, 4, 0].
         """
         if self.are_rows:
-            return amounts * self._ones  # each row is alone in its domain, so there is nothing to sum up
+            return amounts * self._present_as_integers  # each row is alone in its domain, so there is nothing to sum up
         return self.spread(self.sums(amounts))
 
     def spread(self, by_domain: Int64s) -> Int64s:
@@ -98,5 +100,9 @@ def topology_value(candidate: Candidate, key: str, related: Mapping[RelatedKey, 
     """
     # A Node is stored as a related object without a namespace, and its value is the Node's labels.
     node = related.get((candidate.pool.kind, BaseNode.kind, "", candidate.node))
-    value = None if node is None else node.value.get(key)
-    return value or (candidate.labels or {}).get(key) or None
+    if node is not None:
+        value_on_node: str | None = node.value.get(key)
+        if value_on_node:
+            return value_on_node
+    own_labels = candidate.labels or {}
+    return own_labels.get(key) or None

@@ -4,10 +4,15 @@ An event names the affected pool, which is a set of Nodes or Runtime Pods. An up
 emits no event.
 """
 
+from typing import Final
+
 from msgspec import Struct
 
 from berth_server.objects.candidate import Candidate, PoolKey, shared_pool
 from berth_server.objects.changes import ChangeKind
+
+AVAILABLE: Final = 0
+"""The availability of a candidate that accepts items. Any other value is a code for the reason why it does not."""
 
 
 class StateEvent(Struct, frozen=True):
@@ -29,22 +34,24 @@ class StateEvent(Struct, frozen=True):
 def candidate_events(
     candidate: Candidate, before: Candidate | None, old_availability: int | None, availability: int
 ) -> list[StateEvent]:
-    """Return the events of a candidate's update. `before` is None for a new candidate.
-
-    An availability is 0 if the candidate accepts items, and otherwise a code for the reason.
-    """
-    kinds = []
+    """Return the events of a candidate's update. `before` is None for a new candidate."""
     if before is None:
-        kinds.append(ChangeKind.CANDIDATE_ADDED)
-    else:
-        # Emit one event for each aspect that changed, because a rejected item waits for only some of them.
-        if old_availability != availability:
-            kinds.append(ChangeKind.CANDIDATE_UNAVAILABLE if availability != 0 else ChangeKind.CANDIDATE_AVAILABLE)
-        if before.capacity != candidate.capacity:
-            kinds.append(ChangeKind.CANDIDATE_CAPACITY)
-        if before.traits != candidate.traits:  # labels, taints and the like
-            kinds.append(ChangeKind.CANDIDATE_CHANGED)
-    return [StateEvent(kind, candidate.pool, candidate.uid) for kind in kinds]
+        return [StateEvent(ChangeKind.CANDIDATE_ADDED, candidate.pool, candidate.uid)]
+
+    # Emit one event for each aspect that changed, because a rejected item waits for only some of them.
+    changes = []
+    if old_availability != availability:
+        changes.append(change_of_availability(availability))
+    if before.capacity != candidate.capacity:
+        changes.append(ChangeKind.CANDIDATE_CAPACITY)
+    if before.traits != candidate.traits:  # labels, taints and the like
+        changes.append(ChangeKind.CANDIDATE_CHANGED)
+    return [StateEvent(change, candidate.pool, candidate.uid) for change in changes]
+
+
+def change_of_availability(new_availability: int) -> ChangeKind:
+    """Return the type of event for a candidate whose availability has changed to this value."""
+    return ChangeKind.CANDIDATE_AVAILABLE if new_availability == AVAILABLE else ChangeKind.CANDIDATE_UNAVAILABLE
 
 
 def hold_ended(pool: PoolKey, subject: str = "") -> list[StateEvent]:

@@ -10,7 +10,7 @@ No queue listens to a fork, so its methods call `take_events` only to discard th
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
 
@@ -24,6 +24,19 @@ from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.cluster import ClusterState
 from berth_server.state.journal import Table
 from berth_server.state.occupancy import Named, Presence
+
+
+@dataclass(slots=True)
+class _CapturedState:
+    """What `Fork.copy_from` has taken from the original at one instant, and has yet to index."""
+
+    candidates: list[tuple[Candidate, int]]
+    """Each candidate with its availability."""
+    items: list[Item]
+    presences_by_item: dict[str, dict[str, Presence]]
+    """Item UID -> candidate UID -> what the item adds to that candidate: its requests, labels and terms."""
+    related: list[Related]
+    groups: list[Group]
 
 
 class Fork(ClusterState):
@@ -48,44 +61,56 @@ class Fork(ClusterState):
         The fork is ready when the iterator is exhausted. Each step is short, and `state` may change between steps.
         With `only`, the fork has just the candidates with these UIDs, and the items on them.
         """
-        candidates, items = _all_of(state, namespaces) if only is None else _part_of(state, only)
-        # A presence is what one item adds to one candidate: its requests, labels and terms.
-        presences_by_item = state.occupancy.snapshot()
-        groups = list(state.groups)
+        if only is None:
+            candidates = _candidates_in_namespaces(state, namespaces)
+            items = list(state.items.values())
+        else:
+            candidates = _candidates_with_uids(state, only)
+            items = _items_on_candidates(state, only)
+        captured = _CapturedState(
+            candidates=candidates,
+            items=items,
+            presences_by_item=state.occupancy.snapshot(),
+            related=list(state.related.values()),
+            groups=list(state.groups),
+        )
+
         self._copied_uids = state.item_uids.copy()
         self.related.update(state.related)
-        related = list(state.related.values())
         self.reserved.update(state.reserved)
         for record in state.holds.records():
             self.holds.apply(record)
         for holder, assumed in state.assumed.by_holder.items():
             self.assumed.set(holder, assumed)
+        return self._index_in_steps(captured, namespaces)
 
-        def index() -> Iterator[None]:
-            uids = {candidate.uid for candidate, _ in candidates}
-            # Add the items first, so that each candidate is written to its pool once, with its final usage.
-            for item in items:
-                presences = presences_by_item.pop(item.uid, {})
-                # Copy the items of the wanted namespaces, and any other item that occupies a copied candidate.
-                if item.pool.namespace in namespaces or not uids.isdisjoint(presences):
-                    self._set_item(item)
-                    self.occupancy.occupy(item.uid, presences)
-                    if not item.assigned:
-                        self._follow_nominee(item)  # a waiting item's nomination holds capacity in the fork too
-                yield
-            for candidate, availability in candidates:
-                # Store the current availability and turn off heartbeats (`silent`), so that it stays as it is.
-                self.set_candidate(replace(candidate, unavailable=availability, silent=None))
-                yield
-            for related_object in related:
-                self.selectors.put(related_object)
-                self.references.put(related_object)
-                yield
-            for group in groups:
-                self.groups.put(group)
-                yield
+    def _index_in_steps(self, captured: _CapturedState, namespaces: AbstractSet[str]) -> Iterator[None]:
+        """Add the captured objects to the fork, and yield after each."""
+        candidate_uids = {candidate.uid for candidate, _ in captured.candidates}
+        # Add the items first, so that each candidate is written to its pool once, with its final usage.
+        for item in captured.items:
+            presences = captured.presences_by_item.pop(item.uid, {})
+            # Copy the items of the wanted namespaces, and any other item that occupies a copied candidate.
+            if item.pool.namespace in namespaces or not candidate_uids.isdisjoint(presences):
+                self._set_item(item)
+                self.occupancy.occupy(item.uid, presences)
+                if not item.assigned:
+                    self._sync_nomination(item)  # a waiting item's nomination holds capacity in the fork too
+            yield
 
-        return index()
+        for candidate, availability in captured.candidates:
+            # Store the current availability and turn off heartbeats (`silent`), so that it stays as it is.
+            self.set_candidate(replace(candidate, unavailable=availability, silent=None))
+            yield
+
+        for related in captured.related:
+            self.selectors.put(related)
+            self.references.put(related)
+            yield
+
+        for group in captured.groups:
+            self.groups.put(group)
+            yield
 
     def checkpoint(self) -> Callable[[], Iterator[None]]:
         """Return a function that undoes, step by step, all that is placed, created or deleted from now on."""
@@ -97,7 +122,8 @@ class Fork(ClusterState):
 
         An item of the same group as `like` does not count.
         """
-        item = self.items.get(self._copied_uids.get((like.kind, like.namespace, like.name), ""))
+        uid = self._copied_uids.get((like.kind, like.namespace, like.name), "")
+        item = self.items.get(uid)
         if item is None or not item.holds_capacity:
             return False
         is_in_same_group = bool(like.group) and like.group == item.group
@@ -170,29 +196,40 @@ class Fork(ClusterState):
         self._save_for_undo(uid)
         self.unreserve(uid)
         self._assume(uid, ())  # releases the item's volumes and devices
-        if (item := self.items.pop(uid, None)) is not None:
-            self.removed.setdefault(uid, item)
-            self.generation += 1
-            self.groups.follow(before=item, after=None)  # takes the item out of its group
-            self.occupancy.vacate(uid)
-            self.holds.forget(uid)
-            self._end_holds(uid)
+        if uid in self.items:
+            self._delete_item(uid)
         if uid in self.candidates:
-            self._on_undo(partial(self.set_candidate, self.candidates[uid]))
-            self.remove_candidate(uid)
-            for occupant in list(self.occupancy.ledger.items_on(uid)):
-                if occupant in self.items and self.items[occupant].holds_capacity:
-                    self.delete(occupant)
-                else:
-                    # The item is only reserved here, so it goes back to waiting.
-                    self._save_for_undo(occupant)
-                    self.unreserve(occupant)
+            self._delete_candidate(uid)
         self.take_events()
+
+    def _delete_item(self, uid: str) -> None:
+        item = self.items.pop(uid)
+        self.removed.setdefault(uid, item)
+        self.generation += 1
+        self.groups.follow(before=item, after=None)  # takes the item out of its group
+        self.occupancy.vacate(uid)
+        self.holds.forget(uid)
+        self._end_holds(uid)
+
+    def _delete_candidate(self, uid: str) -> None:
+        self._on_undo(partial(self.set_candidate, self.candidates[uid]))
+        self.remove_candidate(uid)
+        for occupant_uid in list(self.occupancy.ledger.items_on(uid)):
+            occupant = self.items.get(occupant_uid)
+            if occupant is not None and occupant.holds_capacity:
+                self.delete(occupant_uid)
+            else:
+                # The item is only reserved here, so it goes back to waiting.
+                self._save_for_undo(occupant_uid)
+                self.unreserve(occupant_uid)
 
     @override
     def put_related(self, related: Related) -> None:
         before = self.related.get(related.key)
-        self._on_undo(partial(self.put_related, before) if before else partial(self.remove_related, related.key))
+        if before is None:
+            self._on_undo(partial(self.remove_related, related.key))
+        else:
+            self._on_undo(partial(self.put_related, before))
         super().put_related(related)
 
     @override
@@ -204,12 +241,17 @@ class Fork(ClusterState):
     @override
     def put_group(self, group: Group) -> None:
         before = self.groups.named(group.kind, group.namespace, group.name)
-        self._on_undo(partial(self.put_group, before) if before else partial(super().remove_group, group.uid))
+        if before is None:
+            # This class's `remove_group` would list the group in `removed`, although the cluster never had it.
+            self._on_undo(partial(super().remove_group, group.uid))
+        else:
+            self._on_undo(partial(self.put_group, before))
         super().put_group(group)
 
     def remove_group(self, uid: str) -> None:
         """Remove a group, and list it in `removed`. Its members are not changed."""
-        if (group := self.groups.get(uid)) is not None:
+        group = self.groups.get(uid)
+        if group is not None:
             self.removed[uid] = group
         super().remove_group(uid)
 
@@ -237,14 +279,14 @@ class Fork(ClusterState):
         item = self.items.get(uid)
         presences = dict(self.occupancy.where(uid))
         assumed = self.assumed.of_holder(uid)
-        reserved = self.reserved.get(uid)
+        reserved_on = self.reserved.get(uid)
         was_removed = uid in self.removed
 
         def restore() -> None:
             self.generation += 1
             self.reserved.pop(uid, None)
-            if reserved is not None:
-                self.reserved[uid] = reserved
+            if reserved_on is not None:
+                self.reserved[uid] = reserved_on
             if not was_removed:
                 self.removed.pop(uid, None)
             self.occupancy.vacate(uid)
@@ -252,9 +294,10 @@ class Fork(ClusterState):
             self.assumed.set(uid, assumed)
             if item is not None:
                 self._set_item(item)
-                self._follow_nominee(item)
+                self._sync_nomination(item)
             elif uid in self.items:
-                self.groups.follow(before=self.items.pop(uid), after=None)  # the item was created since
+                item_created_since = self.items.pop(uid)
+                self.groups.follow(before=item_created_since, after=None)
 
         self._undo.append(restore)
 
@@ -264,18 +307,25 @@ class Fork(ClusterState):
         self.items[item.uid] = item
 
 
-def _all_of(state: ClusterState, namespaces: AbstractSet[str]) -> tuple[list[tuple[Candidate, int]], list[Item]]:
-    """Return the candidates of the namespaces with their availability, and all items."""
+def _candidates_in_namespaces(state: ClusterState, namespaces: AbstractSet[str]) -> list[tuple[Candidate, int]]:
+    """Return the candidates of the namespaces, each with its availability."""
     candidates: list[tuple[Candidate, int]] = []
     for key, pool in state.pools.items():
         if key.namespace in namespaces:
             candidates += zip(pool.candidates(), pool.columns().availability.tolist(), strict=True)
-    return candidates, list(state.items.values())
+    return candidates
 
 
-def _part_of(state: ClusterState, uids: Sequence[str]) -> tuple[list[tuple[Candidate, int]], list[Item]]:
-    """Return the candidates with these UIDs, each with its availability, and the items on them."""
+def _candidates_with_uids(state: ClusterState, uids: Sequence[str]) -> list[tuple[Candidate, int]]:
+    """Return the candidates with these UIDs that exist, each with its availability."""
     candidates = [state.candidates[uid] for uid in uids if uid in state.candidates]
-    on_them = dict.fromkeys(item for uid in uids for item in state.occupancy.ledger.items_on(uid))
-    items = [state.items[uid] for uid in on_them if uid in state.items]
-    return [(candidate, state.availability(candidate)) for candidate in candidates], items
+    return [(candidate, state.availability(candidate)) for candidate in candidates]
+
+
+def _items_on_candidates(state: ClusterState, candidate_uids: Sequence[str]) -> list[Item]:
+    """Return the items that occupy any of these candidates, each once."""
+    item_uids: list[str] = []
+    for candidate_uid in candidate_uids:
+        item_uids += state.occupancy.ledger.items_on(candidate_uid)
+    distinct_uids = dict.fromkeys(item_uids)
+    return [state.items[uid] for uid in distinct_uids if uid in state.items]

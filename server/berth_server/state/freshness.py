@@ -17,6 +17,7 @@ TRUST_SECONDS = 15.0
 """How long a heartbeat stays fresh. The bound is inclusive: it is still fresh at 15.000 s."""
 MAX_SKEW_SECONDS = 30.0
 """The largest allowed skew from Berth's wall clock, inclusive. Beyond it the kruntimes reaper gives up on a Pod."""
+_NEVER = math.inf
 _NOT_TRUSTED = -1.0
 """As `Heartbeat.trusted_for`: the heartbeat is not fresh even at the moment when it is seen."""
 
@@ -67,21 +68,36 @@ def observe(before: Heartbeat, stamp: int | None, *, monotonic: float) -> Heartb
 
 def judge(heartbeat: Heartbeat, *, monotonic: float, wall: int) -> tuple[Pulse, float]:
     """Return the pulse, and the monotonic time after which it may change without an event (infinity if never)."""
-    if not heartbeat.moved:
-        # Berth has seen no change yet, so the verdict of `first_sight` stands until its time is up.
-        seconds_left = heartbeat.seen_at + heartbeat.trusted_for - monotonic
-        if heartbeat.skewed:
-            return Pulse.SKEWED, math.inf
-        return (Pulse.FRESH, monotonic + seconds_left) if seconds_left >= 0 else (Pulse.STALE, math.inf)
+    if heartbeat.moved:
+        return _judge_changed_heartbeat(heartbeat, monotonic, wall)
+    return _judge_first_heartbeat(heartbeat, monotonic)
+
+
+def _judge_first_heartbeat(heartbeat: Heartbeat, monotonic: float) -> tuple[Pulse, float]:
+    """Berth has not seen the timestamp change to a valid one, so it is fresh only for as long as it was trusted."""
+    if heartbeat.skewed:
+        return Pulse.SKEWED, _NEVER
+    seconds_left = heartbeat.seen_at + heartbeat.trusted_for - monotonic
+    if seconds_left >= 0:
+        return Pulse.FRESH, monotonic + seconds_left
+    return Pulse.STALE, _NEVER
+
+
+def _judge_changed_heartbeat(heartbeat: Heartbeat, monotonic: float, wall: int) -> tuple[Pulse, float]:
+    """Berth saw the timestamp change, so it is fresh for TRUST_SECONDS from then on, unless its value is far off."""
     seconds_left = heartbeat.seen_at + TRUST_SECONDS - monotonic
     if seconds_left < 0:
-        return Pulse.STALE, math.inf
+        return Pulse.STALE, _NEVER
+
     assert heartbeat.stamp is not None
     seconds_ahead = (heartbeat.stamp - wall) / SECOND
-    if abs(seconds_ahead) > MAX_SKEW_SECONDS:
+    if seconds_ahead > MAX_SKEW_SECONDS:
         # A future timestamp comes back within the bound as the wall clock advances.
-        seconds_until_valid = seconds_ahead - MAX_SKEW_SECONDS if seconds_ahead > 0 else math.inf
+        seconds_until_valid = seconds_ahead - MAX_SKEW_SECONDS
         return Pulse.SKEWED, monotonic + min(seconds_left, seconds_until_valid)
+    if seconds_ahead < -MAX_SKEW_SECONDS:
+        return Pulse.SKEWED, monotonic + seconds_left  # then it becomes stale
+
     # The pulse changes when the heartbeat expires, or when its timestamp falls too far behind the wall clock.
     seconds_until_skewed = seconds_ahead + MAX_SKEW_SECONDS
     return Pulse.FRESH, monotonic + min(seconds_left, seconds_until_skewed)

@@ -33,8 +33,10 @@ class Groups:
     def put(self, group: Group) -> None:
         """Add or update a group. A new UID under a known name replaces the old group."""
         name = (group.kind, group.namespace, group.name)
-        self.remove(self._by_name.get(name, ""))  # the group that has the name now; "" is the UID of no group
+        if name in self._by_name:
+            self.remove(self._by_name[name])
         self.remove(group.uid)  # this group's earlier version, which may have had another name
+
         self.version += 1
         self._by_uid[group.uid] = group
         self._by_name[name] = group.uid
@@ -44,17 +46,19 @@ class Groups:
     def remove(self, uid: str) -> None:
         """Remove a group. Do nothing if it is unknown."""
         group = self._by_uid.pop(uid, None)
-        if group is not None:
-            self.version += 1
-            del self._by_name[group.kind, group.namespace, group.name]
-            if group.parent:
-                _discard(self._children, (group.namespace, group.parent), uid)
+        if group is None:
+            return
+        self.version += 1
+        del self._by_name[group.kind, group.namespace, group.name]
+        if group.parent:
+            _discard(self._children, (group.namespace, group.parent), uid)
 
     def follow(self, before: Item | None, after: Item | None) -> None:
         """Update the membership of an item. `before` is None for a new item, and `after` for a deleted one."""
-        # The item leaves its old group if the item was deleted, or now names another group.
-        if before is not None and before.group and (after is None or after.group != before.group):
-            _discard(self._members, (before.namespace, before.group), before.uid)
+        if before is not None and before.group:
+            stays_in_group = after is not None and after.group == before.group
+            if not stays_in_group:
+                _discard(self._members, (before.namespace, before.group), before.uid)
         if after is not None and after.group:
             self._members.setdefault((after.namespace, after.group), set()).add(after.uid)
 
@@ -78,8 +82,9 @@ class Groups:
         """Return the children of a CompositePodGroup in placement order: oldest first, then by name."""
         if group.kind != COMPOSITE_POD_GROUP:
             return []
-        below = (self._by_uid[uid] for uid in self._children.get((group.namespace, group.name), ()))
-        return sorted(below, key=lambda group: (group.arrival, group.name, group.kind))
+        child_uids = self._children.get((group.namespace, group.name), ())
+        children = [self._by_uid[uid] for uid in child_uids]
+        return sorted(children, key=lambda child: (child.arrival, child.name, child.kind))
 
     def members(self, group: Group) -> list[str]:
         """Return the sorted UIDs of a PodGroup's members."""
@@ -87,9 +92,11 @@ class Groups:
 
     def linked(self, group: Group) -> AbstractSet[str]:
         """Return the UIDs of a PodGroup's members without copying. The set is valid until the next await."""
+        if group.kind != POD_GROUP:
+            return frozenset()
         # Use the current name, because the group of a gang run may have been renamed since the caller got it.
-        name = self._by_uid.get(group.uid, group).name
-        return self.naming(group.namespace, name) if group.kind == POD_GROUP else frozenset()
+        current_version = self._by_uid.get(group.uid, group)
+        return self.naming(group.namespace, current_version.name)
 
     def naming(self, namespace: str, name: str) -> AbstractSet[str]:
         """Return the UIDs of the items that name this PodGroup, which need not exist. The set is not a copy."""
