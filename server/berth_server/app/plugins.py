@@ -9,10 +9,11 @@ from berth_server.framework.contracts import PluginObserver, QueueOrder
 from berth_server.framework.custom.adapters import Adapter
 from berth_server.framework.custom.calls import problem_of
 from berth_server.framework.custom.loading import load
+from berth_server.framework.enabled_plugins import ProfileError
 from berth_server.framework.engine import Engines
 from berth_server.framework.kind import Kind
 from berth_server.framework.metadata import KeptMetadata
-from berth_server.framework.profile import Profile, ProfileError, build_all
+from berth_server.framework.profile import Profile, build_all
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 

@@ -29,10 +29,10 @@ from berth_server.config.file import Config
 from berth_server.config.groups import NEWEST, OFF
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.settings import KUBERNETES, Settings
+from berth_server.framework.enabled_plugins import ProfileError
 from berth_server.framework.engine import Engine, Engines
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
-from berth_server.framework.profile import ProfileError
 from berth_server.groups.model.objects import follows
 from berth_server.inspection.explain.reason import QueueSource
 from berth_server.inspection.inspector import Inspector

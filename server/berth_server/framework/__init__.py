@@ -15,6 +15,7 @@ What a plugin implements:
 One decision:
 
 - `profile`: the configured plugins, with their order and weights.
+- `enabled_plugins`: applies the config file to the plugins. `protocol_checks` finds the protocols that each implements.
 - `engine`: the entry point, which chooses a candidate for an item.
 - `cycle`: filters and scores all rows. `cycle_state` is its PreFilter phase.
 - `choice`: the rules that override the scores. `steering` is the one for waiting gangs.
@@ -23,7 +24,7 @@ One decision:
 The class cache, which lets equal items share results:
 
 - `classes`: finds an item's cached results and brings them up to date.
-- `scored`: the cached total scores of one class.
+- `scored`: the cached total scores of one class. `score_keys` keeps the unnormalized scores behind them.
 - `by_row`: evaluates a few changed rows without numpy.
 
 What differs between Pods and Runs:

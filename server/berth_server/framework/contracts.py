@@ -15,7 +15,7 @@ A plugin implements `Filter`, `Score` or both. The other protocols here are opti
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from typing import Any, ClassVar, Protocol, runtime_checkable
+from typing import Any, ClassVar, Final, Protocol, runtime_checkable
 
 import numpy as np
 from numpy.typing import NDArray
@@ -31,6 +31,10 @@ Prepared = Any
 """Whatever a plugin's `prepare` returns. The engine only passes it back to that plugin."""
 Codes = NDArray[np.uint8]
 """One code per row: 0 if the row is feasible, else 1 + the index of the reason in the plugin's REASONS."""
+FEASIBLE: Final = 0
+"""The code of a row that no filter has rejected."""
+NO_ROW: Final = -1
+"""Stands in place of a row if there is none, for example as the best row when no row is feasible."""
 MAX_NODE_SCORE = 100
 AN_OBJECT = "an object"
 """In `Plugin.ARGUMENTS`, this accepted value stands for any mapping."""
@@ -48,7 +52,7 @@ class Nearest(Frozen):
     """The rejected candidate that comes closest to fitting the item."""
 
     row: int
-    """The candidate's row, or -1 if no candidate is closer than the others."""
+    """The candidate's row, or NO_ROW if no candidate is closer than the others."""
     note: str = ""
     """The explanation, if the rejection is not about capacity."""
     lacks: tuple[Lack, ...] = ()

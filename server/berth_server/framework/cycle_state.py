@@ -17,7 +17,7 @@ import numpy as np
 from msgspec import Struct
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import Codes, Filter, Plugin, PluginError, Prepared, Score
+from berth_server.framework.contracts import FEASIBLE, Codes, Filter, Plugin, PluginError, Prepared, Score
 from berth_server.framework.fast_paths import ArgmaxScore
 from berth_server.framework.profile import Profile
 from berth_server.objects.item import Item
@@ -25,6 +25,8 @@ from berth_server.state.view import Rows, View
 
 ActiveFilter = tuple[Filter, int, Prepared]
 """A filter that applies to the item, its offset, and its prepared value."""
+PreparedScore = tuple[Score, int, Prepared | None]
+"""A score plugin, its weight, and its prepared value, which is None if the plugin is skipped."""
 
 
 class CycleState(Struct, frozen=True):
@@ -32,8 +34,8 @@ class CycleState(Struct, frozen=True):
 
     filters: list[ActiveFilter]
     """The filters that apply to the item, in profile order."""
-    scores: list[tuple[Score, int, Prepared | None]]
-    """Every score plugin with its weight and its prepared value, which is None if the plugin is skipped."""
+    scores: list[PreparedScore]
+    """Every score plugin of the profile, also those that are skipped."""
     leading: tuple[ArgmaxScore, Prepared] | None
     """Set if exactly one score plugin applies and it is an ArgmaxScore: that plugin and its prepared value.
 
@@ -80,16 +82,9 @@ def prepare_some(profile: Profile, item: Item, view: View, names: Iterable[str])
 
 def assemble(profile: Profile, known: Mapping[str, Prepared | None]) -> CycleState:
     """Build a CycleState from `known`, the prepared values by plugin name. A plugin without an entry takes no part."""
-    filters: list[ActiveFilter] = []
-    offset = 0
-    for plugin in profile.filters:
-        if (prepared := known.get(plugin.NAME)) is not None:
-            # A plugin that both filters and scores may have only something to score, such as a preferred spread.
-            skippable = profile.skippable.get(plugin.NAME)
-            if skippable is None or guarded(plugin.NAME, skippable.can_reject, prepared):
-                filters.append((plugin, offset, prepared))
-        offset += len(plugin.REASONS)
+    filters = _active_filters(profile, known)
     scores = [(score, weight, known.get(score.NAME)) for score, weight in profile.scores]
+
     active: list[Plugin] = []
     skipped: list[Plugin] = []
     for name, prepared in known.items():
@@ -97,23 +92,52 @@ def assemble(profile: Profile, known: Mapping[str, Prepared | None]) -> CycleSta
             skipped.append(profile.plugins[name])
         else:
             active.append(profile.plugins[name])
-    scoring = [index for index, (_, _, prepared) in enumerate(scores) if prepared is not None]
-    # `profile.leaders` has each score plugin that is an ArgmaxScore, and None for any other.
-    argmax_scores = [(index, leader) for index in scoring if (leader := profile.leaders[index]) is not None]
-    leading = beside = None
+
+    leading = None
+    beside = None
+    argmax_scores = _active_argmax_scores(profile, scores)
     if len(argmax_scores) == 1:
-        index, leader = argmax_scores[0]
-        if len(scoring) == 1:
-            leading = (leader, known[leader.NAME])
+        index, plugin = argmax_scores[0]
+        active_scores = [score for score, _, prepared in scores if prepared is not None]
+        if len(active_scores) == 1:
+            leading = (plugin, known[plugin.NAME])
         else:
-            beside = (index, leader)
+            beside = (index, plugin)
+
     return CycleState(filters, scores, leading, beside, known, tuple(active), tuple(skipped))
+
+
+def _active_filters(profile: Profile, known: Mapping[str, Prepared | None]) -> list[ActiveFilter]:
+    """Return the filters that must run for the item, in profile order."""
+    filters: list[ActiveFilter] = []
+    offset = 0
+    for plugin in profile.filters:
+        prepared = known.get(plugin.NAME)
+        if prepared is not None:
+            # A plugin that both filters and scores may have only something to score, such as a preferred spread.
+            skippable = profile.skippable.get(plugin.NAME)
+            if skippable is None or guarded(plugin.NAME, skippable.can_reject, prepared):
+                filters.append((plugin, offset, prepared))
+        offset += len(plugin.REASONS)
+    return filters
+
+
+def _active_argmax_scores(profile: Profile, scores: list[PreparedScore]) -> list[tuple[int, ArgmaxScore]]:
+    """Return each ArgmaxScore that applies to the item, with its index in `scores`."""
+    found = []
+    for index, argmax_score in enumerate(profile.leaders):
+        if argmax_score is None:
+            continue  # the score at this index is no ArgmaxScore
+        _, _, prepared = scores[index]
+        if prepared is not None:
+            found.append((index, argmax_score))
+    return found
 
 
 def shifted(verdict: Codes, offset: int) -> Codes:
     """Turn one filter's own codes into the profile's codes, by adding its offset. Feasible rows stay 0."""
     # On bytes, a multiplication takes half the time of `np.where`.
-    codes: Codes = (verdict + np.uint8(offset)) * (verdict != 0)
+    codes: Codes = (verdict + np.uint8(offset)) * (verdict != FEASIBLE)
     return codes
 
 
@@ -123,13 +147,20 @@ def on_feasible(
     """Run a custom plugin's `filter` or `score` on the rows whose entry in `rejected` is 0. The others get 0."""
     if not np.count_nonzero(rejected):
         return call(prepared, view, rows)
-    feasible = np.flatnonzero(rejected == 0)
-    # `feasible` has positions within `rows`, but the plugin needs rows of the pool.
-    feasible_rows = feasible + (rows.start or 0) if isinstance(rows, slice) else rows[feasible]
-    of_feasible = call(prepared, view, feasible_rows)
-    results = np.zeros(len(rejected), of_feasible.dtype)
-    results[feasible] = of_feasible
+
+    feasible_positions = np.flatnonzero(rejected == FEASIBLE)
+    feasible_results = call(prepared, view, _rows_at(rows, feasible_positions))
+    results = np.zeros(len(rejected), feasible_results.dtype)
+    results[feasible_positions] = feasible_results
     return results
+
+
+def _rows_at(rows: Rows | slice, positions: Rows) -> Rows:
+    """Turn positions within `rows` into rows of the pool. For example, position 2 of the slice 10:20 is row 12."""
+    if isinstance(rows, slice):
+        first_row: int = rows.start or 0
+        return positions + first_row
+    return rows[positions]
 
 
 def guarded(plugin: str, call: Callable[..., Any], *arguments: Any) -> Any:

@@ -13,6 +13,7 @@ from msgspec import Struct
 from typing_extensions import override
 
 from berth_server.framework.classes import ClassCache
+from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
 from berth_server.framework.profile import Profile
@@ -54,27 +55,38 @@ class Engine:
 
         Items with equal signatures get equal results, so the queue lets them wait as one class.
         """
-        # `class_key` is all that a filter may read of an item. A filter that is `alike` can narrow that down to what
-        # matters on this view.
-        read_by_filters = (
-            guarded(plugin.NAME, plugin.class_key, item)
-            if alike is None
-            else guarded(plugin.NAME, alike.signature, item, view)
-            for plugin, alike in self.profile.alike
-        )
-        # Which nominations count against the item is part of the signature, but the nominated items themselves are not.
-        # Each new one would change the signature of every waiting item.
-        return *read_by_filters, view.rank_among_holds(item)
+        parts: list[Hashable] = []
+        for plugin, alike in self.profile.alike:
+            if alike is None:
+                parts.append(guarded(plugin.NAME, plugin.class_key, item))  # all that the filter may read of an item
+            else:
+                # This filter can leave out what does not matter now, such as a label that no affinity term selects.
+                parts.append(guarded(plugin.NAME, alike.signature, item, view))
+
+        # The item's rank says which nominations count against it. The nominated items themselves are left out, because
+        # each new one would change the signature of every waiting item.
+        parts.append(view.rank_among_holds(item))
+        return tuple(parts)
 
     def decide(self, cycle: Cycle) -> Choice:
-        """Choose a row for the cycle's item. The class cache is used unless the view was adjusted for this item."""
-        # A view is not `shared` in a trial, or if a nomination or the item's own reservation changes it.
-        decided = self.classes.decide(cycle) if cycle.view.shared else None
-        if decided is not None:  # None if the item's results cannot be cached
-            return Choice(*decided)
+        """Choose a row for the cycle's item, from the class cache if possible."""
+        # The cache is valid only for the view that all items share. An item has a view of its own in a trial, or if a
+        # nomination or its own reservation changes what it sees.
+        if cycle.view.shared:
+            cached_result = self.classes.decide(cycle)
+            if cached_result is not None:
+                row, counts = cached_result
+                return Choice(row, counts)
+
         codes = cycle.filter()
-        counts = np.bincount(codes).tolist() if np.count_nonzero(codes) else [len(codes)]  # else: all are feasible
-        return Choice(cycle.choose(codes), counts)
+        return Choice(cycle.choose(codes), _count_rows_by_code(codes))
+
+
+def _count_rows_by_code(codes: Codes) -> list[int]:
+    if not np.count_nonzero(codes):
+        return [len(codes)]  # every row has the code 0
+    counts: list[int] = np.bincount(codes).tolist()
+    return counts
 
 
 class RoutingEngine(Engine):
@@ -84,7 +96,10 @@ class RoutingEngine(Engine):
         """The first of `engines` is the default."""
         super().__init__(engines[0].profile)
         self._engines = engines
-        self._by_scheduler = {name: engine for engine in engines for name in engine.profile.scheduler_names}
+        self._by_scheduler: dict[str, Engine] = {}
+        for engine in engines:
+            for scheduler_name in engine.profile.scheduler_names:
+                self._by_scheduler[scheduler_name] = engine
 
     def _engine_of(self, item: Item) -> Engine:
         return self._by_scheduler.get(item.scheduler, self._engines[0])
@@ -116,8 +131,10 @@ def routed(engines: Sequence[Engine]) -> Engine:
 
     The first is the default. A RoutingEngine is needed only if another profile has scheduler names of its own.
     """
-    is_needed = any(engine.profile.scheduler_names for engine in engines[1:])
-    return RoutingEngine(engines) if is_needed else engines[0]
+    default_engine, *other_engines = engines
+    if any(engine.profile.scheduler_names for engine in other_engines):
+        return RoutingEngine(engines)
+    return default_engine
 
 
 Engines = Mapping[str, Mapping[str, Engine]]

@@ -19,9 +19,10 @@ import msgspec
 from berth_server.framework.advice import KindAdvice
 from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
+from berth_server.framework.enabled_plugins import Factory
 from berth_server.framework.metadata import KeptMetadata
 from berth_server.framework.plain_advice import PlainAdvice
-from berth_server.framework.profile import Factory, Profile
+from berth_server.framework.profile import Profile
 from berth_server.framework.simulation import KindSimulation
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind

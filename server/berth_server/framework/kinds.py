@@ -23,15 +23,16 @@ class Kinds:
         Raises TypeError if two kinds decode the same resource in incompatible ways.
         """
         self._by_name = {kind.name: kind for kind in kinds}
-        of_kinds = [followed for kind in kinds for followed in kind.decoding.follows]
-        self.followed = merged([*of_kinds, *beside])  # one entry for a resource that several kinds follow
-        """The resources to watch, by their Kubernetes kind."""
+        self.followed = merged([*_resources_followed_by(kinds), *beside])
+        """The resources to watch, by their Kubernetes kind. One that several kinds follow has a single entry."""
         self.decoder = Decoder(followed.struct for followed in self.followed.values())
         """Decodes the JSON of each followed resource into that resource's struct."""
+
         self._followers: dict[str, list[tuple[Kind, Role]]] = {resource: [] for resource in self.followed}
         for kind in kinds:
             for followed in kind.decoding.follows:
-                self._followers[followed.kind].append((kind, followed.role))
+                resource = followed.kind  # the Kubernetes kind, such as "Node"
+                self._followers[resource].append((kind, followed.role))
 
     def __getitem__(self, name: str) -> Kind:
         return self._by_name[name]
@@ -49,3 +50,8 @@ class Kinds:
     def followers(self, resource: str) -> Sequence[tuple[Kind, Role]]:
         """Return each kind that watches a resource, with the role that the resource has for that kind."""
         return self._followers[resource]
+
+
+def _resources_followed_by(kinds: Sequence[Kind]) -> Iterator[Followed]:
+    for kind in kinds:
+        yield from kind.decoding.follows

@@ -21,21 +21,34 @@ class KeptMetadata:
     """The labels, annotations and names that the custom plugins of one kind read, in all profiles."""
 
     def __init__(self, reads: Iterable[Reads] = ()) -> None:
-        declared = list(reads)
-        self._item_labels = sorted({key for reads in declared for key in reads.item_labels})
-        self._item_annotations = sorted({key for reads in declared for key in reads.item_annotations})
-        self._candidate_annotations = sorted({key for reads in declared for key in reads.candidate_annotations})
-        self._reads_name = any(reads.item_name for reads in declared)
-        self._reads_created = any(reads.item_created for reads in declared)
-        self._reads_items = bool(self._item_labels or self._item_annotations or self._reads_name or self._reads_created)
+        """`reads` has the declaration of each custom plugin."""
+        item_labels: set[str] = set()
+        item_annotations: set[str] = set()
+        candidate_annotations: set[str] = set()
+        self._reads_name = False
+        self._reads_created = False
+        for declared in reads:
+            item_labels.update(declared.item_labels)
+            item_annotations.update(declared.item_annotations)
+            candidate_annotations.update(declared.candidate_annotations)
+            if declared.item_name:
+                self._reads_name = True
+            if declared.item_created:
+                self._reads_created = True
+
+        self._item_labels = sorted(item_labels)
+        self._item_annotations = sorted(item_annotations)
+        self._candidate_annotations = sorted(candidate_annotations)
+        self._reads_items = bool(item_labels or item_annotations or self._reads_name or self._reads_created)
 
     def added_to(self, seen: T, resource: Resource) -> T | Item | Candidate:
         """Return `seen`, the translation of `resource`, with the annotations that plugins read."""
         if self._reads_items and isinstance(seen, Item):
-            annotations = _only(resource.metadata.annotations, self._item_annotations)
+            annotations = _select_annotations(resource.metadata.annotations, self._item_annotations)
             return self.marked(replace(seen, annotations=annotations))
         if self._candidate_annotations and isinstance(seen, Candidate):
-            return replace(seen, annotations=_only(resource.metadata.annotations, self._candidate_annotations))
+            annotations = _select_annotations(resource.metadata.annotations, self._candidate_annotations)
+            return replace(seen, annotations=annotations)
         return seen
 
     def marked(self, item: Item) -> Item:
@@ -46,20 +59,21 @@ class KeptMetadata:
         """
         if not self._reads_items:
             return item
-        values = (
-            item.name if self._reads_name else None,
-            item.arrival if self._reads_created else None,  # the creation time
-            *map(item.labels.get, self._item_labels),
-            *map((item.annotations or {}).get, self._item_annotations),
-        )
+        name = item.name if self._reads_name else None
+        creation_time = item.arrival if self._reads_created else None
+        annotations = item.annotations or {}
+        label_values = map(item.labels.get, self._item_labels)
+        annotation_values = map(annotations.get, self._item_annotations)
+        values = (name, creation_time, *label_values, *annotation_values)
         return replace(item, spec=_with_metadata(item.spec, values))
 
 
-def _only(annotations: Mapping[str, str] | None, keys: Iterable[str]) -> dict[str, str] | None:
+def _select_annotations(annotations: Mapping[str, str] | None, keys: Iterable[str]) -> dict[str, str] | None:
     """Return the annotations with these keys, or None if there are none."""
     if not annotations:
         return None
-    return {key: annotations[key] for key in keys if key in annotations} or None
+    selected = {key: annotations[key] for key in keys if key in annotations}
+    return selected or None
 
 
 @lru_cache(maxsize=4096)

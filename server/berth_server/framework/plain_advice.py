@@ -9,18 +9,37 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import inf
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 from typing_extensions import override
 
 from berth_server.framework.advice import KindAdvice
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes, Nearest
 from berth_server.framework.cycle import Cycle
 from berth_server.objects.advice import Cause
 from berth_server.state.view import Rows
 
 _WORD_START: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
+
+
+class _Distance(NamedTuple):
+    """How far a row is from fitting the item. As a sort key, it puts the nearest row first."""
+
+    lacking_resources: float
+    """The number of resources that the row lacks. It is infinite if the row is not rejected for its capacity."""
+    missing_fractions: float
+    """The sum of the missing parts of the requests: 0.25 if 3 of 4 CPUs are free."""
+    row: int
+
+
+class _RejectionPhrases(NamedTuple):
+    """Two ways to describe one rejection."""
+
+    general: str
+    """A phrase that many items can share."""
+    specific: str
+    """The phrase for this item."""
 
 
 @dataclass(frozen=True)
@@ -33,12 +52,12 @@ class PlainAdvice(KindAdvice):
     @override
     def obstacle(self, cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
         row = _nearest_row(cycle, verdicts)
-        codes = [code for code in verdicts[:, row].tolist() if code]
-        general, specific = zip(*(_phrases(cycle, row, code, self.unavailable) for code in codes), strict=True)
-        first_code = codes[0]
-        _plugin, reason = cycle.profile.reasons[first_code - 1]  # codes start at 1
-        detail = "; ".join(specific)
-        return Cause(reason, detail, summary="; ".join(general), detail=detail), row
+        codes = _rejections_of(verdicts, row)
+        phrases = [_describe_rejection(cycle, row, code, self.unavailable) for code in codes]
+        summary = "; ".join(phrase.general for phrase in phrases)
+        detail = "; ".join(phrase.specific for phrase in phrases)
+        _plugin, first_reason = cycle.profile.reasons[codes[0] - 1]  # codes start at 1
+        return Cause(first_reason, detail, summary=summary, detail=detail), row
 
 
 def in_words(reason: str) -> str:
@@ -46,47 +65,73 @@ def in_words(reason: str) -> str:
     return _WORD_START.sub(" ", reason).lower()
 
 
+def _rejections_of(verdicts: Codes, row: int) -> list[int]:
+    """Return the codes of all rejections of a row, in the order of the filters."""
+    return [code for code in verdicts[:, row].tolist() if code != FEASIBLE]
+
+
 def _nearest_row(cycle: Cycle, verdicts: Codes) -> int:
     """Return the row with the fewest rejections. Among those, the one that lacks the least capacity wins."""
     rejection_counts = np.count_nonzero(verdicts, axis=0)
-    rows = np.flatnonzero(rejection_counts == rejection_counts.min())
-    ranks = []
-    # A filter can compare only rows that it has rejected for the same reason, so rank each set of equal rows by itself.
-    while len(rows):
-        codes = verdicts[:, rows[0]]
-        has_same_codes = (verdicts[:, rows] == codes[:, np.newaxis]).all(axis=0)
-        ranks.append(_rank(cycle, rows[has_same_codes], codes[codes > 0].tolist()))
-        rows = rows[~has_same_codes]
-    _resources, _fractions, row = min(ranks)
-    return row
+    remaining_rows = np.flatnonzero(rejection_counts == rejection_counts.min())
+
+    # A filter can compare only rows that it has rejected for the same reason. So take the first remaining row together
+    # with all rows that have the same rejections, find the nearest of those, and repeat.
+    distances = []
+    while len(remaining_rows):
+        first_row = remaining_rows[0]
+        is_equal = verdicts[:, remaining_rows] == verdicts[:, [first_row]]  # [filters, remaining rows]
+        has_same_rejections = is_equal.all(axis=0)
+        codes = _rejections_of(verdicts, first_row)
+        distances.append(_shortest_distance(cycle, remaining_rows[has_same_rejections], codes))
+        remaining_rows = remaining_rows[~has_same_rejections]
+    return min(distances).row
 
 
-def _rank(cycle: Cycle, rows: Rows, codes: list[int]) -> tuple[float, float, int]:
-    """Return the sort key of the best of some rows, which all have the rejections `codes`. Smaller is nearer.
+def _shortest_distance(cycle: Cycle, rows: Rows, codes: list[int]) -> _Distance:
+    """Return the distance of the nearest of some rows, which all have the rejections `codes`."""
+    misses = _nearest_misses(cycle, rows, codes)
+    for miss in misses:
+        if miss.lacks:
+            missing_fractions = sum(1 - lack.free / max(lack.needs, 1) for lack in miss.lacks)
+            return _Distance(len(miss.lacks), missing_fractions, miss.row)
 
-    The key is (the number of resources that the row lacks, the sum of the missing fractions, the row). A row that does
-    not lack capacity goes last.
-    """
-    # Each filter names the row that comes nearest to passing it. It gives the row -1 if none is nearer than the others.
-    misses = [miss for code in codes if (miss := cycle.nearest(rows, code)) and miss.row >= 0]
-    shortage = next((miss for miss in misses if miss.lacks), None)
-    if shortage is None:
-        return inf, 0.0, misses[0].row if misses else int(rows[0])
-    missing_fractions = sum(1 - lack.free / max(lack.needs, 1) for lack in shortage.lacks)
-    return len(shortage.lacks), missing_fractions, shortage.row
+    row = misses[0].row if misses else int(rows[0])
+    return _Distance(lacking_resources=inf, missing_fractions=0.0, row=row)
 
 
-def _phrases(cycle: Cycle, row: int, code: int, unavailable: Sequence[str]) -> tuple[str, str]:
-    """Return two phrases for a rejection: a general one that many items can share, and one for this item."""
-    plugin, reason = cycle.profile.reasons[code - 1]
-    miss = cycle.nearest(np.array([row]), code)  # has the resources that the row `lacks`, or else a `note`
-    general = in_words(reason)
-    if plugin in cycle.profile.custom:
-        general = f"{reason} (plugin {plugin})"
-    elif miss and miss.lacks:
-        general = f"insufficient {' and '.join(lack.resource for lack in miss.lacks)}"
-    elif miss and miss.note and reason not in unavailable:
-        # A row-local filter's note describes the candidate itself, so it also holds for the other items.
-        is_local = any(plugin == active.NAME and active.ROW_LOCAL for active in cycle.profile.filters)
-        return (miss.note if is_local else general), miss.note
-    return general, general
+def _nearest_misses(cycle: Cycle, rows: Rows, codes: list[int]) -> list[Nearest]:
+    """Ask the filter of each code which row comes nearest to passing it. Leave out the filters that name no row."""
+    misses = []
+    for code in codes:
+        miss = cycle.nearest(rows, code)
+        if miss is not None and miss.row > NO_ROW:
+            misses.append(miss)
+    return misses
+
+
+def _describe_rejection(cycle: Cycle, row: int, code: int, reasons_without_detail: Sequence[str]) -> _RejectionPhrases:
+    plugin_name, reason = cycle.profile.reasons[code - 1]
+    miss = cycle.nearest(np.array([row]), code)
+
+    if plugin_name in cycle.profile.custom:
+        phrase = f"{reason} (plugin {plugin_name})"
+        return _RejectionPhrases(phrase, phrase)
+
+    if miss is not None and miss.lacks:
+        resources = " and ".join(lack.resource for lack in miss.lacks)
+        phrase = f"insufficient {resources}"
+        return _RejectionPhrases(phrase, phrase)
+
+    phrase = in_words(reason)
+    if miss is None or not miss.note or reason in reasons_without_detail:
+        return _RejectionPhrases(phrase, phrase)
+
+    # A row-local filter's note describes the candidate itself, so it also holds for the other items.
+    if _is_row_local(cycle, plugin_name):
+        return _RejectionPhrases(general=miss.note, specific=miss.note)
+    return _RejectionPhrases(general=phrase, specific=miss.note)
+
+
+def _is_row_local(cycle: Cycle, filter_name: str) -> bool:
+    return any(plugin.ROW_LOCAL for plugin in cycle.profile.filters if filter_name == plugin.NAME)

@@ -7,18 +7,13 @@ plugins by the optional protocols of `contracts` and `fast_paths`, so that no cy
 A configuration mistake is a startup error that names its path in the config file.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cache, cached_property, partial
-from typing import Final, TypeVar, cast
-
-from typing_extensions import TypeIs, get_protocol_members
+from functools import cached_property, partial
 
 from berth_server.config.file import PluginConfig
 from berth_server.framework.binding import Releaser, Reserve
 from berth_server.framework.contracts import (
-    AN_OBJECT,
-    ArgumentError,
     CapacityFilter,
     Configurable,
     Custom,
@@ -31,6 +26,7 @@ from berth_server.framework.contracts import (
     Score,
     WarmsUp,
 )
+from berth_server.framework.enabled_plugins import EnabledPlugins, Factory, ProfileError, name_of_factory
 from berth_server.framework.fast_paths import (
     Alike,
     ArgmaxScore,
@@ -42,23 +38,11 @@ from berth_server.framework.fast_paths import (
     RowScore,
     Skippable,
 )
+from berth_server.framework.protocol_checks import implementers_by_name, implements
 from berth_server.objects.item import Item, Requests
 from berth_server.queue.events import QueueingHint, QueueingHints
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import View
-
-_MAX_REASONS: Final = 254
-"""A row's filter result, its code, must fit in one byte."""
-_P = TypeVar("_P")
-_members_of: Final = cache(get_protocol_members)
-_IMPLEMENTS: Final[dict[tuple[type, object], bool]] = {}
-"""Caches `_implements`, by (the plugin's class, the protocol)."""
-Factory = Callable[..., Plugin]
-"""A plugin class. It is called with the plugin's arguments as keywords."""
-
-
-class ProfileError(ValueError):
-    """A profile is invalid. The message starts with the path of the mistake in the config file."""
 
 
 @dataclass(frozen=True)
@@ -115,11 +99,10 @@ class Profile:
         """Return the requests that must fit on a candidate. Code that counts capacity by itself must use only these."""
         if not self.capacity_filters:
             return ()  # the profile has turned the check of resources off
-        return tuple(
-            (resource, amount)
-            for resource, amount in item.requests
-            if not any(plugin.ignores(resource) for plugin in self._configurable)
-        )
+        return tuple((resource, amount) for resource, amount in item.requests if not self._ignores(resource))
+
+    def _ignores(self, resource: str) -> bool:
+        return any(plugin.ignores(resource) for plugin in self._configurable)
 
     def with_defaults(self, item: Item, view: View) -> Item:
         """Return the item with the profile's default constraints, for code that reads constraints from the spec."""
@@ -129,17 +112,17 @@ class Profile:
 
     @cached_property
     def _configurable(self) -> list[Configurable]:
-        return [plugin for plugin in self.filters if _implements(plugin, Configurable)]
+        return [plugin for plugin in self.filters if implements(plugin, Configurable)]
 
     @cached_property
     def warming(self) -> list[WarmsUp]:
         """The filters that fill their caches ahead of a cycle."""
-        return [plugin for plugin in self.filters if _implements(plugin, WarmsUp)]
+        return [plugin for plugin in self.filters if implements(plugin, WarmsUp)]
 
     @cached_property
     def alike(self) -> list[tuple[Filter, Alike | None]]:
         """Each filter, paired with itself if it can say which parts of an item matter on a view, else with None."""
-        return [(plugin, plugin if _implements(plugin, Alike) else None) for plugin in self.filters]
+        return [(plugin, plugin if implements(plugin, Alike) else None) for plugin in self.filters]
 
     def warm_up(self, item: Item, state: ClusterState, *, indexes_only: bool) -> Iterator[None]:
         """Fill the filters' caches for an item, and yield after each short step.
@@ -155,7 +138,7 @@ class Profile:
     @cached_property
     def releasers(self) -> list[Releaser]:
         """The Reserve plugins that can undo their writes."""
-        return [plugin for plugin in self.reservers if _implements(plugin, Releaser)]
+        return [plugin for plugin in self.reservers if implements(plugin, Releaser)]
 
     def may_release(self, item: Item) -> bool:
         """Whether any of the `releasers` may have a write to undo for the item."""
@@ -168,16 +151,18 @@ class Profile:
     def only_custom(self) -> "Profile":
         """Return a profile without the built-in plugins. The extender uses it, beside kube-scheduler's own plugins."""
         weights = {plugin.NAME: weight for plugin, weight in self.scores}
-        choices = [
-            PluginConfig(name, weight=weights.get(name), filter=name in self.custom_filters, score=name in weights)
-            for name in self.custom
-        ]
+        choices = []
+        for name in self.custom:
+            is_filter = name in self.custom_filters
+            is_score = name in weights
+            choices.append(PluginConfig(name, weight=weights.get(name), filter=is_filter, score=is_score))
         return build(self.name, choices, registry=(), custom=list(self.custom.values()))
 
     @cached_property
     def plugins(self) -> Mapping[str, Plugin]:
         """The filters, then the other scores, by name."""
-        return {plugin.NAME: plugin for plugin in (*self.filters, *(score for score, _ in self.scores))}
+        scores = [score for score, _weight in self.scores]
+        return {plugin.NAME: plugin for plugin in (*self.filters, *scores)}
 
     @cached_property
     def couples_items(self) -> bool:
@@ -189,12 +174,15 @@ class Profile:
     @cached_property
     def reasons(self) -> tuple[tuple[str, str], ...]:
         """All (plugin, reason) pairs, in the order of the filters. The code of a rejection is its index here plus 1."""
-        return tuple((plugin.NAME, reason) for plugin in self.filters for reason in plugin.REASONS)
+        reasons: list[tuple[str, str]] = []
+        for plugin in self.filters:
+            reasons += [(plugin.NAME, reason) for reason in plugin.REASONS]
+        return tuple(reasons)
 
     @cached_property
     def refusing(self) -> Mapping[str, RefusingFilter]:
         """The filters that can reject an item on all candidates at once, by name."""
-        return {plugin.NAME: plugin for plugin in self.filters if _implements(plugin, RefusingFilter)}
+        return implementers_by_name(self.filters, RefusingFilter)
 
     @cached_property
     def hold_readers(self) -> tuple[str, ...]:
@@ -202,21 +190,31 @@ class Profile:
 
         These are the built-in filters that are not row-local, and whose rejections other items can cause.
         """
-        resolvable_reasons = (self.reasons[code - 1] for code in self.resolvable)
-        resolvable = {name for name, _ in resolvable_reasons}.difference(self.custom)
-        return tuple(plugin.NAME for plugin in self.filters if plugin.NAME in resolvable and not plugin.ROW_LOCAL)
+        resolvable_filters = set()
+        for code in self.resolvable:
+            plugin_name, _reason = self.reasons[code - 1]
+            resolvable_filters.add(plugin_name)
+
+        built_in_filters = [plugin for plugin in self.filters if plugin.NAME not in self.custom]
+        non_local_names = [plugin.NAME for plugin in built_in_filters if not plugin.ROW_LOCAL]
+        return tuple(name for name in non_local_names if name in resolvable_filters)
 
     @cached_property
     def unresolvable(self) -> frozenset[int]:
         """The codes of the rejections that other items cannot have caused."""
-        return frozenset(range(1, len(self.reasons) + 1)).difference(self.resolvable)
+        all_codes = frozenset(range(1, len(self.reasons) + 1))
+        return all_codes - self.resolvable
 
     @cached_property
     def resolvable(self) -> frozenset[int]:
         """The codes of the rejections that an eviction can end."""
-        declared = {plugin.NAME: plugin.RESOLVABLE for plugin in self.filters if _implements(plugin, ResolvableFilter)}
-        numbered = enumerate(self.reasons, 1)
-        return frozenset(code for code, (plugin, reason) in numbered if reason in declared.get(plugin, ()))
+        resolvable_filters = implementers_by_name(self.filters, ResolvableFilter)
+        codes = []
+        for code, (plugin_name, reason) in enumerate(self.reasons, start=1):
+            plugin = resolvable_filters.get(plugin_name)
+            if plugin is not None and reason in plugin.RESOLVABLE:
+                codes.append(code)
+        return frozenset(codes)
 
     @property
     def hints(self) -> QueueingHints:
@@ -233,116 +231,6 @@ def merged_hints(tables: Iterable[QueueingHints]) -> QueueingHints:
     return merged
 
 
-def build(
-    name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory], custom: Sequence[Custom] = ()
-) -> Profile:
-    """Build a profile from every plugin in `registry` that `choices` does not disable, followed by `custom`.
-
-    Raises ProfileError for an unknown plugin or argument, a value that the plugin does not accept, or a weight for a
-    plugin that does not score. Checks that need no registry run when the config file is read.
-    """
-    factories = {_name_of(factory): factory for factory in registry}
-    if len(factories) != len(registry):
-        raise ProfileError("the registry lists one plugin twice")
-    chosen = _choices_by_name(choices, factories, custom)
-    enabled = _EnabledPlugins()
-    for plugin_name, factory in factories.items():
-        enabled.create(factory, chosen.get(plugin_name, PluginConfig(plugin_name)))
-    for added in custom:
-        if isinstance(added, CustomFilter):
-            _check_reasons(added, chosen[added.NAME].path, enabled.filters)
-        enabled.add(added, chosen[added.NAME], added.arguments)
-    return _profile_of(name, enabled, custom, chosen)
-
-
-def _choices_by_name(
-    choices: Iterable[PluginConfig], factories: Mapping[str, Factory], custom: Sequence[Custom]
-) -> dict[str, PluginConfig]:
-    chosen: dict[str, PluginConfig] = {}
-    for choice in choices:
-        if choice.name not in factories and all(choice.name != plugin.NAME for plugin in custom):
-            raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {', '.join(factories)}")
-        chosen[choice.name] = choice
-    return chosen
-
-
-class _EnabledPlugins:
-    """The filters and scores of a profile that is being built, in the order in which they run."""
-
-    def __init__(self) -> None:
-        self.filters: list[Filter] = []
-        self.scores: list[tuple[Score, int]] = []
-        self.arguments: dict[str, Mapping[str, object]] = {}
-        self.disabled_filters: list[str] = []
-
-    def create(self, factory: Factory, choice: PluginConfig) -> None:
-        """Create a built-in plugin and add it, unless the configuration disables it."""
-        given = _arguments(factory, choice)
-        # Only a filter has REASONS.
-        if hasattr(factory, "REASONS") and not (choice.enabled and choice.filter):
-            self.disabled_filters.append(choice.name)
-        if not choice.enabled:
-            return
-        try:
-            plugin = factory(**given)
-        except ArgumentError as error:
-            raise ProfileError(choice.path_of(str(error))) from None
-        self.add(plugin, choice, given)
-        if _implements(plugin, Configurable):
-            self.disabled_filters += plugin.disabled_checks
-
-    def add(self, plugin: object, choice: PluginConfig, given: Mapping[str, object]) -> None:
-        """Add a plugin at each extension point that it implements and that `choice` leaves on."""
-        if choice.weight is not None and not _implements(plugin, Score):
-            raise ProfileError(f"{choice.path}.weight: plugin {choice.name!r} does not score, so it has no weight")
-        self.arguments[choice.name] = given
-        if _implements(plugin, Filter) and choice.filter:
-            self.filters.append(plugin)
-        # A Reserve plugin scores what its filter has chosen on each row, so it cannot score without that filter.
-        if _implements(plugin, Score) and choice.score and (choice.filter or not _implements(plugin, Reserve)):
-            self.scores.append((plugin, _weight(plugin, choice)))
-
-
-def _profile_of(
-    name: str, enabled: _EnabledPlugins, custom: Sequence[Custom], chosen: Mapping[str, PluginConfig]
-) -> Profile:
-    """Index the plugins by the optional protocols that they implement, so that no cycle has to ask again."""
-    filters = enabled.filters
-    scorers = [plugin for plugin, _ in enabled.scores]
-    leaders = tuple(plugin if _implements(plugin, ArgmaxScore) else None for plugin in scorers)
-    incremental = tuple(plugin if _implements(plugin, IncrementalScore) else None for plugin in scorers)
-    fixed = frozenset(plugin.NAME for plugin in filters if _implements(plugin, Fixed) and plugin.FIXED)
-    customs = {plugin.NAME: plugin for plugin in custom}
-    volatile: list[Plugin] = [plugin for plugin in filters if not plugin.ROW_LOCAL and plugin.NAME not in customs]
-    volatile += [plugin for plugin in scorers if plugin not in incremental]
-    return Profile(
-        name=name,
-        filters=tuple(filters),
-        scores=tuple(enabled.scores),
-        leaders=leaders,
-        incremental=incremental,
-        fixed=fixed,
-        volatile={} if any(leaders) else {plugin.NAME: plugin for plugin in volatile},
-        skippable=_implementing(filters, Skippable),
-        repeatable=_implementing(filters, Repeatable),
-        row_filters=_implementing(filters, RowFilter),
-        capacity_filters=_implementing(filters, CapacityFilter),
-        row_scores=_implementing(scorers, RowScore),
-        row_leaders=_implementing(scorers, RowArgmaxScore),
-        reservers=tuple(plugin for plugin in filters if _implements(plugin, Reserve)),
-        arguments=enabled.arguments,
-        custom=customs,
-        custom_filters=_implementing(filters, CustomFilter),
-        queue_order=_queue_order(custom, chosen),
-        disabled_filters=tuple(enabled.disabled_filters),
-    )
-
-
-def _implementing(plugins: Iterable[Plugin], protocol: Callable[..., _P]) -> dict[str, _P]:
-    """Return the plugins that implement a protocol, by name."""
-    return {plugin.NAME: plugin for plugin in plugins if _implements(plugin, protocol)}
-
-
 def build_all(
     name: str,
     choices: Iterable[PluginConfig],
@@ -354,71 +242,118 @@ def build_all(
     `registries` maps each kind to its built-in plugins, and `custom` to the custom ones that `choices` names. Raises
     ProfileError as `build` does.
     """
-    chosen = list(choices)
-    custom_by_kind = {kind: (custom or {}).get(kind, ()) for kind in registries}
-    names = {
-        kind: [*map(_name_of, registries[kind]), *(plugin.NAME for plugin in custom_by_kind[kind])]
-        for kind in registries
-    }
-    known = dict.fromkeys(name for of_kind in names.values() for name in of_kind)
-    for choice in chosen:
-        if choice.name not in known:
-            raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {', '.join(known)}")
-    return {
-        kind: build(name, [choice for choice in chosen if choice.name in names[kind]], registry, custom_by_kind[kind])
-        for kind, registry in registries.items()
-    }
+    all_choices = list(choices)
+    custom_by_kind = custom or {}
+
+    names_by_kind = {}
+    known_names = []
+    for kind, registry in registries.items():
+        built_in_names = [name_of_factory(factory) for factory in registry]
+        custom_names = [plugin.NAME for plugin in custom_by_kind.get(kind, ())]
+        names_by_kind[kind] = built_in_names + custom_names
+        known_names += names_by_kind[kind]
+
+    for choice in all_choices:
+        if choice.name not in known_names:
+            raise _unknown_plugin_error(choice, known_names)
+
+    profiles = {}
+    for kind, registry in registries.items():
+        choices_of_kind = [choice for choice in all_choices if choice.name in names_by_kind[kind]]
+        profiles[kind] = build(name, choices_of_kind, registry, custom_by_kind.get(kind, ()))
+    return profiles
 
 
-def _implements(plugin: object, protocol: Callable[..., _P]) -> TypeIs[_P]:
-    """Like isinstance, but once per class. isinstance with a Protocol is slow, and would dominate `build`."""
-    key = type(plugin), protocol
-    if key not in _IMPLEMENTS:
-        cls = cast("type", protocol)
-        has_members = all(hasattr(plugin, name) for name in _members_of(cls))  # isinstance is slowest when it fails
-        inherits = cls in type(plugin).__mro__
-        _IMPLEMENTS[key] = inherits or (has_members and isinstance(plugin, cls))
-    return _IMPLEMENTS[key]
+def build(
+    name: str, choices: Iterable[PluginConfig], registry: Sequence[Factory], custom: Sequence[Custom] = ()
+) -> Profile:
+    """Build a profile from every plugin in `registry` that `choices` does not disable, followed by `custom`.
+
+    Raises ProfileError for an unknown plugin or argument, a value that the plugin does not accept, or a weight for a
+    plugin that does not score. Checks that need no registry run when the config file is read.
+    """
+    factories = {name_of_factory(factory): factory for factory in registry}
+    if len(factories) != len(registry):
+        raise ProfileError("the registry lists one plugin twice")
+
+    custom_by_name = {plugin.NAME: plugin for plugin in custom}
+    choice_by_name = {}
+    for choice in choices:
+        if choice.name not in factories and choice.name not in custom_by_name:
+            raise _unknown_plugin_error(choice, factories)
+        choice_by_name[choice.name] = choice
+
+    enabled = EnabledPlugins()
+    for plugin_name, factory in factories.items():
+        default_choice = PluginConfig(plugin_name)
+        enabled.add_built_in(factory, choice_by_name.get(plugin_name, default_choice))
+    for plugin in custom:
+        enabled.add_custom(plugin, choice_by_name[plugin.NAME])
+
+    return _index_plugins(name, enabled, custom_by_name, _find_queue_order(custom, choice_by_name))
 
 
-def _check_reasons(plugin: CustomFilter, path: str, earlier: Sequence[Filter]) -> None:
-    """Raise ProfileError if a custom filter reuses a reason of an earlier filter, or has too many reasons."""
-    for existing in earlier:
-        if shared := set(plugin.REASONS) & set(existing.REASONS):
-            raise ProfileError(f"{path}: the reason {min(shared)} already belongs to {existing.NAME}; rename it")
-    if sum(len(existing.REASONS) for existing in (*earlier, plugin)) > _MAX_REASONS:
-        raise ProfileError(f"{path}: the filters of this profile have more than {_MAX_REASONS} reasons")
+def _unknown_plugin_error(choice: PluginConfig, known_names: Iterable[str]) -> ProfileError:
+    distinct_names = dict.fromkeys(known_names)
+    return ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {', '.join(distinct_names)}")
 
 
-def _queue_order(custom: Sequence[Custom], chosen: Mapping[str, PluginConfig]) -> QueueOrder | None:
-    orders = {plugin.NAME: plugin for plugin in custom if _implements(plugin, QueueOrder)}
-    if len(orders) > 1:
-        first, second, *_ = orders
-        raise ProfileError(f"{chosen[second].path}: {first} already orders the queue; keep only one of the two")
-    return next(iter(orders.values()), None)
+def _find_queue_order(custom: Sequence[Custom], choice_by_name: Mapping[str, PluginConfig]) -> QueueOrder | None:
+    """Return the custom plugin that orders the queue, or None. Raises ProfileError if there are several."""
+    queue_orders = {plugin.NAME: plugin for plugin in custom if implements(plugin, QueueOrder)}
+    if not queue_orders:
+        return None
+    first_name, *other_names = queue_orders
+    if other_names:
+        path = choice_by_name[other_names[0]].path
+        raise ProfileError(f"{path}: {first_name} already orders the queue; keep only one of the two")
+    return queue_orders[first_name]
 
 
-def _name_of(factory: Factory) -> str:
-    name: str = factory.NAME  # type: ignore[attr-defined]  # Callable cannot declare class attributes
-    return name
+def _index_plugins(
+    name: str, enabled: EnabledPlugins, custom: Mapping[str, Custom], queue_order: QueueOrder | None
+) -> Profile:
+    """Index the plugins by the optional protocols that they implement, so that no cycle has to ask again."""
+    filters = enabled.filters
+    scores = [plugin for plugin, _weight in enabled.scores]
+    leaders = tuple(plugin if implements(plugin, ArgmaxScore) else None for plugin in scores)
+    incremental = tuple(plugin if implements(plugin, IncrementalScore) else None for plugin in scores)
+    fixed_filters = implementers_by_name(filters, Fixed)
+    return Profile(
+        name=name,
+        filters=tuple(filters),
+        scores=tuple(enabled.scores),
+        leaders=leaders,
+        incremental=incremental,
+        fixed=frozenset(plugin.NAME for plugin in fixed_filters.values() if plugin.FIXED),
+        volatile=_find_volatile_plugins(filters, scores, custom),
+        skippable=implementers_by_name(filters, Skippable),
+        repeatable=implementers_by_name(filters, Repeatable),
+        row_filters=implementers_by_name(filters, RowFilter),
+        capacity_filters=implementers_by_name(filters, CapacityFilter),
+        row_scores=implementers_by_name(scores, RowScore),
+        row_leaders=implementers_by_name(scores, RowArgmaxScore),
+        reservers=tuple(plugin for plugin in filters if implements(plugin, Reserve)),
+        arguments=enabled.arguments,
+        custom=custom,
+        custom_filters=implementers_by_name(filters, CustomFilter),
+        queue_order=queue_order,
+        disabled_filters=tuple(enabled.disabled_filters),
+    )
 
 
-def _arguments(factory: Factory, choice: PluginConfig) -> dict[str, object]:
-    """Return the arguments for a built-in plugin: its defaults, overridden by `choice`. Raises ProfileError."""
-    accepted: Mapping[str, Sequence[object]] = factory.ARGUMENTS  # type: ignore[attr-defined]  # see _name_of
-    given = {argument: values[0] for argument, values in accepted.items() if values}  # the first is the default
-    for argument, value in choice.arguments.items():
-        path = choice.path_of(argument)
-        if argument not in accepted:
-            known = ", ".join(accepted) or "none"
-            raise ProfileError(f"{path}: unknown argument of {choice.name}; known arguments: {known}")
-        # An argument without listed values accepts any value here, and AN_OBJECT in the list accepts any mapping.
-        listed_as = AN_OBJECT if isinstance(value, dict) else value
-        if accepted[argument] and listed_as not in accepted[argument]:
-            raise ProfileError(f"{path}: must be one of {', '.join(map(str, accepted[argument]))}, not {value!r}")
-        given[argument] = value
-    return given
+def _find_volatile_plugins(
+    filters: Sequence[Filter], scores: Sequence[Score], custom: Mapping[str, Custom]
+) -> dict[str, Plugin]:
+    """Return the value of `Profile.volatile`: the plugins whose result on one row depends on other rows."""
+    if any(implements(score, ArgmaxScore) for score in scores):
+        return {}
 
-
-def _weight(plugin: Score, choice: PluginConfig) -> int:
-    return plugin.DEFAULT_WEIGHT if choice.weight is None else choice.weight
+    volatile: dict[str, Plugin] = {}
+    for plugin in filters:
+        if not plugin.ROW_LOCAL and plugin.NAME not in custom:
+            volatile[plugin.NAME] = plugin
+    for score in scores:
+        if not implements(score, IncrementalScore):
+            volatile[score.NAME] = score
+    return volatile

@@ -6,6 +6,7 @@ Node may get a taint between a Pod's reservation and its bind.
 
 from collections.abc import Container
 
+from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import Ineligible, IneligibleReason
 from berth_server.framework.kind import Kind
@@ -33,7 +34,9 @@ Misfit = Ineligible | CandidateGone | Rejected
 def unjudged(kind: Kind, item: Item, view: View, profile: Profile) -> Ineligible | None:
     """Return NOT_JUDGED if the item has a constraint that Berth cannot evaluate, so that it must not be placed."""
     blockers = kind.eligibility.blockers(item, view, profile)
-    return Ineligible(IneligibleReason.NOT_JUDGED, detail=f"not evaluated: {', '.join(blockers)}") if blockers else None
+    if not blockers:
+        return None
+    return Ineligible(IneligibleReason.NOT_JUDGED, detail=f"not evaluated: {', '.join(blockers)}")
 
 
 def recheck(kind: Kind, cycle: Cycle, candidate_uid: str, waived: Container[int] = ()) -> Misfit | None:
@@ -41,7 +44,10 @@ def recheck(kind: Kind, cycle: Cycle, candidate_uid: str, waived: Container[int]
 
     Rejections with a code in `waived` are ignored.
     """
-    return unjudged(kind, cycle.item, cycle.view, cycle.profile) or refilter(cycle, candidate_uid, waived)
+    not_judged = unjudged(kind, cycle.item, cycle.view, cycle.profile)
+    if not_judged is not None:
+        return not_judged
+    return refilter(cycle, candidate_uid, waived)
 
 
 def refilter(cycle: Cycle, candidate_uid: str, waived: Container[int] = ()) -> CandidateGone | Rejected | None:
@@ -53,4 +59,4 @@ def refilter(cycle: Cycle, candidate_uid: str, waived: Container[int] = ()) -> C
     if row is None:
         return CandidateGone()
     code = cycle.filter_one(row, waived)
-    return Rejected(row, code) if code else None
+    return None if code == FEASIBLE else Rejected(row, code)

@@ -11,7 +11,7 @@ from typing import ClassVar, Final
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Nearest
+from berth_server.framework.contracts import FEASIBLE, Codes, Nearest
 from berth_server.framework.fast_paths import Alike
 from berth_server.framework.profile import Profile
 from berth_server.objects.changes import ChangeKind
@@ -25,7 +25,15 @@ from berth_server.state.view import Rows, View
 REASON: Final = "ReservedForWaiting"
 REMEDY: Final = "the capacity that is reserved for an item that has waited longer"
 """What the item would need in order to fit, as a phrase for hints."""
-_FREED: Final = (ChangeKind.CAPACITY_RELEASED, ChangeKind.CANDIDATE_CAPACITY)
+_RESERVED_FOR_WAITING: Final = 1
+"""The code of this filter's only reason."""
+_EVENTS_THAT_ADD_CAPACITY: Final = frozenset(
+    {
+        ADDED,
+        QueueingHint(ChangeKind.CAPACITY_RELEASED, Scope.POOL),
+        QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL),
+    }
+)
 
 
 class _Kept(Frozen):
@@ -33,7 +41,7 @@ class _Kept(Frozen):
 
     item: Item
     standings: tuple[Standing, ...]
-    asked: Sequence[tuple[int, int, Int64s]]
+    requests: Sequence[tuple[int, int, Int64s]]
     """For each requested resource: its index in the pool's arrays, the request, and the amount kept on each row."""
 
 
@@ -44,9 +52,7 @@ class StandingReservations(Alike):
     ROW_LOCAL: ClassVar[bool] = True
     REASONS: ClassVar[tuple[str, ...]] = (REASON,)
     RESOLVABLE: ClassVar[tuple[str, ...]] = (REASON,)
-    HINTS: ClassVar[QueueingHints] = {
-        REASON: frozenset({ADDED, *(QueueingHint(change, Scope.POOL) for change in _FREED)})
-    }
+    HINTS: ClassVar[QueueingHints] = {REASON: _EVENTS_THAT_ADD_CAPACITY}
 
     @override
     def prepare(self, item: Item, view: View) -> _Kept | None:
@@ -54,10 +60,12 @@ class StandingReservations(Alike):
         if not view.standings:
             return None
         kept = view.kept()  # [resources, rows]
-        index_of = view.columns.resources
-        requests = [(index_of[name], amount) for name, amount in item.requests if name in index_of]
-        asked = [(index, amount, kept[index]) for index, amount in requests]
-        return _Kept(item, view.standings, asked)
+        requests = []
+        for resource, amount in item.requests:
+            index = view.columns.resources.get(resource)
+            if index is not None:
+                requests.append((index, amount, kept[index]))
+        return _Kept(item, view.standings, requests)
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -76,48 +84,63 @@ class StandingReservations(Alike):
         """
         if not view.pool.is_contested:
             return None
-        owner_uid = view.is_owner and item.uid  # False for other items, so each owner is in a class of its own
+        # A reservation does not block its own owner, so each owner must be in a class of its own.
+        owner_uid = item.uid if view.is_owner else False
         return item.priority, item.max_run_time, item.passes_kept_capacity, owner_uid
 
     @override
     def filter(self, prepared: _Kept, view: View, rows: Rows | slice) -> Codes:
         row_count = len(view.columns.availability[rows])  # any column would do
         is_short = np.zeros(row_count, np.bool_)
-        for index, amount, kept in prepared.asked:
+        for index, amount, kept in prepared.requests:
             free = view.columns.capacity[index, rows] - view.used[index, rows]
             if view.nominated is not None:  # the capacity that is held for nominated items
                 free = np.maximum(free, 0) - view.nominated[index, rows]
-            is_short |= (kept[rows] > 0) & (np.maximum(free, 0) - kept[rows] < amount)
+            kept_on_rows = kept[rows]
+            left_for_item = np.maximum(free, 0) - kept_on_rows
+            is_short |= (kept_on_rows > 0) & (left_for_item < amount)
         return is_short.astype(np.uint8)
 
     def filter_row(self, prepared: _Kept, view: View, row: int) -> int:
         """Implement `RowFilter`. Without it, one reservation would keep the class cache from updating single rows."""
-        for index, amount, kept in prepared.asked:
-            if kept.item(row) > 0:
+        for index, amount, kept in prepared.requests:
+            kept_on_row = kept.item(row)
+            if kept_on_row > 0:
                 free = view.columns.capacity.item(index, row) - view.used.item(index, row)
                 nominated = 0 if view.nominated is None else view.nominated.item(index, row)
-                if max(free - nominated, 0) - kept.item(row) < amount:
-                    return 1  # the code of this filter's only reason
-        return 0
+                left_for_item = max(free - nominated, 0) - kept_on_row
+                if left_for_item < amount:
+                    return _RESERVED_FOR_WAITING
+        return FEASIBLE
 
     @override
     def detail(self, prepared: _Kept, view: View, row: int, code: int) -> str:
         """Name the owner, unless it is in another namespace, and the run time with which an item may go first."""
-        on_row = [standing for standing in prepared.standings if view.columns.uids[row] in standing.kept]
-        first = min(on_row, key=lambda standing: standing.order)
-        window = int(min(standing.window for standing in on_row))  # the longest run time that may backfill
-        owner = first.title_for(prepared.item.namespace)
-        backfill = f"; a maximum run time of {window}s or less may use it" if window else ""
-        return f"reserved for {owner}, which has waited long{backfill}"
+        candidate_uid = view.columns.uids[row]
+        standings_on_row = [standing for standing in prepared.standings if candidate_uid in standing.kept]
+        first_in_line = min(standings_on_row, key=lambda standing: standing.order)
+        owner = first_in_line.title_for(prepared.item.namespace)
+        message = f"reserved for {owner}, which has waited long"
+
+        backfill_seconds = int(min(standing.window for standing in standings_on_row))
+        if backfill_seconds:
+            message += f"; a maximum run time of {backfill_seconds}s or less may use it"
+        return message
 
     @override
     def nearest(self, prepared: _Kept, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return the first of the rows. They are not ranked."""
-        return Nearest(int(rows[0]), self.detail(prepared, view, int(rows[0]), code))
+        first_row = int(rows[0])
+        return Nearest(first_row, self.detail(prepared, view, first_row, code))
 
 
 def unkept(profile: Profile, view: View) -> Int64s:
     """Return the free capacity that no standing reservation keeps from the view's item. It can be negative."""
-    # A profile that has turned this filter off lacks its reason.
-    is_blocked = view.standings and any(reason == REASON for _, reason in profile.reasons)
-    return view.free() - view.kept() if is_blocked else view.free()
+    if view.standings and _is_filter_enabled(profile):
+        return view.free() - view.kept()
+    return view.free()
+
+
+def _is_filter_enabled(profile: Profile) -> bool:
+    """Whether the profile has this filter. Each kind gives the filter another name, so look for its reason."""
+    return any(reason == REASON for _plugin, reason in profile.reasons)

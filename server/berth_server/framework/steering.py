@@ -17,8 +17,10 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import Cycle, Ranked
 from berth_server.framework.cycle_state import assemble, prepare_some
+from berth_server.state.holds import Standing
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 from berth_server.state.wanted import Wanted
@@ -27,6 +29,8 @@ DELAYS: Final = 1
 """The cost of taking capacity that an owner waits for, while other items still use a part of it."""
 DISPLACES: Final = 2
 """The cost of taking a place in which a member of a waiting gang would fit right now."""
+_RULED_OUT: Final = -1
+"""The total of a row that must not be chosen. No real total is negative."""
 
 
 class Steering:
@@ -48,30 +52,48 @@ class Steering:
 
         With `by_requests`, leave out `conflicts`. That is quicker, and can only make a cost lower.
         """
-        view = self._cycle.view
-        wanted = self._wanted
-        rows = wanted.rows  # the arrays below are [resources, wanted rows]
-        asked = np.zeros((len(view.columns.resources), 1), np.int64)
-        for name, amount in self._cycle.item.requests:
-            if name in view.columns.resources:
-                asked[view.columns.resources[name]] = amount
-        free = np.maximum(view.columns.capacity.take(rows, axis=1) - view.used.take(rows, axis=1), 0)
-        if view.nominated is not None:  # the capacity that is held for nominated items
-            free = np.maximum(free - view.nominated.take(rows, axis=1), 0)
-
-        # 1. The item is in the way if it leaves too little of a resource that both need, or has another conflict.
-        needed = np.maximum(wanted.kept, wanted.gathered)
-        is_in_the_way = ((needed > 0) & (asked > 0) & (free - asked < needed)).any(axis=0)
+        free = self._free_capacity()
+        is_in_the_way = self._takes_needed_capacity(free)
         if not by_requests:
             is_in_the_way |= self.conflicts()
 
-        # 2. A place is intact if the gathered members still fit there. A place that one Pod has already spoilt is
-        #    cheaper, so that the next Pod does not spoil a second one.
-        is_intact = wanted.gathered.any(axis=0) & (free >= wanted.gathered).all(axis=0)
+        # A place that one Pod has already spoilt is cheaper, so that the next Pod does not spoil a second one.
+        cost_if_in_the_way = np.where(self._members_still_fit(free), DISPLACES, DELAYS)
 
-        costs = np.zeros(len(view.columns), np.int64)
-        costs[rows] = np.where(is_intact, DISPLACES, DELAYS) * is_in_the_way
+        costs = np.zeros(len(self._cycle.view.columns), np.int64)
+        costs[self._wanted.rows] = np.where(is_in_the_way, cost_if_in_the_way, 0)
         return costs
+
+    def _free_capacity(self) -> Int64s:
+        """Return the capacity that is neither used nor held for nominated items, as [resources, wanted rows]."""
+        view = self._cycle.view
+        rows = self._wanted.rows
+        capacity = view.columns.capacity.take(rows, axis=1)
+        used = view.used.take(rows, axis=1)
+        free: Int64s = np.maximum(capacity - used, 0)
+        if view.nominated is not None:
+            free = np.maximum(free - view.nominated.take(rows, axis=1), 0)
+        return free
+
+    def _takes_needed_capacity(self, free: Int64s) -> NDArray[np.bool_]:
+        """Return for each wanted row whether the item would leave too little of a resource that a gang needs there."""
+        index_of_resource = self._cycle.view.columns.resources
+        requested = np.zeros((len(index_of_resource), 1), np.int64)
+        for resource, amount in self._cycle.item.requests:
+            if resource in index_of_resource:
+                requested[index_of_resource[resource]] = amount
+
+        needed = np.maximum(self._wanted.kept, self._wanted.gathered)
+        is_contested = (needed > 0) & (requested > 0)
+        leaves_too_little = free - requested < needed
+        return np.asarray((is_contested & leaves_too_little).any(axis=0))
+
+    def _members_still_fit(self, free: Int64s) -> NDArray[np.bool_]:
+        """Return for each wanted row whether members were found to fit there, and still do."""
+        gathered = self._wanted.gathered
+        has_members = gathered.any(axis=0)
+        has_capacity_for_them = (free >= gathered).all(axis=0)
+        return np.asarray(has_members & has_capacity_for_them)
 
     def conflicts(self) -> NDArray[np.bool_]:
         """Return for each wanted row whether the item would conflict with a member there, other than by capacity.
@@ -80,29 +102,42 @@ class Steering:
         apart.
         """
         if self._conflicts is None:
-            cycle = self._cycle
-            wanted = self._wanted
-            self._conflicts = np.zeros(len(wanted.rows), np.bool_)
-            # A conflict needs a term, such as a host port, on either side, or a filter that looks beyond one row.
-            if wanted.has_terms or cycle.item.terms or not cycle.cycle_state.row_local:
-                # Ask the filters what they would say if the reservations did block. `hold_readers` names the filters
-                # that can see such a conflict, and one whose prepared value is None does not apply to the item.
-                blocked_cycle = Cycle(cycle.profile, cycle.item, cycle.view.blocked_by(wanted.standings))
-                prepared = prepare_some(cycle.profile, cycle.item, blocked_cycle.view, cycle.profile.hold_readers)
-                if any(value is not None for value in prepared.values()):
-                    blocked_cycle.cycle_state = assemble(cycle.profile, prepared)
-                    self._conflicts = blocked_cycle.filter(wanted.rows) != 0
+            self._conflicts = np.zeros(len(self._wanted.rows), np.bool_)
+            blocked_cycle = self._cycle_as_if_blocked()
+            if blocked_cycle is not None:
+                self._conflicts = blocked_cycle.filter(self._wanted.rows) != FEASIBLE
         return self._conflicts
+
+    def _cycle_as_if_blocked(self) -> Cycle | None:
+        """Return a cycle in which the gangs' reservations do block the item, or None if no conflict is possible.
+
+        The cycle runs only the filters that can see a conflict other than by capacity.
+        """
+        cycle = self._cycle
+        # A conflict needs a term, such as a host port, on either side, or a filter that looks beyond one row.
+        may_conflict = self._wanted.has_terms or cycle.item.terms or not cycle.cycle_state.row_local
+        if not may_conflict:
+            return None
+
+        blocked_view = cycle.view.blocked_by(self._wanted.standings)
+        prepared = prepare_some(cycle.profile, cycle.item, blocked_view, cycle.profile.hold_readers)
+        if all(value is None for value in prepared.values()):
+            return None  # none of those filters applies to the item
+
+        blocked_cycle = Cycle(cycle.profile, cycle.item, blocked_view)
+        blocked_cycle.cycle_state = assemble(cycle.profile, prepared)
+        return blocked_cycle
 
     def detail(self, row: int) -> str:
         """Say who wants a row that has a cost. An owner in another namespace is not named."""
-        uid = self._cycle.view.columns.uids[row]
-        first = next(
-            standing
-            for standing in self._wanted.standings
-            if any(candidate == uid for _, candidate in standing.assignments)
-        )
-        return f"{first.title_for(self._cycle.item.namespace)} waits for this capacity"
+        candidate_uid = self._cycle.view.columns.uids[row]
+        standings_on_row = (standing for standing in self._wanted.standings if _plans_to_use(standing, candidate_uid))
+        owner = next(standings_on_row).title_for(self._cycle.item.namespace)
+        return f"{owner} waits for this capacity"
+
+
+def _plans_to_use(standing: Standing, candidate_uid: str) -> bool:
+    return any(uid == candidate_uid for _member, uid in standing.assignments)
 
 
 def steering_of(cycle: Cycle) -> Steering | None:
@@ -115,7 +150,9 @@ def ranking(cycle: Cycle, rows: Rows) -> Ranked:
     """Score the feasible `rows`, and put those with a cost last. Raises PluginError."""
     ranked = cycle.score(rows)
     steering = steering_of(cycle)
-    return ranked if steering is None else replace(ranked, costs=steering.costs()[rows])
+    if steering is None:
+        return ranked
+    return replace(ranked, costs=steering.costs()[rows])
 
 
 def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
@@ -126,16 +163,20 @@ def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
     steering = steering_of(cycle)
     if steering is None or not steering.concerns(best):
         return best
-    # The conflicts take a second PreFilter, and matter only if the choice by requests falls on a wanted row.
-    row = _cheapest(steering.costs(by_requests=True), best, totals)
-    return _cheapest(steering.costs(), best, totals) if steering.concerns(row) else row
+
+    # Try without the conflicts first. They take a second PreFilter, and matter only if the choice is a wanted row.
+    row = _best_row_of_lowest_cost(steering.costs(by_requests=True), best, totals)
+    if not steering.concerns(row):
+        return row
+    return _best_row_of_lowest_cost(steering.costs(), best, totals)
 
 
-def _cheapest(costs: Int64s, best: int, totals: Int64s) -> int:
+def _best_row_of_lowest_cost(costs: Int64s, best: int, totals: Int64s) -> int:
     """Return the top-scoring feasible row of the lowest cost. That is `best` if no feasible row is cheaper."""
-    for cost in range(costs.item(best)):  # each cost below that of `best`, the lowest first
-        allowed = np.where(costs == cost, totals, -1)  # a negative total rules a row out
-        row = int(allowed.argmax())
-        if allowed.item(row) >= 0:
+    lower_costs = range(costs.item(best))
+    for cost in lower_costs:
+        totals_at_cost = np.where(costs == cost, totals, _RULED_OUT)
+        row = int(totals_at_cost.argmax())
+        if totals_at_cost.item(row) > _RULED_OUT:
             return row
     return best

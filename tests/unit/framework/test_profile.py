@@ -5,7 +5,8 @@ from typing import Any
 import pytest
 
 from berth_server.config.file import PluginConfig
-from berth_server.framework.profile import ProfileError, build
+from berth_server.framework.enabled_plugins import ProfileError
+from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.kinds.run.plugins.least_loaded import LeastLoaded
 

@@ -58,19 +58,21 @@ class FilterAdapter(Adapter):
 
     def __init__(self, name: str, plugin: Any, reads: plugins.Reads, arguments: dict[str, object]) -> None:
         super().__init__(name, plugin, reads, arguments)
-        self.REASONS = reasons = tuple(plugin.reasons)
-        self.HINTS = dict.fromkeys(reasons, _hints(reads))  # the queueing hints are the same for every reason
+        reasons = tuple(plugin.reasons)
+        self.REASONS = reasons
+        self.HINTS = dict.fromkeys(reasons, _queueing_hints(reads))  # the queueing hints are the same for every reason
         # An eviction changes only a candidate's usage, so it can help only if the plugin reads that.
         self.RESOLVABLE = reasons if reads.candidate_used else ()
         # Gangs and preemption assume that a row-local filter depends on usage only as a capacity limit does. A custom
         # plugin may do anything with the usage, so the members of a gang are then tried one by one.
         self.ROW_LOCAL = not reads.candidate_used
-        # The cache of the plugin's answers. For a filter, usage includes what is held for nominated items.
-        self._codes = (
-            ArrayAnswers(self._caller, reads, self._ask_array_filter, counts_nominees=True)
-            if isinstance(plugin, plugins.ArrayFilter)
-            else SimpleAnswers(self._caller, reads, self._ask_filter, counts_nominees=True)
-        )
+
+        # The engine calls the cache directly, and the cache calls the plugin when it lacks an answer.
+        self._codes: Answers
+        if isinstance(plugin, plugins.ArrayFilter):
+            self._codes = ArrayAnswers(self._caller, reads, self._ask_array_filter, counts_nominees=True)
+        else:
+            self._codes = SimpleAnswers(self._caller, reads, self._ask_filter, counts_nominees=True)
         self.filter = self._codes.of_rows
         self.filter_row = self._codes.of_row
         self.filter_tentatively = self._codes.tentative  # for rows that other filters reject; it ignores failures
@@ -79,15 +81,19 @@ class FilterAdapter(Adapter):
         """Show the declared labels of the candidate. Annotations may be private, so they are left out."""
         del prepared, code
         labels = view.pool.candidates()[row].labels or {}
-        return ", ".join(
-            f"label {key} is {shown(labels[key])}" if key in labels else f"no label {key}"
-            for key in self.reads.candidate_labels
-        )
+        phrases = []
+        for key in self.reads.candidate_labels:
+            if key in labels:
+                phrases.append(f"label {key} is {shown(labels[key])}")
+            else:
+                phrases.append(f"no label {key}")
+        return ", ".join(phrases)
 
     def nearest(self, prepared: Values, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return the first of the rows, or None if the plugin declares no label that could explain the rejection."""
-        note = self.detail(prepared, view, int(rows[0]), code)
-        return Nearest(int(rows[0]), note) if note else None
+        first_row = int(rows[0])
+        note = self.detail(prepared, view, first_row, code)
+        return Nearest(first_row, note) if note else None
 
     def _ask_filter(self, item: plugins.Item, candidate: plugins.Candidate) -> int:
         return code_of(self.REASONS, self._plugin.filter(item, candidate))
@@ -107,11 +113,11 @@ class ScoreAdapter(Adapter):
 
     def __init__(self, name: str, plugin: Any, reads: plugins.Reads, arguments: dict[str, object]) -> None:
         super().__init__(name, plugin, reads, arguments)
-        self._scores: Answers = (
-            ArrayAnswers(self._caller, reads, self._ask_array_score, counts_nominees=False)
-            if isinstance(plugin, plugins.ArrayScore)
-            else SimpleAnswers(self._caller, reads, self._ask_score, counts_nominees=False)
-        )
+        self._scores: Answers
+        if isinstance(plugin, plugins.ArrayScore):
+            self._scores = ArrayAnswers(self._caller, reads, self._ask_array_score, counts_nominees=False)
+        else:
+            self._scores = SimpleAnswers(self._caller, reads, self._ask_score, counts_nominees=False)
         self.score_row = self._scores.of_row
         self.raw = self._scores.of_row  # the score for display needs no conversion
 
@@ -146,15 +152,17 @@ class SortAdapter(Adapter):
     def sort_key(self, item: Item) -> int:
         """Return the plugin's sort key for the item, or LAST if the plugin fails."""
         values = self.class_key(item)
-        key = self._sort_keys.get(values)
-        if key is None:
-            try:
-                key = self._caller.run(self._ask_sort_key, values)
-            except PluginError:
-                key = LAST
-            if len(self._sort_keys) >= _MAX_SORT_KEYS:
-                self._sort_keys.clear()
-            self._sort_keys[values] = key
+        cached_key = self._sort_keys.get(values)
+        if cached_key is not None:
+            return cached_key
+
+        try:
+            key = self._caller.run(self._ask_sort_key, values)
+        except PluginError:
+            key = LAST
+        if len(self._sort_keys) >= _MAX_SORT_KEYS:
+            self._sort_keys.clear()
+        self._sort_keys[values] = key
         return key
 
     def _ask_sort_key(self, values: Values) -> int:
@@ -163,19 +171,21 @@ class SortAdapter(Adapter):
 
 def adapted(name: str, plugin: plugins.Plugin, reads: plugins.Reads, arguments: dict[str, object]) -> Adapter:
     """Return an adapter with each role that the plugin has."""
-    roles = {
-        FilterAdapter: plugins.Filter | plugins.ArrayFilter,
-        ScoreAdapter: plugins.Score | plugins.ArrayScore,
-        SortAdapter: plugins.QueueSort,
-    }
+    bases: list[type[Adapter]] = []
+    if isinstance(plugin, plugins.Filter | plugins.ArrayFilter):
+        bases.append(FilterAdapter)
+    if isinstance(plugin, plugins.Score | plugins.ArrayScore):
+        bases.append(ScoreAdapter)
+    if isinstance(plugin, plugins.QueueSort):
+        bases.append(SortAdapter)
+
     # A plugin can have several roles, so create a class that derives from the adapter of each.
-    bases = tuple(adapter for adapter, role in roles.items() if isinstance(plugin, role))
-    cls = type(name, bases, {})
-    adapter: Adapter = cls(name, plugin, reads, arguments)
+    adapter_class = type(name, tuple(bases), {})
+    adapter: Adapter = adapter_class(name, plugin, reads, arguments)
     return adapter
 
 
-def _hints(reads: plugins.Reads) -> frozenset[QueueingHint]:
+def _queueing_hints(reads: plugins.Reads) -> frozenset[QueueingHint]:
     """Return the events after which a value in `reads` may differ. A change of the item itself always requeues it."""
     hints = {ADDED}  # a new candidate can always help
     if reads.candidate_labels or reads.candidate_annotations:

@@ -12,10 +12,10 @@ from typing import Any, Final, TypeVar
 
 import numpy as np
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, CustomPluginError, PluginObserver
+from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, Codes, CustomPluginError, PluginObserver
 
 T = TypeVar("T")
-_MAX_PROBLEM: Final = 200
+_MAX_PROBLEM_LENGTH: Final = 200
 """The longest description of a failure, in characters."""
 _MAX_SORT_KEY: Final = 2**63
 _NUMBER_KINDS: Final = "iuf"
@@ -42,13 +42,13 @@ class PluginCaller:
             raise
         except BaseException as error:  # a plugin's sys.exit() must not stop the server
             if counts_errors:
-                self.observer.failed(_from_the_plugin(error))
+                self.observer.failed(_trim_traceback(error))
             raise CustomPluginError(self.name, problem_of(error)) from error
         finally:
             self.observer.ran(perf_counter() - began)
 
 
-def _from_the_plugin(error: BaseException) -> BaseException:
+def _trim_traceback(error: BaseException) -> BaseException:
     """Drop this package's frames from the start of the traceback, so that it begins in the plugin's code."""
     trace = error.__traceback__
     while trace is not None and trace.tb_frame.f_globals.get("__package__") == __package__:
@@ -58,21 +58,27 @@ def _from_the_plugin(error: BaseException) -> BaseException:
 
 def problem_of(error: BaseException) -> str:
     """Describe an exception in one short, printable line, which may end up in a status message."""
+    text = _describe_error(error)
+    if len(text) > _MAX_PROBLEM_LENGTH:
+        text = text[: _MAX_PROBLEM_LENGTH - len("...")] + "..."
+    return "".join(char if char.isprintable() else " " for char in text)
+
+
+def _describe_error(error: BaseException) -> str:
     try:
-        text = str(error)
+        message = str(error)
     except Exception:  # noqa: BLE001 - the exception class is the plugin's
-        text = ""
-    if not isinstance(error, BadAnswerError):
-        text = f"{type(error).__name__}: {text}" if text else type(error).__name__
-    # One character more than the limit is enough to show that the text must be cut.
-    text = "".join(char if char.isprintable() else " " for char in text[: _MAX_PROBLEM + 1])
-    return text if len(text) <= _MAX_PROBLEM else f"{text[: _MAX_PROBLEM - len('...')]}..."
+        message = ""
+    if isinstance(error, BadAnswerError):
+        return message  # Berth wrote this message, and the name of the class would add nothing
+    class_name = type(error).__name__
+    return f"{class_name}: {message}" if message else class_name
 
 
 def code_of(reasons: Sequence[str], answer: object) -> int:
     """Convert the answer of a Filter to a code: 0 if the candidate is feasible, else 1 + the index of the reason."""
     if answer is None:
-        return 0
+        return FEASIBLE
     if isinstance(answer, str) and answer in reasons:
         return reasons.index(answer) + 1
     raise BadAnswerError(f"filter returned {reprlib.repr(answer)}; it must return None or one of {', '.join(reasons)}")
@@ -81,18 +87,21 @@ def code_of(reasons: Sequence[str], answer: object) -> int:
 def codes_of(reasons: Sequence[str], answer: object, count: int) -> Codes:
     """Convert the answer of an ArrayFilter, a mask of rejected candidates for each reason, to `count` codes."""
     if not isinstance(answer, Mapping):
-        raise BadAnswerError(f"filter returned {_described(answer)}; it must return a dict of arrays by reason")
+        raise BadAnswerError(f"filter returned {_describe_value(answer)}; it must return a dict of arrays by reason")
     for reason, mask in answer.items():
         if reason not in reasons:
             raise BadAnswerError(f"filter returned the reason {reprlib.repr(reason)}; it has {', '.join(reasons)}")
-        if not isinstance(mask, np.ndarray) or mask.dtype != np.bool_ or mask.shape != (count,):
-            raise BadAnswerError(f"filter returned {_described(mask)} for {reason}; it must be bool[{count}]")
+        is_valid_mask = isinstance(mask, np.ndarray) and mask.dtype == np.bool_ and mask.shape == (count,)
+        if not is_valid_mask:
+            raise BadAnswerError(f"filter returned {_describe_value(mask)} for {reason}; it must be bool[{count}]")
+
     codes = np.zeros(count, np.uint8)
     # Go backwards, so that a candidate with several reasons ends up with the first.
     for code in range(len(reasons), 0, -1):
         reason = reasons[code - 1]
         if reason in answer:
-            codes[answer[reason]] = code
+            is_rejected = answer[reason]
+            codes[is_rejected] = code
     return codes
 
 
@@ -108,7 +117,7 @@ def score_of(answer: Any) -> int:
 def scores_of(answer: object, count: int) -> Codes:
     """Convert the answer of an ArrayScore to integers."""
     if not isinstance(answer, np.ndarray) or answer.dtype.kind not in _NUMBER_KINDS or answer.shape != (count,):
-        raise BadAnswerError(f"score returned {_described(answer)}; it must return an array of {count} numbers")
+        raise BadAnswerError(f"score returned {_describe_value(answer)}; it must return an array of {count} numbers")
     values = np.asarray(answer)
     is_in_range = (values >= 0) & (values <= MAX_NODE_SCORE)  # false for NaN too
     outside = values[~is_in_range]
@@ -124,5 +133,5 @@ def sort_key_of(answer: Any) -> int:
     raise BadAnswerError(f"sort_key returned {reprlib.repr(answer)}; it must return a 64-bit integer")
 
 
-def _described(value: object) -> str:
+def _describe_value(value: object) -> str:
     return f"{value.dtype}{list(value.shape)}" if isinstance(value, np.ndarray) else reprlib.repr(value)

@@ -9,7 +9,6 @@ anything that its cached answers do not depend on. For example, with `Reads(cand
 
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from functools import lru_cache
-from itertools import count
 from typing import Any, Final, NoReturn
 
 from numpy.typing import NDArray
@@ -87,7 +86,8 @@ class _View:
         raise AttributeError(f"{self.SUBJECT} is read-only")
 
     def __repr__(self) -> str:
-        return f"{self.SUBJECT.title()}({', '.join(f'{key}={value!r}' for key, value in self.__dict__.items())})"
+        attributes = ", ".join(f"{key}={value!r}" for key, value in self.__dict__.items())
+        return f"{self.SUBJECT.title()}({attributes})"
 
 
 class _ItemView(_View):
@@ -114,10 +114,15 @@ class _CandidatesView(_CandidateView):
         return self._size
 
 
+def _declared_item_fields(reads: Reads) -> list[str]:
+    """Return the optional fields of an item that the plugin reads, such as `name` for `Reads(item_name=True)`."""
+    return [name for name in _ITEM_FIELDS if getattr(reads, f"item_{name}")]
+
+
 def item_values(reads: Reads) -> Callable[[Item], Values]:
     """Return a function that extracts the declared values of an item."""
     # The declared fields, by their names in Berth's own Item, where `created` is called `arrival`.
-    fields = ["arrival" if name == "created" else name for name in _ITEM_FIELDS if getattr(reads, f"item_{name}")]
+    fields = ["arrival" if name == "created" else name for name in _declared_item_fields(reads)]
     labels = reads.item_labels
     annotations = reads.item_annotations
     requests = reads.item_requests
@@ -140,63 +145,73 @@ def item_values(reads: Reads) -> Callable[[Item], Values]:
 
 def candidate_values(reads: Reads, candidate: Candidate) -> Values:
     """Return the declared name, labels and annotations of a candidate."""
-    return (
-        *((candidate.name,) if reads.candidate_name else ()),
-        *map((candidate.labels or _NONE).get, reads.candidate_labels),
-        *map((candidate.annotations or _NONE).get, reads.candidate_annotations),
-    )
+    name = (candidate.name,) if reads.candidate_name else ()
+    labels = candidate.labels or _NONE
+    annotations = candidate.annotations or _NONE
+    label_values = map(labels.get, reads.candidate_labels)
+    annotation_values = map(annotations.get, reads.candidate_annotations)
+    return *name, *label_values, *annotation_values
 
 
 class _Layout:
-    """Where each attribute of a view is in the declared values: first the `fields`, then the keys of each mapping."""
+    """Where each attribute of a view is in the declared values: first the `fields`, then the keys of each mapping.
+
+    For example, an item with the declared labels `team` and `app` has the values (kind, team, app).
+    """
 
     def __init__(self, reads: Reads, subject: str, fields: Sequence[str], mappings: Sequence[str]) -> None:
         self._fields = list(enumerate(fields))
-        self._mappings = []
+        self._mappings: list[tuple[str, str, dict[str, int]]] = []
         """For each mapping with declared keys: its name, its argument of `Reads`, and the position of each key."""
-        self._empty: dict[str, Any] = {}
+        self._empty_mappings: dict[str, Any] = {}
         """The mappings without declared keys, by name. They are the same in every view."""
-        positions = count(len(fields))
+
+        next_position = len(fields)
         for name in mappings:
-            field = f"{subject}_{name}"
-            if keys := getattr(reads, field):
-                self._mappings.append((name, field, {key: next(positions) for key in keys}))
-            else:
-                self._empty[name] = _DeclaredMapping(field, {}, ())
+            reads_argument = f"{subject}_{name}"  # such as `item_labels`
+            keys = getattr(reads, reads_argument)
+            if not keys:
+                self._empty_mappings[name] = _DeclaredMapping(reads_argument, {}, ())
+                continue
+            positions = {key: position for position, key in enumerate(keys, start=next_position)}
+            self._mappings.append((name, reads_argument, positions))
+            next_position += len(keys)
 
     def attributes(self, values: Sequence[Any]) -> dict[str, Any]:
         """Return the attributes of a view that shows these values."""
-        filled = self._empty.copy()
+        attributes = self._empty_mappings.copy()
         for position, name in self._fields:
-            filled[name] = values[position]
-        for name, field, positions in self._mappings:
-            filled[name] = _DeclaredMapping(field, positions, values)
-        return filled
+            attributes[name] = values[position]
+        for name, reads_argument, positions in self._mappings:
+            attributes[name] = _DeclaredMapping(reads_argument, positions, values)
+        return attributes
 
 
 class Views:
     """Builds the views for one plugin."""
 
     def __init__(self, reads: Reads) -> None:
-        fields = ["kind", *(name for name in _ITEM_FIELDS if getattr(reads, f"item_{name}"))]
-        self._item = _Layout(reads, "item", fields, ("labels", "annotations", "requests"))
-        named = ["name"] if reads.candidate_name else []
-        self._candidate = _Layout(reads, "candidate", named, ("labels", "annotations", "capacity", "used"))
+        item_fields = ["kind", *_declared_item_fields(reads)]
+        self._item_layout = _Layout(reads, "item", item_fields, ("labels", "annotations", "requests"))
+        candidate_fields = ["name"] if reads.candidate_name else []
+        self._candidate_layout = _Layout(
+            reads, "candidate", candidate_fields, ("labels", "annotations", "capacity", "used")
+        )
         self.item = lru_cache(maxsize=16)(self._item_view)
         """Returns the `berth.plugins.Item` for a result of `item_values`."""
 
     def candidate(self, values: Values) -> Any:
         """Return a `berth.plugins.Candidate`. `values` are the `candidate_values`, then capacities, then usages."""
-        return _CandidateView(self._candidate.attributes(values))
+        return _CandidateView(self._candidate_layout.attributes(values))
 
     def candidates(self, columns: Sequence[NDArray[Any]], size: int) -> Any:
         """Return a `berth.plugins.Candidates`. `columns` has an array for each value that `candidate` takes."""
         for column in columns:
             column.setflags(write=False)
-        return _CandidatesView(self._candidate.attributes(columns), size)
+        return _CandidatesView(self._candidate_layout.attributes(columns), size)
 
     def _item_view(self, values: Values) -> Any:
-        attributes = self._item.attributes(values)
+        attributes = self._item_layout.attributes(values)
         if "created" in attributes:
             attributes["created"] = instant(attributes["created"])  # from microseconds to a datetime
         return _ItemView(attributes)

@@ -10,8 +10,9 @@ import numpy as np
 import pytest
 
 from berth_server.config.file import PluginConfig
+from berth_server.framework.enabled_plugins import ProfileError
 from berth_server.framework.engine import Engine
-from berth_server.framework.profile import ProfileError, build
+from berth_server.framework.profile import build
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.counting import room
 from berth_server.groups.algorithm.shapes import IncomparableError, Shapes

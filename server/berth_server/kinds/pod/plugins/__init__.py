@@ -31,7 +31,7 @@ What they share:
 - `culprits`: names the label, port or term behind a rejection.
 """
 
-from berth_server.framework.profile import Factory
+from berth_server.framework.enabled_plugins import Factory
 from berth_server.kinds.pod.plugins.dynamic_resources import DynamicResources
 from berth_server.kinds.pod.plugins.image_locality import ImageLocality
 from berth_server.kinds.pod.plugins.inter_pod_affinity import InterPodAffinity

@@ -16,7 +16,7 @@ The scores:
   without sorting when other scores count too.
 """
 
-from berth_server.framework.profile import Factory
+from berth_server.framework.enabled_plugins import Factory
 from berth_server.kinds.run.plugins.existing_run_anti_affinity import ExistingRunAntiAffinity
 from berth_server.kinds.run.plugins.least_loaded import LeastLoaded
 from berth_server.kinds.run.plugins.preferred_run_affinity import PreferredRunAffinity
