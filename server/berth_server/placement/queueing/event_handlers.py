@@ -71,61 +71,76 @@ class EventHandlers:
 
     def updated(self, change: Update) -> None:
         """Apply an update of the state to the reservations and the queue."""
-        before = change.before
-        after = change.after
-        changed = after or before
-        # Read this first, because `item_seen` and `item_gone` can end the reservation.
-        reserved_on = None if changed is None else self._reader.state.reserved.get(changed.uid)
-        if after is not None:
-            self._reservations.item_seen(after)
-            self._groups.member_changed(before, after, reserved_on)
-            self._item_changed(before, after)
-        elif before is not None:
-            self._reservations.item_gone(before.uid)
-            self._groups.member_changed(before, None, reserved_on)
-            self._forget(before.uid)
+        if change.after is not None:
+            self._item_seen(change.before, change.after)
+        elif change.before is not None:
+            self._item_deleted(change.before)
+
         if change.group:  # the UID of a group that was added, updated or deleted
-            if self._reader.state.groups.get(change.group) is None:
-                self._reservations.drop_group(change.group, End.ITEM_GONE)
-            for item in self._groups.group_changed(change.group, by_job=change.by_job):
-                self._enqueue(item)
-        events = change.events if len(change.events) < MANY_EVENTS else _merged(change.events)
+            self._group_changed(change)
+
+        events = change.events if len(change.events) < MANY_EVENTS else _without_duplicates(change.events)
         for event in events:
-            self._happened(event)
+            self._apply_event(event)
 
-    def _item_changed(self, before: Item | None, after: Item) -> None:
-        """Queue an item that is new or may now get another verdict.
+    def _item_seen(self, before: Item | None, after: Item) -> None:
+        """Handle an item that was added or updated. An item that does not belong in the queue loses its key."""
+        # Read this first, because the next line can end the reservation.
+        reserved_on = self._reader.state.reserved.get(after.uid)
+        self._reservations.item_seen(after)
+        self._groups.member_changed(before, after, reserved_on)
 
-        Remove an item that no longer belongs in the queue.
-        """
         if not self._belongs_in_queue(after):
             self._forget(after.uid)
             self._reporter.not_queued(after)
-            return
-        # The last bind conflicted with a change that the watch had not shown. This update may be that change.
-        if before is not None and self._queue.waits_for(self._groups.key_of(after), WaitReason.STALE_VIEW):
-            self._wake(after)
-        # A new spec also clears the backoff.
-        reset = before is not None and before.spec != after.spec
-        was_queued = before is not None and self._belongs_in_queue(before)
-        # `retried_by` has the fields outside the spec whose change may give another verdict.
-        if before is None or not was_queued or reset or before.retried_by != after.retried_by:
-            self._enqueue(after, reset=reset)
-            # The labels say "run" for Pods too.
-            self._metrics.queue_activations["run_eligible" if before is None else "run_changed"].inc()
+        elif before is None:
+            self._enqueue(after)
+            self._metrics.queue_activations["run_eligible"].inc()  # the labels say "run" for Pods too
+        else:
+            self._waiting_item_changed(before, after)
 
-    def _happened(self, event: StateEvent) -> None:
+    def _waiting_item_changed(self, before: Item, after: Item) -> None:
+        """Queue an item again if its change may give it another verdict."""
+        # The last bind conflicted with a change that the watch had not shown. This update may be that change.
+        if self._queue.waits_for(self._groups.key_of(after), WaitReason.STALE_VIEW):
+            self._wake(after)
+
+        has_new_spec = before.spec != after.spec
+        was_queued = self._belongs_in_queue(before)
+        # `retried_by` has the fields outside the spec whose change may give another verdict.
+        if not was_queued or has_new_spec or before.retried_by != after.retried_by:
+            self._enqueue(after, reset_backoff=has_new_spec)
+            self._metrics.queue_activations["run_changed"].inc()
+
+    def _item_deleted(self, item: Item) -> None:
+        # Read this first, because the next line can end the reservation.
+        reserved_on = self._reader.state.reserved.get(item.uid)
+        self._reservations.item_gone(item.uid)
+        self._groups.member_changed(item, None, reserved_on)
+        self._forget(item.uid)
+
+    def _group_changed(self, change: Update) -> None:
+        is_deleted = self._reader.state.groups.get(change.group) is None
+        if is_deleted:
+            self._reservations.drop_group(change.group, End.ITEM_GONE)
+        for item in self._groups.group_changed(change.group, by_job=change.by_job):
+            self._enqueue(item)
+
+    def _apply_event(self, event: StateEvent) -> None:
         """Wake the keys whose queueing hints match a cluster event, and count them in the metrics."""
         if event.change is ChangeKind.CANDIDATE_REMOVED:
             self._reservations.candidate_gone(event.subject)
         woken = self._queue.happened(ClusterEvent(event.change, event.pool), self._reader.clock.monotonic())
         if woken:
-            words = self._reader.kinds[event.pool.kind].messages
-            # The item's kind says in which of two metrics, and under which label, each type of event is counted.
-            if event.change in words.wakeups:
-                self._metrics.pending_run_wakeups[words.wakeups[event.change]].inc(woken)
-            else:
-                self._metrics.queue_activations[words.causes[event.change]].inc(woken)
+            self._count_woken_keys(event, woken)
+
+    def _count_woken_keys(self, event: StateEvent, woken: int) -> None:
+        # The item's kind says in which of two metrics, and under which label, each type of event is counted.
+        labels = self._reader.kinds[event.pool.kind].messages
+        if event.change in labels.wakeups:
+            self._metrics.pending_run_wakeups[labels.wakeups[event.change]].inc(woken)
+        else:
+            self._metrics.queue_activations[labels.causes[event.change]].inc(woken)
 
     def _wake(self, item: Item) -> None:
         """Activate the item's key. For a group member, that is the key of its tree."""
@@ -134,12 +149,12 @@ class EventHandlers:
         else:
             self._enqueue(item)
 
-    def _enqueue(self, item: Item, *, reset: bool = False) -> None:
+    def _enqueue(self, item: Item, *, reset_backoff: bool = False) -> None:
         """Queue the item under its own key, unless it is queued with its group."""
         if self._groups.has(item):
             self._queue.remove(item.uid, self._reader.clock.monotonic())
             return
-        self._queue.add(self._reader.queue_key(item), self._reader.clock.monotonic(), reset=reset)
+        self._queue.add(self._reader.queue_key(item), self._reader.clock.monotonic(), reset=reset_backoff)
 
     def _forget(self, uid: str) -> None:
         self._queue.remove(uid, self._reader.clock.monotonic())
@@ -151,10 +166,11 @@ class EventHandlers:
         return self._reader.kind(item).eligibility.is_queued(item)
 
 
-def _merged(events: Iterable[StateEvent]) -> Iterable[StateEvent]:
-    """Deduplicate events that have the same effect on the queue. Reserving a gang can emit thousands at once."""
-    # Each removed candidate ends its own reservations, so those events differ by their subject.
-    return {
-        (event.change, event.pool, event.subject if event.change is ChangeKind.CANDIDATE_REMOVED else ""): event
-        for event in events
-    }.values()
+def _without_duplicates(events: Iterable[StateEvent]) -> Iterable[StateEvent]:
+    """Keep one of the events that have the same effect on the queue. Reserving a gang can emit thousands at once."""
+    event_by_effect = {}
+    for event in events:
+        # Each removed candidate ends its own reservations, so those events differ by their subject.
+        subject = event.subject if event.change is ChangeKind.CANDIDATE_REMOVED else ""
+        event_by_effect[event.change, event.pool, subject] = event
+    return event_by_effect.values()
