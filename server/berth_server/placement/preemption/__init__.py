@@ -6,7 +6,9 @@ docs/design/preemption.md gives the reasons.
 
 Planning, which changes nothing:
 
-- `planner`: decides who may be a victim, and runs the search.
+- `planner`: checks that the preemptor may evict, and returns a plan or why there is none.
+- `plan_search`: runs the search, and repeats it if its result is stale or too slow.
+- `victim_policy`: decides who may be a victim.
 - `search`: the package that finds the cheapest victims.
 - `contest`: predicts whether another scheduler would take the freed capacity.
 - `lost_places`: the candidates on which that has happened lately.

@@ -33,7 +33,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.rivals import Rivals, displaced, has_extender, place_rival
 from berth_server.placement.preemption.lost_places import paused_until
 from berth_server.placement.preemption.search.result import Preemption
-from berth_server.placement.preemption.search.steps import possible_rows
+from berth_server.placement.preemption.search.shapes import possible_rows
 from berth_server.state.holds import above_holds
 from berth_server.state.trial import Trial
 

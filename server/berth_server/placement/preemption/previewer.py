@@ -35,9 +35,9 @@ from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
 from berth_server.placement.preemption.summary import NO_BUDGETS, EvictionSummary
 
-_MANIFEST: Final = "item.manifest"
+_MANIFEST_FIELD: Final = "item.manifest"
 """The field of the request that errors about a single manifest name."""
-_NEW: Final = "preview:manifest"
+_MANIFEST_UID: Final = "preview:manifest"
 """The UID of a preemptor that exists only as a manifest."""
 
 
@@ -47,123 +47,163 @@ class Previewer:
     def __init__(self, planner: PreemptionPlanner, read: ReadOptions, *, is_off: bool) -> None:
         """`is_off` says that this is a live server on which preemption is not enabled."""
         self._planner = planner
-        self._reader = reader = planner.reader
+        self._reader = planner.reader
         self._read = read
         self._is_off = is_off
-        self._trees = Trees(reader)
-        self._steps = ShortSteps(reader.clock)
+        self._trees = Trees(planner.reader)
+        self._steps = ShortSteps(planner.reader.clock)
 
     async def preview(self, what: ItemRef | GroupRef | InlineGroup) -> PreviewResult:
         """Return the preemption that Berth would make. A manifest's unresolved PriorityClass is among the caveats."""
         # This call only validates: it raises an error if the profile is unknown.
         self._reader.engines_of(self._read.profile)
-        if isinstance(what, ExistingItem | HypotheticalItem):
-            item = await self._reader.locate_for_cycle(what, self._read)
-            if not item.group:
-                return _with_caveats(await self._of_item(item), item.admitted.caveats if item.admitted else ())
-            # The item is a member of a group, so the preview is for its whole tree.
-            if isinstance(what, HypotheticalItem):
-                what = InlineGroup(what.namespace, (InlineObject(_MANIFEST, what),))
-        ready, draft = await self._trees.resolved(what, self._read, self._steps)
-        title = "Group" if isinstance(what, InlineGroup) else f"{what.kind} {what.namespace}/{what.name}"
-        if isinstance(ready, ReadyTree):
-            title = ready.objects[ready.tree.uid].title
-            if isinstance(what, InlineGroup):
-                await check_size(self._trees.context(self._read.profile, self._steps), ready.tree, "inline_group")
-        if refusal := Admission(self._reader).refusal(draft.new_members, draft.new_groups):
-            return _unevaluated(self._result(title, priority=0), refusal)
-        return _with_caveats(await self._of_tree(ready, title), draft.caveats())
+        if not isinstance(what, ExistingItem | HypotheticalItem):
+            return await self._preview_group(what)
 
-    async def _of_item(self, item: Item) -> PreviewResult:
-        """Return the preview for an item without a group."""
+        item = await self._reader.locate_for_cycle(what, self._read)
+        if not item.group:
+            result = await self._preview_lone_item(item)
+            return _with_caveats(result, item.admitted.caveats if item.admitted else ())
+
+        # The item is a member of a group, so the preview is for its whole tree.
+        if isinstance(what, HypotheticalItem):
+            manifest = InlineObject(_MANIFEST_FIELD, what)
+            return await self._preview_group(InlineGroup(what.namespace, (manifest,)))
+        return await self._preview_group(what)
+
+    async def _preview_lone_item(self, located: Item) -> PreviewResult:
         reader = self._reader
         profile = self._read.profile
-        result = self._result(item.title, item.priority)
-        item = replace(item, uid=item.uid or _NEW)
+        result = self._empty_result(located.title, located.priority)
+        item = replace(located, uid=located.uid or _MANIFEST_UID)
         evaluation = Evaluation(reader, reader.new_cycle(item, profile), engine=reader.engine(profile, item.kind))
-        if obstacle := evaluation.obstacle():  # a verdict that needs no filters, such as "already assigned"
-            return _unevaluated(result, obstacle)
+        obstacle = evaluation.obstacle()  # a verdict that needs no filters, such as "already assigned"
+        if obstacle:
+            return _without_preemption(result, obstacle)
+
         verdict = evaluation.by_filters()
         if not verdict.is_negative:
             placed = Placed(item, evaluation.cycle.view.columns.uids[evaluation.row])
-            return await self._described(replace(result, verdict=verdict), [item], fitting=[placed], plan=None)
-        # With a plan, the item fits, unless it has a constraint that Berth cannot evaluate.
-        if_evicted = evaluation.if_unjudged() or FITS
-        plan = await self._planner.for_item(item, profile=profile, pause=self._steps)
-        verdict = if_evicted if isinstance(plan, Preemption) else verdict
-        return await self._described(replace(result, verdict=verdict), [item], fitting=(), plan=plan)
+            return await self._describe(replace(result, verdict=verdict), [item], fitting=[placed], plan=None)
 
-    async def _of_tree(self, ready: ReadyTree | IncompleteTree | InvalidTree, title: str) -> PreviewResult:
-        """Return the preview for a tree of groups."""
+        # With a plan, the item fits, unless it has a constraint that Berth cannot evaluate.
+        verdict_after_evictions = evaluation.if_unjudged() or FITS
+        plan = await self._planner.for_item(item, profile=profile, pause=self._steps)
+        if isinstance(plan, Preemption):
+            verdict = verdict_after_evictions
+        return await self._describe(replace(result, verdict=verdict), [item], fitting=(), plan=plan)
+
+    async def _preview_group(self, what: GroupRef | ExistingItem | InlineGroup) -> PreviewResult:
+        """Return the preview for the whole tree to which a group or a member belongs."""
+        tree, draft = await self._trees.resolved(what, self._read, self._steps)
+        title = _title_of(tree, what)
+        if isinstance(tree, ReadyTree) and isinstance(what, InlineGroup):
+            await check_size(self._trees.context(self._read.profile, self._steps), tree.tree, "inline_group")
+        refusal = Admission(self._reader).refusal(draft.new_members, draft.new_groups)
+        if refusal:
+            return _without_preemption(self._empty_result(title), refusal)
+
         groups = GroupPlanner(self._reader, self._trees)
-        if not isinstance(ready, ReadyTree):
-            return _unevaluated(self._result(title, priority=0), groups.not_evaluated(ready).verdict)
-        result = self._result(title, ready.objects[ready.tree.uid].priority)
-        outcome = await evaluate(self._trees.context(self._read.profile, self._steps), ready.tree, skip=True)
-        verdict = await groups.verdict(ready, outcome, self._read.profile, self._steps)
+        if isinstance(tree, ReadyTree):
+            result = await self._preview_ready_tree(groups, tree, title)
+        else:
+            result = _without_preemption(self._empty_result(title), groups.not_evaluated(tree).verdict)
+        return _with_caveats(result, draft.caveats())
+
+    async def _preview_ready_tree(self, groups: GroupPlanner, ready: ReadyTree, title: str) -> PreviewResult:
+        profile = self._read.profile
+        result = self._empty_result(title, ready.objects[ready.tree.uid].priority)
+        outcome = await evaluate(self._trees.context(profile, self._steps), ready.tree, skip=True)
+        verdict = await groups.verdict(ready, outcome, profile, self._steps)
         if verdict.code is VerdictCode.PLACED:
-            return _unevaluated(result, Verdict(VerdictCode.PLACED, ASSIGNED, f"{title} is already scheduled."))
+            return _without_preemption(result, Verdict(VerdictCode.PLACED, ASSIGNED, f"{title} is already scheduled."))
         if verdict.is_negative and verdict.code is not VerdictCode.UNSCHEDULABLE:
-            return _unevaluated(result, verdict)  # more capacity would not help
+            return _without_preemption(result, verdict)  # more capacity would not help
+
         members = [item for leaf in leaves(ready.tree) for item in leaf.pending]
         plan = None
         if len(outcome.placed) < len(members):
-            plan = await self._planner.for_tree(ready, profile=self._read.profile, pause=self._steps, after=outcome)
+            plan = await self._planner.for_tree(ready, profile=profile, pause=self._steps, after=outcome)
         if verdict.is_negative and isinstance(plan, Preemption):
-            verdict = await if_unjudged(self._reader, plan.placed, self._read.profile, self._steps) or FITS
-        return await self._described(replace(result, verdict=verdict), members, outcome.placed, plan)
+            verdict = await if_unjudged(self._reader, plan.placed, profile, self._steps) or FITS
+        return await self._describe(replace(result, verdict=verdict), members, outcome.placed, plan)
 
-    def _result(self, title: str, priority: int) -> PreviewResult:
-        """Return an empty result, for the other methods to fill in."""
+    def _empty_result(self, title: str, priority: int = 0) -> PreviewResult:
         return PreviewResult(self._reader.snapshot_of_all(), title, PreviewOutcome.NOT_EVALUATED, priority=priority)
 
-    async def _described(
+    async def _describe(
         self,
         result: PreviewResult,
         members: Sequence[Item],
         fitting: Sequence[Placed],
         plan: Preemption | NoPreemption | None,
     ) -> PreviewResult:
-        """Describe the members that fit now, together with the preemption for the others."""
-        reader = self._reader
+        """Fill in a result with the members that fit now, and with the preemption for the others."""
         summary = EvictionSummary()
-        placed = [*fitting, *(plan.placed if isinstance(plan, Preemption) else ())]
-        placements = [
-            PreemptorPlacement(member.item.kind, member.item.namespace, member.item.name, candidate.name)
-            for member in placed
-            if (candidate := reader.state.candidates.get(member.candidate)) is not None
-        ]
         if isinstance(plan, Preemption):
-            await summary.add(reader.state, plan, self._steps)
+            with_placements = self._with_placements(result, members, [*fitting, *plan.placed])
+            await summary.add(self._reader.state, plan, self._steps)
         else:
+            with_placements = self._with_placements(result, members, fitting)
             summary.refusal = plan
+        described = summary.describe(with_placements)
+
+        has_victims = bool(described.evictions.victims)
+        caveats = await self._collect_caveats(members, has_victims=has_victims)
+        # A refusal that names a fix helps only if nothing else keeps Berth from evicting, so it gets the notes too.
+        needs_notes = has_victims or _names_a_fix(plan)
+        return replace(described, caveats=caveats, notes=self._notes(members) if needs_notes else ())
+
+    def _with_placements(
+        self, result: PreviewResult, members: Sequence[Item], placed: Sequence[Placed]
+    ) -> PreviewResult:
+        placements = []
+        for member in placed:
+            item = member.item
+            candidate = self._reader.state.candidates.get(member.candidate)
+            if candidate is not None:
+                placements.append(PreemptorPlacement(item.kind, item.namespace, item.name, candidate.name))
         outcome = PreviewOutcome.FITS if placed else PreviewOutcome.UNSCHEDULABLE
-        result = replace(result, outcome=outcome, placements=placements, unplaced=len(members) - len(placements))
-        result = summary.describe(result)
-        caveats: dict[str, None] = {}
-        # One member stands for all that have its template.
-        for item in {member.template: member for member in members}.values():
+        return replace(result, outcome=outcome, placements=placements, unplaced=len(members) - len(placements))
+
+    async def _collect_caveats(self, members: Sequence[Item], *, has_victims: bool) -> list[str]:
+        reader = self._reader
+        member_by_template = {member.template: member for member in members}
+        caveats: list[str] = []
+        for item in member_by_template.values():
             await self._steps()
             profile = reader.profile_of(item, self._read.profile)
-            caveats |= dict.fromkeys(reader.kind(item).eligibility.caveats(item, reader.state.view(item), profile))
-            if result.evictions.victims and not self._planner.knows_budgets(item.kind):
-                caveats[NO_BUDGETS] = None
-        # These refusals name a setting or a right, which helps only if nothing else keeps Berth from evicting.
-        names_fix = isinstance(plan, NoPreemption) and plan.reason in (Obstacle.CONTESTED, Obstacle.BUDGETS_UNKNOWN)
-        notes = self._notes(members) if result.evictions.victims or names_fix else ()
-        return replace(result, caveats=list(caveats), notes=notes)
+            caveats.extend(reader.kind(item).eligibility.caveats(item, reader.state.view(item), profile))
+            if has_victims and not self._planner.knows_budgets(item.kind):
+                caveats.append(NO_BUDGETS)
+        return _without_duplicates(caveats)
 
     def _notes(self, members: Sequence[Item]) -> list[str]:
         """Return why the victims would not really be evicted as shown, if there is such a reason."""
-        kind = self._reader.kind
         if any(member.gates for member in members):
             return ["Nothing is evicted for it while it has scheduling gates."]
-        if not all(kind(member).eligibility.is_ours(member) for member in members):
+        if not all(self._reader.kind(member).eligibility.is_ours(member) for member in members):
             return ["Another scheduler places it, and may choose other victims."]
-        return ["This server evicts nothing, because preemption.enabled is false."] if self._is_off else []
+        if self._is_off:
+            return ["This server evicts nothing, because preemption.enabled is false."]
+        return []
 
 
-def _unevaluated(result: PreviewResult, verdict: Verdict) -> PreviewResult:
+def _title_of(tree: ReadyTree | IncompleteTree | InvalidTree, what: GroupRef | ExistingItem | InlineGroup) -> str:
+    """Return the title of a tree's root. If the tree could not be assembled, name what the request asks about."""
+    if isinstance(tree, ReadyTree):
+        return tree.objects[tree.tree.uid].title
+    if isinstance(what, InlineGroup):
+        return "Group"
+    return f"{what.kind} {what.namespace}/{what.name}"
+
+
+def _names_a_fix(plan: Preemption | NoPreemption | None) -> bool:
+    """Whether the planner has refused with a message that names a setting or a missing right."""
+    return isinstance(plan, NoPreemption) and plan.reason in (Obstacle.CONTESTED, Obstacle.BUDGETS_UNKNOWN)
+
+
+def _without_preemption(result: PreviewResult, verdict: Verdict) -> PreviewResult:
     """Return the preview of something for which no eviction is considered."""
     outcome = PreviewOutcome.SCHEDULED if verdict.code is VerdictCode.PLACED else PreviewOutcome.NOT_EVALUATED
     reason = "AlreadyAssigned" if verdict.reason == ASSIGNED else verdict.reason
@@ -172,4 +212,8 @@ def _unevaluated(result: PreviewResult, verdict: Verdict) -> PreviewResult:
 
 
 def _with_caveats(result: PreviewResult, more: Sequence[str]) -> PreviewResult:
-    return replace(result, caveats=list(dict.fromkeys([*result.caveats, *more])))
+    return replace(result, caveats=_without_duplicates([*result.caveats, *more]))
+
+
+def _without_duplicates(caveats: list[str]) -> list[str]:
+    return list(dict.fromkeys(caveats))

@@ -48,14 +48,14 @@ class Resizes:
     _objection: Callable[[str], str]
     """Returns why the leader may not evict items of a kind now, or ""."""
     timers: InitVar[Timers]
-    _running: set[str] = field(default_factory=set)
+    _attempting: set[str] = field(default_factory=set)
     """The UIDs of the items for which an attempt is under way."""
     _deferred: dict[str, set[str]] = field(default_factory=dict)
     """The UIDs of the items whose resize is deferred, by the name of their candidate."""
 
     def __post_init__(self, timers: Timers) -> None:
         self._reader = self._planner.reader
-        self._due = timers.deadlines(self._start)
+        self._rechecks = timers.deadlines(self._recheck)
         """When each deferred resize is looked at next, by the item's UID."""
 
     def updated(self, change: Update) -> None:
@@ -67,31 +67,36 @@ class Resizes:
             self._follow(after)
         elif before is not None and before.resizing_from is not None:
             self._forget(before)
-        if before is not None and before.assigned_name in self._deferred and _may_free_capacity(before, after):
+
+        # If the item has left its candidate or has shrunk, a deferred resize on that candidate may fit now.
+        if before is None or before.assigned_name not in self._deferred:
+            return
+        if _may_free_capacity(before, after):
             for uid in self._deferred[before.assigned_name]:
                 self._reporter.may_fit(uid)
 
     def _follow(self, item: Item) -> None:
         """Start the attempts for a deferred resize, unless they have started, or Berth must not preempt for it."""
-        if item.uid in self._due or not self._reader.kind(item).eligibility.is_ours(item):
+        if item.uid in self._rechecks or not self._reader.kind(item).eligibility.is_ours(item):
             return
         if self._reader.profile_of(item).preempts_to_resize:
             self._deferred.setdefault(item.assigned_name, set()).add(item.uid)
-            self._due.set(item.uid, self._reader.clock.monotonic())
+            self._rechecks.set(item.uid, self._reader.clock.monotonic())
 
     def _forget(self, item: Item) -> None:
-        self._due.cancel(item.uid)
+        self._rechecks.cancel(item.uid)
         self._limits.forget(item.uid)
         neighbours = self._deferred.get(item.assigned_name, set())
         neighbours.discard(item.uid)
         if not neighbours:
             self._deferred.pop(item.assigned_name, None)
 
-    def _start(self, uid: str) -> None:
+    def _recheck(self, uid: str) -> None:
+        """Report the resize if it fits by now, and start an attempt unless one is under way. The timer calls this."""
         self._reporter.may_fit(uid)
-        self._due.set(uid, self._reader.clock.monotonic() + RECHECK_SECONDS)
-        if uid not in self._running:
-            self._running.add(uid)
+        self._rechecks.set(uid, self._reader.clock.monotonic() + RECHECK_SECONDS)
+        if uid not in self._attempting:
+            self._attempting.add(uid)
             self._tasks.start(self._attempt(uid), f"preempt for the resize of {uid}")
 
     async def _attempt(self, uid: str) -> None:
@@ -105,18 +110,20 @@ class Resizes:
                 evictions = self._begin_evictions(plan)
             await self._evict(plan, evictions)
         finally:
-            self._running.discard(uid)
-            # `conclude` returns how many victims were spared. Those do not count against the rate limit.
-            self._limits.give_back(sum(map(self._evictor.conclude, evictions)))
+            self._attempting.discard(uid)
+            spared_victims = sum(self._evictor.conclude(eviction) for eviction in evictions)
+            self._limits.give_back(spared_victims)  # they do not count against the rate limit
 
     async def _plan(self, uid: str) -> Preemption | None:
         """Return a plan that has victims and may be carried out now. Report why the resize waits."""
         item = self._reader.state.items.get(uid)
         if item is None or self._is_leaving(item) or not self._reader.replica.leader:
             return None
-        if why := self._objection(item.kind) or self._limits.objection(uid, self._reader.clock.monotonic()):
-            self._reporter.lacks_capacity(item, why)
+        objection = self._objection(item.kind) or self._limits.objection(uid, self._reader.clock.monotonic())
+        if objection:
+            self._reporter.lacks_capacity(item, objection)
             return None
+
         plan = await self._planner.for_resize(item)
         if isinstance(plan, NoPreemption):
             self._reporter.lacks_capacity(item, plan.message)
@@ -143,24 +150,31 @@ class Resizes:
         Nothing is retried here. `_attempt` calls off whatever is left undone, and the next attempt plans anew.
         """
         item = plan.placed[0].item  # the plan's only member is the resizing item
-        if not await for_each(evictions, self._evictor.announce) or self._validator.victim_objection(plan):
-            if any(eviction.is_refused for eviction in evictions):
+        all_announced = await for_each(evictions, self._evictor.announce)
+        if not all_announced or self._validator.victim_objection(plan):
+            if _is_any_refused(evictions):
                 self._count_repeat(item)
             return
 
         def is_wanted() -> bool:
-            current = self._reader.state.items.get(item.uid)
-            if current is None or self._is_leaving(current):
-                return False
-            if current.requests != item.requests:
-                return False  # the plan was for another size
-            return bool(shortage(self._reader.state, current)) and not any(other.is_refused for other in evictions)
+            return self._still_lacks_capacity(item) and not _is_any_refused(evictions)
 
         await for_each(evictions, lambda eviction: self._evictor.remove(eviction, is_wanted))
-        if any(eviction.is_committed for eviction in evictions):
+
+        has_evicted = any(eviction.is_committed for eviction in evictions)
+        if has_evicted:
             self._telemetry.metrics.preemption_budget_violations.inc(plan.cost.violations)
-        if any(eviction.is_committed or eviction.is_refused for eviction in evictions):
+        if has_evicted or _is_any_refused(evictions):
             self._count_repeat(item)
+
+    def _still_lacks_capacity(self, planned: Item) -> bool:
+        """Whether an item still wants the size for which the plan was made, and does not fit with that size."""
+        current = self._reader.state.items.get(planned.uid)
+        if current is None or self._is_leaving(current):
+            return False
+        if current.requests != planned.requests:
+            return False
+        return bool(shortage(self._reader.state, current))
 
     def _is_leaving(self, item: Item) -> bool:
         """Whether the resizing item is itself going, for example as the victim of another preemptor."""
@@ -168,12 +182,16 @@ class Resizes:
 
     def _count_repeat(self, item: Item) -> None:
         """Count a preemption against the item's `maxRepeats`."""
-        if item.uid in self._due:  # otherwise the resize is over, and the count would stay for ever
+        if item.uid in self._rechecks:  # otherwise the resize is over, and the count would stay for ever
             self._limits.count_repeat(item.uid, self._reader.clock.monotonic())
+
+
+def _is_any_refused(evictions: list[Eviction]) -> bool:
+    return any(eviction.is_refused for eviction in evictions)
 
 
 def _may_free_capacity(before: Item, after: Item | None) -> bool:
     """Whether an item has left its candidate, or has changed its size there."""
     if after is None or not after.holds_capacity:
         return True
-    return (before.requests, before.resizing_from) != (after.requests, after.resizing_from)
+    return before.requests != after.requests or before.resizing_from != after.resizing_from

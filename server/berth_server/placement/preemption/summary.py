@@ -28,8 +28,8 @@ class EvictionSummary:
         self._victims: list[Victim] = []
         self._awaited: list[Victim] = []
         """The items that the plans wait for without evicting them."""
-        self._only_terminating = True
-        """False if an awaited item is one that would give up its reservation."""
+        self._awaits_reservation = False
+        """Whether an awaited item is not terminating, but would give up its reservation."""
         self._awaits_release = False
         """Whether a plan waits for the devices or volumes of Pods that have ended."""
         self._budgets: dict[str, BudgetUse] = {}
@@ -40,46 +40,55 @@ class EvictionSummary:
         async for unit in steps.each(plan.victims):
             group = "" if unit.group is None else f"{unit.group.kind}/{unit.group.name}"
             self._victims += [_victim(state, item, group) for item in unit.items]
-        self._awaits_release |= plan.departed is not None
-        self._only_terminating &= all(item.assigned for item in plan.awaited)
-        self._awaited += [_victim(state, item, "") async for item in steps.each(plan.awaited)]
+
+        if plan.departed is not None:
+            self._awaits_release = True
+        if not all(item.assigned for item in plan.awaited):
+            self._awaits_reservation = True
+        async for item in steps.each(plan.awaited):
+            self._awaited.append(_victim(state, item, unit=""))
+
         self._violations += plan.cost.violations
-        # Several plans can charge one budget. Add their evictions up, and keep what the budget allowed at first.
         for use in plan.budgets:
-            first = self._budgets.get(use.budget.uid)
-            total = use if first is None else replace(first, evictions=first.evictions + use.evictions)
-            self._budgets[use.budget.uid] = total
+            self._add_budget_use(use)
+
+    def _add_budget_use(self, use: BudgetUse) -> None:
+        """Several plans can charge one budget. Add their evictions up, and keep what the budget allowed at first."""
+        earlier = self._budgets.get(use.budget.uid)
+        if earlier is None:
+            self._budgets[use.budget.uid] = use
+        else:
+            self._budgets[use.budget.uid] = replace(earlier, evictions=earlier.evictions + use.evictions)
 
     def describe(self, result: PreviewResult) -> PreviewResult:
         """Fill in the outcome, the message and the evictions. `result.outcome` applies if nothing must go."""
-        broken = sorted(
-            BrokenBudget(use.budget.namespace, use.budget.name, use.allowed, use.evictions)
-            for use in self._budgets.values()
-            if use.broken
-        )
-        victims = sorted(self._victims, key=_by_name)
-        awaited = sorted(self._awaited, key=_by_name)
-        # Each list is followed by its length.
-        evictions = Evictions(victims, len(victims), awaited, len(awaited), broken, len(broken), self._violations)
         outcome = result.outcome
-        if victims:
+        if self._victims:
             outcome = PreviewOutcome.EVICTS
-        elif awaited or self._awaits_release:
+        elif self._awaited or self._awaits_release:
             outcome = PreviewOutcome.WAITS
         reason = "" if self.refusal is None else self.refusal.reason.value
-        return replace(result, outcome=outcome, reason=reason, message=self._message(outcome), evictions=evictions)
+        message = self._message(outcome)
+        return replace(result, outcome=outcome, reason=reason, message=message, evictions=self._evictions())
+
+    def _evictions(self) -> Evictions:
+        exceeded = [use for use in self._budgets.values() if use.broken]
+        broken = [BrokenBudget(use.budget.namespace, use.budget.name, use.allowed, use.evictions) for use in exceeded]
+        return Evictions(
+            victims=sorted(self._victims, key=_by_name),
+            victim_count=len(self._victims),
+            awaited=sorted(self._awaited, key=_by_name),
+            awaited_count=len(self._awaited),
+            budgets=sorted(broken),
+            budget_count=len(broken),
+            violations=self._violations,
+        )
 
     def _message(self, outcome: PreviewOutcome) -> str:
-        waits = f"{_counted(self._awaited, 'terminating ')} to go"
-        if not self._only_terminating:
-            waits = f"{_counted(self._awaited)} to go or to lose a reservation"
         if self._victims:
-            beyond = f", {self._violations} of them beyond a budget" if self._violations else ""
-            more = f", and wait for {waits}" if self._awaited else ""
-            rest = "" if self.refusal is None else f" That is not enough for all copies: {self.refusal.message}."
-            return f"Preemption would evict {_counted(self._victims)}{beyond}{more}.{rest}"
+            return self._eviction_message()
         if self._awaited:
-            return f"Preemption would evict nothing, and wait for {waits}."
+            return f"Preemption would evict nothing, and wait for {self._describe_awaited()}."
         if self._awaits_release:
             return "Preemption would evict nothing, and wait for the devices or volumes of Pods that have ended."
         if self.refusal is None:
@@ -87,6 +96,22 @@ class EvictionSummary:
         if outcome is PreviewOutcome.FITS:
             return f"Its minimum fits. Nothing would be evicted for the other members: {self.refusal.message}."
         return f"Nothing would be evicted: {self.refusal.message}."
+
+    def _eviction_message(self) -> str:
+        message = f"Preemption would evict {_count_in_words(self._victims)}"
+        if self._violations:
+            message += f", {self._violations} of them beyond a budget"
+        if self._awaited:
+            message += f", and wait for {self._describe_awaited()}"
+        message += "."
+        if self.refusal is not None:
+            message += f" That is not enough for all copies: {self.refusal.message}."
+        return message
+
+    def _describe_awaited(self) -> str:
+        if self._awaits_reservation:
+            return f"{_count_in_words(self._awaited)} to go or to lose a reservation"
+        return f"{_count_in_words(self._awaited, 'terminating ')} to go"
 
 
 def _victim(state: ClusterState, item: Item, unit: str) -> Victim:
@@ -100,7 +125,11 @@ def _by_name(victim: Victim) -> tuple[str, str]:
     return victim.namespace, victim.name
 
 
-def _counted(items: list[Victim], adjective: str = "") -> str:
+def _count_in_words(items: list[Victim], adjective: str = "") -> str:
     """Return words such as "2 terminating Pods and 1 terminating Run"."""
-    kinds = sorted(Counter(item.kind for item in items).items())
-    return " and ".join(f"{count} {adjective}{kind}{'' if count == 1 else 's'}" for kind, count in kinds)
+    count_by_kind = Counter(item.kind for item in items)
+    phrases = []
+    for kind, count in sorted(count_by_kind.items()):
+        noun = kind if count == 1 else f"{kind}s"
+        phrases.append(f"{count} {adjective}{noun}")
+    return " and ".join(phrases)

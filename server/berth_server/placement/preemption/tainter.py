@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable
 from functools import partial
 from math import inf
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.api.ports import KubeError
 from berth_server.kinds.pod.model.node import NODES
@@ -31,11 +31,19 @@ ADOPTION_SECONDS: Final = 5.0
 """How long a new leader leaves its predecessor's taints, so that it can take over their preemptions."""
 REFUSED_SECONDS: Final = 60.0
 """For this long after the API server has refused a taint, preemptions are planned without one."""
-_LAST_PAUSES: Final = (0.0, 0.2, 0.5)
+_SHUTDOWN_PAUSES: Final = (0.0, 0.2, 0.5)
 """The pauses before each try at shutdown. The first may conflict, because the watch lags."""
-_WHAT: Final = "the taint of a preemption"
+_WRITE_NAME: Final = "the taint of a preemption"
 """With a candidate's UID, the key of its write in the reconciler."""
-_MAY_TAINT: Final = (ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_CHANGED)
+_CHANGES_THAT_MAY_TAINT: Final = (ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_CHANGED)
+
+
+class _TaintWrite(NamedTuple):
+    """Berth's last write of the taint to a candidate."""
+
+    version: int
+    """The candidate's resourceVersion after the write."""
+    has_added_taint: bool
 
 
 class Tainter:
@@ -47,12 +55,13 @@ class Tainter:
         self._reconciler = reconciler
         self._wanted = Counter[str]()
         """The number of preemptions that want each candidate tainted."""
-        self._written: dict[str, tuple[int, bool]] = {}
-        """By candidate: its resourceVersion after Berth's last write, and whether that write added the taint."""
+        self._last_writes: dict[str, _TaintWrite] = {}
         self._refused_until = -inf
-        self._has_resumed = self._is_stopping = False
+        self._has_resumed = False
+        self._is_stopping = False
         ingest.subscribe(self._updated)
-        ingest.subscribe_rewound(self._written.clear)  # after a restore of etcd, the remembered versions mean nothing
+        # After a restore of etcd, the remembered versions mean nothing.
+        ingest.subscribe_rewound(self._last_writes.clear)
 
     @property
     def is_allowed(self) -> bool:
@@ -71,33 +80,38 @@ class Tainter:
             self._wanted[uid] -= 1
             if not self._wanted[uid]:
                 del self._wanted[uid]
-                self._reconciler.forget((_WHAT, uid))  # a check that is due earlier would cut LINGER_SECONDS short
+                # A check that is due earlier would cut LINGER_SECONDS short.
+                self._reconciler.forget((_WRITE_NAME, uid))
                 self._reconcile_later(uid, LINGER_SECONDS)
 
     async def confirm(self, candidates: Iterable[str]) -> bool:
         """Taint the candidates that are wanted, and return whether all have the taint now."""
-        return await for_each(sorted(uid for uid in candidates if uid in self._wanted), self._confirm)
+        wanted = [uid for uid in candidates if uid in self._wanted]
+        return await for_each(sorted(wanted), self._confirm)
 
     def resume(self) -> None:
         """Look for the taints of the previous leader, once this replica leads."""
-        if not self._has_resumed and self._reader.replica.leader and self._ingest.synced:
-            self._has_resumed = True
-            for uid in self._tainted():
-                if uid not in self._wanted:
-                    self._reconcile_later(uid, ADOPTION_SECONDS)
+        if self._has_resumed or not self._reader.replica.leader or not self._ingest.synced:
+            return
+        self._has_resumed = True
+        for uid in self._find_tainted():
+            if uid not in self._wanted:
+                self._reconcile_later(uid, ADOPTION_SECONDS)
 
     async def remove_all(self) -> None:
         """Remove every taint before the process ends, because there may be no next leader."""
         self._is_stopping = True
         if not self._reader.replica.leader:
             return
-        for seconds in _LAST_PAUSES:
+        for seconds in _SHUTDOWN_PAUSES:
             if seconds:
                 await sleep(self._reader.clock, seconds)
-            if await for_each({*self._tainted(), *self._written, *self._wanted}, self._confirm):
+            possibly_tainted = {*self._find_tainted(), *self._last_writes, *self._wanted}
+            all_removed = await for_each(possibly_tainted, self._confirm)
+            if all_removed:
                 return
 
-    def _tainted(self) -> list[str]:
+    def _find_tainted(self) -> list[str]:
         """Return the UIDs of the candidates on which the watch shows the taint."""
         # A candidate has the taint exactly if there is a patch that removes it.
         return [uid for uid in self._reader.state.candidates if self._patch(uid, present=False)]
@@ -107,16 +121,16 @@ class Tainter:
         for event in change.events:
             uid = event.subject
             if event.change is ChangeKind.CANDIDATE_REMOVED:
-                self._written.pop(uid, None)
-            if not self._has_resumed or event.change not in _MAY_TAINT:
+                self._last_writes.pop(uid, None)
+            if not self._has_resumed or event.change not in _CHANGES_THAT_MAY_TAINT:
                 continue
-            if self._reconciler.is_scheduled((_WHAT, uid)):
+            if self._reconciler.is_scheduled((_WRITE_NAME, uid)):
                 continue  # a write now could cut a delay short, such as LINGER_SECONDS
             if self._patch(uid, present=uid in self._wanted):
                 self._reconcile_later(uid, 0.0)
 
     def _reconcile_later(self, uid: str, seconds: float) -> None:
-        self._reconciler.reconcile((_WHAT, uid), partial(self._desired, uid), Lane.EVICT, seconds)
+        self._reconciler.reconcile((_WRITE_NAME, uid), partial(self._needed_write, uid), Lane.EVICT, seconds)
 
     def _patch(self, uid: str, *, present: bool) -> PatchObject | None:
         """Return the patch that adds the taint if `present`, or else removes it.
@@ -130,9 +144,10 @@ class Tainter:
 
     async def _confirm(self, uid: str) -> bool:
         """Add or remove a candidate's taint if that is needed. Return whether it is as wanted now."""
-        return await self._reconciler.confirm((_WHAT, uid), partial(self._desired, uid)) and self._is_as_wanted(uid)
+        is_confirmed = await self._reconciler.confirm((_WRITE_NAME, uid), partial(self._needed_write, uid))
+        return is_confirmed and self._is_as_wanted(uid)
 
-    def _desired(self, uid: str) -> WriteRequest[Identity] | None:
+    def _needed_write(self, uid: str) -> WriteRequest[Identity] | None:
         """Return the write that a candidate needs now, or None. The reconciler calls this before each try."""
         if self._is_as_wanted(uid) or not self._reader.replica.leader:
             return None
@@ -143,11 +158,11 @@ class Tainter:
             return None
 
         def written(candidate: Identity) -> None:
-            self._written[uid] = candidate.version, is_wanted
+            self._last_writes[uid] = _TaintWrite(candidate.version, has_added_taint=is_wanted)
 
-        return change_object(patch).then(written, self._failed)
+        return change_object(patch).then(written, self._write_failed)
 
-    def _failed(self, error: KubeError) -> None:
+    def _write_failed(self, error: KubeError) -> None:
         if is_forbidden(error):
             self._refused_until = self._reader.clock.monotonic() + REFUSED_SECONDS
 
@@ -157,12 +172,13 @@ class Tainter:
     def _is_as_wanted(self, uid: str) -> bool:
         """Whether a candidate has the taint exactly if it should. While the watch lags, the last write decides."""
         if self._watch_lags(uid):
-            _, was_added = self._written[uid]
-            return was_added == self._is_wanted(uid)
+            return self._last_writes[uid].has_added_taint == self._is_wanted(uid)
         return self._patch(uid, present=self._is_wanted(uid)) is None
 
     def _watch_lags(self, uid: str) -> bool:
         """Whether the watch has yet to show Berth's last write to a candidate."""
         candidate = self._reader.state.candidates.get(uid)
-        version, _ = self._written.get(uid, (0, False))
-        return candidate is not None and candidate.version < version
+        last_write = self._last_writes.get(uid)
+        if candidate is None or last_write is None:
+            return False
+        return candidate.version < last_write.version

@@ -23,7 +23,9 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import leaves
 from berth_server.kinds.pod.preemption import is_doomed, released_soon
 from berth_server.objects.frozen import Frozen
+from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
+from berth_server.objects.related import RelatedKey
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.departures import Departures
@@ -47,10 +49,12 @@ def departed_for(reader: Reader, members: Iterable[Item]) -> Departed:
 
     Return None if the members need neither devices nor volumes.
     """
-    templates = {item.template: item for item in members}.values()
-    by_template = [released_soon(item, reader.state) for item in templates]
-    known = [uids for uids in by_template if uids is not None]
-    return frozenset[str]().union(*known) if known else None
+    member_by_template = {item.template: item for item in members}
+    released = [released_soon(item, reader.state) for item in member_by_template.values()]
+    uid_sets = [uids for uids in released if uids is not None]
+    if not uid_sets:
+        return None
+    return frozenset[str]().union(*uid_sets)
 
 
 async def misfit(
@@ -73,16 +77,24 @@ async def misfit(
     for member in placed:
         await pause()
         try:
-            cycle = reader.new_cycle(member.item, profile, trial)
-            why = recheck(reader.kind(member.item), cycle, member.candidate)
-            if isinstance(why, Ineligible):
-                return f"{member.item.title} has constraints that are {why.detail}"
-            if why is not None:
-                return f"{member.item.title} no longer fits where it was to go"
-            row = cycle.view.columns.row_of_uid[member.candidate]
-            trial.place(member.item, member.candidate, cycle.reserve(row))
+            rejection = _try_to_place(reader, profile, member, trial)
         except PluginError as error:
             return str(error)
+        if rejection:
+            return rejection
+    return ""
+
+
+def _try_to_place(reader: Reader, profile: str, member: Placed, trial: Trial) -> str:
+    """Place a member in the trial and return "", or return why the filters reject it."""
+    cycle = reader.new_cycle(member.item, profile, trial)
+    rejection = recheck(reader.kind(member.item), cycle, member.candidate)
+    if isinstance(rejection, Ineligible):
+        return f"{member.item.title} has constraints that are {rejection.detail}"
+    if rejection is not None:
+        return f"{member.item.title} no longer fits where it was to go"
+    row = cycle.view.columns.row_of_uid[member.candidate]
+    trial.place(member.item, member.candidate, cycle.reserve(row))
     return ""
 
 
@@ -102,18 +114,29 @@ class Validator(Frozen):
         """
         state = self.reader.state
         # Another preemptor may have been nominated to the same candidates since, together with victims of its own.
-        leaving = self.departures.on(member.candidate for member in plan.placed)
-        leaving.update(filter(self.departures.is_leaving, (item.uid for item in plan.awaited)))
-        leaving.update(reservation.item.uid for reservation in self.yielding(plan))
-        own = (item.uid for item in pending_of(preemptor) if item.uid not in state.reserved)
-        return {*leaving, *(item.uid for item in plan.items), *(uid for uid in own if is_waiting(state.items.get(uid)))}
+        gone = set(self.departures.on(member.candidate for member in plan.placed))
+        gone.update(item.uid for item in plan.awaited if self.departures.is_leaving(item.uid))
+        gone.update(reservation.item.uid for reservation in self.yielding(plan))
+        gone.update(item.uid for item in plan.items)
+        for member in pending_of(preemptor):
+            if member.uid not in state.reserved and is_waiting(state.items.get(member.uid)):
+                gone.add(member.uid)
+        return gone
 
     def yielding(self, plan: Preemption) -> list[Reservation]:
         """Return the reservations that must give way to a plan: those of callers, and those that wait for claims."""
-        reserved = (self.reservations.of_item(item.uid) for item in plan.awaited if not item.assigned)
-        lasting = (held for held in reserved if held and (held.is_callers or held.state is State.PRE_BINDING))
-        # A reservation is revocable only while no bind has been sent for its item or its tree.
-        return list(filter(self.reservations.is_revocable, lasting))
+        reservations = []
+        for item in plan.awaited:
+            if item.assigned:
+                continue
+            reservation = self.reservations.of_item(item.uid)
+            if reservation is None:
+                continue
+            is_lasting = reservation.is_callers or reservation.state is State.PRE_BINDING
+            # A reservation is revocable only while no bind has been sent for its item or its tree.
+            if is_lasting and self.reservations.is_revocable(reservation):
+                reservations.append(reservation)
+        return reservations
 
     def revoked(self, plan: Preemption) -> list[Reservation]:
         """Return the `yielding` reservations that belong to callers. They get every check that protects a victim."""
@@ -129,25 +152,35 @@ class Validator(Frozen):
         """
         if isinstance(preemptor, ReadyTree) and not await self._has_same_needs(preemptor, plan, pause):
             return "the group has changed"
-        state = self.reader.state
-        # A member that has a seat is assigned or reserved already.
-        waiting = [
-            member for member in plan.placed if seat_of(state, state.items.get(member.item.uid, member.item)) is None
-        ]
+
+        waiting = [member for member in plan.placed if not self._is_assigned_or_reserved(member.item)]
         gone = self.gone(preemptor, plan)
         victims = {item.uid for item in plan.items}
-        victims.update(held.item.uid for held in self.revoked(plan))
+        victims.update(reservation.item.uid for reservation in self.revoked(plan))
         if victims and not is_begun:
-            why_with_victims = await misfit(self.reader, profile, waiting, gone - victims, pause, plan.departed)
-            if not why_with_victims:
+            misfit_beside_victims = await misfit(self.reader, profile, waiting, gone - victims, pause, plan.departed)
+            if not misfit_beside_victims:
                 return "the victims are no longer in the way"
-        why = await misfit(self.reader, profile, waiting, gone, pause, plan.departed)
+        misfit_without_victims = await misfit(self.reader, profile, waiting, gone, pause, plan.departed)
+        if misfit_without_victims:
+            return misfit_without_victims
+
         # Nothing below pauses, so these results are still true when the caller acts.
-        return why or self._changed_member(plan) or self.victim_objection(plan, is_begun=is_begun)
+        return self._member_objection(plan) or self.victim_objection(plan, is_begun=is_begun)
+
+    def _is_assigned_or_reserved(self, member: Item) -> bool:
+        state = self.reader.state
+        current = state.items.get(member.uid, member)
+        return seat_of(state, current) is not None
 
     def victim_objection(self, plan: Preemption, *, is_begun: bool = False) -> str:
         """Return why the plan's victims may no longer be evicted, or ""."""
-        return self._changed_victim(plan, is_begun=is_begun) or ("" if is_begun else self._exceeded_budget(plan))
+        for unit in plan.victims:
+            if not self._is_still_evictable(unit, plan.priority, is_begun=is_begun):
+                return "a victim has changed"
+        if self.hard_budgets and not is_begun and self._exceeds_budget(plan):
+            return "a PodDisruptionBudget no longer allows the evictions"
+        return ""
 
     async def lost_place(
         self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause, without: Iterable[str] = ()
@@ -155,11 +188,16 @@ class Validator(Frozen):
         """Return why the waiting members will not fit once their victims and the items `without` are gone, or ""."""
         waiting = self._still_waiting(plan)
         # A stuck item has outlasted its grace period, so its capacity no longer counts as coming free.
-        gone = (self.gone(preemptor, plan) - self.departures.stuck).union(without)
+        gone = self.gone(preemptor, plan) - self.departures.stuck
+        gone.update(without)
         why = await misfit(self.reader, profile, waiting, gone, pause)
-        # `_departed` reads all claims of the cluster, and most reviews find that the members fit without it.
-        departed = self._departed(plan) if why else None
-        return why if departed is None else await misfit(self.reader, profile, waiting, gone, pause, departed)
+        if not why:
+            return ""
+        # Only now allow for devices and volumes that will be released, because that reads all claims of the cluster.
+        departed = self._departed(plan)
+        if departed is None:
+            return why
+        return await misfit(self.reader, profile, waiting, gone, pause, departed)
 
     async def lingers(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause) -> bool:
         """Whether the members are kept out only by what victims release after they have gone, such as devices.
@@ -190,40 +228,30 @@ class Validator(Frozen):
     def _still_waiting(self, plan: Preemption) -> list[Placed]:
         """Return the placements of the members that are neither assigned nor reserved, with their current versions."""
         state = self.reader.state
-        items = (state.items.get(member.item.uid) for member in plan.placed)
-        return [
-            Placed(item, member.candidate)
-            for item, member in zip(items, plan.placed, strict=True)
-            if item is not None and is_waiting(item) and item.uid not in state.reserved
-        ]
+        waiting = []
+        for member in plan.placed:
+            item = state.items.get(member.item.uid)
+            if item is not None and is_waiting(item) and item.uid not in state.reserved:
+                waiting.append(Placed(item, member.candidate))
+        return waiting
 
-    async def _has_same_needs(self, then: ReadyTree, plan: Preemption, pause: Pause) -> bool:
-        """Whether the tree's groups are unchanged, and the plan's members bring each as close to its minimum as before.
-
-        `then` is the tree as it was when the plan was made.
-        """
-        placed = {member.item.uid for member in plan.placed}
+    async def _has_same_needs(self, planned_tree: ReadyTree, plan: Preemption, pause: Pause) -> bool:
+        """Whether the tree's groups are unchanged, and the plan brings each as close to its minimum as it did."""
+        placed_uids = {member.item.uid for member in plan.placed}
+        root = planned_tree.objects[planned_tree.tree.uid]
         # If several gang runs overlap in the tree, assemble it again for the run that the plan places.
-        members = (uid for run in then.runs for uid in run)
-        of_run = next((uid for uid in members if uid in placed), "")
-        now = await Trees(self.reader).assembled_in_steps(then.objects[then.tree.uid], pause, of_run)
-        if not isinstance(now, ReadyTree) or _specs(now) != _specs(then):
+        member_of_run = _first_placed_in_runs(planned_tree, placed_uids)
+        current_tree = await Trees(self.reader).assembled_in_steps(root, pause, member_of_run)
+        if not isinstance(current_tree, ReadyTree):
+            return False
+        if _groups_without_versions(current_tree) != _groups_without_versions(planned_tree):
             return False
 
-        # Counts, by PodGroup UID, the members that would still be missing once the plan's members are placed.
-        def lacking(ready: ReadyTree) -> Counter[str]:
-            return Counter(
-                {
-                    leaf.uid: leaf.needed - sum(item.uid in placed for item in leaf.pending)
-                    for leaf in leaves(ready.tree)
-                }
-            )
+        missing_before = _missing_members(planned_tree, placed_uids)
+        missing_now = _missing_members(current_tree, placed_uids)
+        return all(count <= missing_before.get(group_uid, 0) for group_uid, count in missing_now.items())
 
-        # Unary plus and the subtraction of Counters both drop the entries that are not positive.
-        newly_lacking = +lacking(now) - +lacking(then)
-        return not newly_lacking
-
-    def _changed_member(self, plan: Preemption) -> str:
+    def _member_objection(self, plan: Preemption) -> str:
         """Return why a member no longer wants its planned place, or ""."""
         state = self.reader.state
         for member in plan.placed:
@@ -232,53 +260,82 @@ class Validator(Frozen):
                 return f"{member.item.title} has changed or is gone"
             if is_doomed(item, state):
                 return f"the namespace of {item.title} is terminating"
-            # A member may be reserved or assigned already, but only where the plan has it.
-            placed_on = seat_of(state, item)
-            if placed_on is None:
-                is_as_planned = is_waiting(item)
-            else:
-                is_as_planned = placed_on == member.candidate and not item.terminating
-            if not is_as_planned:
+            if not self._still_wants(item, member.candidate):
                 return f"{member.item.title} no longer waits"
         return ""
 
-    def _changed_victim(self, plan: Preemption, *, is_begun: bool) -> str:
-        is_same = all(self._is_same(unit, plan.priority, is_begun=is_begun) for unit in plan.victims)
-        return "" if is_same else "a victim has changed"
+    def _still_wants(self, member: Item, planned_candidate: str) -> bool:
+        """Whether a member still waits, or is already reserved or assigned where the plan has it."""
+        candidate = seat_of(self.reader.state, member)
+        if candidate is None:
+            return is_waiting(member)
+        return candidate == planned_candidate and not member.terminating
 
-    def _is_same(self, unit: Unit, priority: int, *, is_begun: bool) -> bool:
+    def _is_still_evictable(self, unit: Unit, preemptor_priority: int, *, is_begun: bool) -> bool:
         """Whether a victim unit may still be evicted as chosen: same items, same candidates, and a lower priority."""
-        state = self.reader.state
         for chosen in unit.items:
-            item = state.items.get(chosen.uid)
-            if item is None or not item.holds_capacity or item.terminating:
+            current = self.reader.state.items.get(chosen.uid)
+            if current is None or not current.holds_capacity or current.terminating:
                 if is_begun:
                     continue  # this preemption may have removed it
                 return False
-            root = disruption_root(state, item)
-            has_other_unit = (root and root.uid) != (unit.group and unit.group.uid)
-            if has_other_unit or item.assigned_name != chosen.assigned_name:
+            if not self._is_same_victim(current, chosen, unit, preemptor_priority):
                 return False
-            if state.groups.priority_of(item) >= priority or not self.reader.kind(item).eligibility.can_evict(item):
-                return False
-        if unit.group is None:
-            return True
-        # A member that has joined the group since would survive, and the group must go whole.
-        others = {member.uid for member in running_members(state, unit.group)} - {item.uid for item in unit.items}
-        return all(map(self.departures.is_leaving, others))
+        return not self._has_new_member(unit)
 
-    def _exceeded_budget(self, plan: Preemption) -> str:
-        """With `hardBudgets`, return an objection if the evictions would now exceed a budget. Otherwise return ""."""
-        if not self.hard_budgets:
-            return ""
+    def _is_same_victim(self, current: Item, chosen: Item, unit: Unit, preemptor_priority: int) -> bool:
+        """Whether the `current` version of a running victim is as evictable as the version that was `chosen`."""
         state = self.reader.state
-        units = Units(state, plan.priority, VictimRules())
-        # A victim that has become ready since, or a new budget, counts too.
-        charged = Counter(key for item in plan.items for key in units.budgets_of(state.items[item.uid]))
-        is_exceeded = any(count > units.allowed[key] for key, count in charged.items())
-        return "a PodDisruptionBudget no longer allows the evictions" if is_exceeded else ""
+        if _uid_of(disruption_root(state, current)) != _uid_of(unit.group):
+            return False  # it belongs to another unit now
+        if current.assigned_name != chosen.assigned_name:
+            return False
+        if state.groups.priority_of(current) >= preemptor_priority:
+            return False
+        return self.reader.kind(current).eligibility.can_evict(current)
+
+    def _has_new_member(self, unit: Unit) -> bool:
+        """Whether a member has joined a victim group since. It would survive, although the group must go whole."""
+        if unit.group is None:
+            return False
+        chosen_uids = {item.uid for item in unit.items}
+        for member in running_members(self.reader.state, unit.group):
+            if member.uid not in chosen_uids and not self.departures.is_leaving(member.uid):
+                return True
+        return False
+
+    def _exceeds_budget(self, plan: Preemption) -> bool:
+        """Whether the evictions would exceed a budget now. A victim may have become ready, or a budget may be new."""
+        state = self.reader.state
+        budgets = Units(state, plan.priority, VictimRules()).budgets
+        evictions = Counter[RelatedKey]()
+        for victim in plan.items:
+            evictions.update(budgets.covering(state.items[victim.uid]))
+        return any(count > budgets.allowed[key] for key, count in evictions.items())
 
 
-def _specs(ready: ReadyTree) -> object:
+def _first_placed_in_runs(ready: ReadyTree, placed_uids: set[str]) -> str:
+    """Return the UID of the first member of the tree's gang runs that is placed, or "" if there is none."""
+    for run in ready.runs:
+        for uid in run:
+            if uid in placed_uids:
+                return uid
+    return ""
+
+
+def _missing_members(ready: ReadyTree, placed_uids: set[str]) -> dict[str, int]:
+    """Count, by PodGroup UID, the members that a minimum would still lack once these members are placed."""
+    missing = {}
+    for leaf in leaves(ready.tree):
+        placed = sum(1 for item in leaf.pending if item.uid in placed_uids)
+        missing[leaf.uid] = max(leaf.needed - placed, 0)
+    return missing
+
+
+def _groups_without_versions(ready: ReadyTree) -> dict[str, Group]:
     """Return a tree's groups without their resourceVersions, for comparison."""
     return {uid: replace(group, version=0) for uid, group in ready.objects.items()}
+
+
+def _uid_of(group: Group | None) -> str | None:
+    return None if group is None else group.uid

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from berth_server.placement.preemption.search.index import occupants
+from berth_server.placement.preemption.search.index import current_index
 from berth_server.placement.preemption.search.problem import Problem
 from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules
@@ -124,7 +124,7 @@ async def test_a_large_gang_finds_the_nodes_without_a_budget():
     world = World(objects)
     context, (tree, priority) = world.context(), world.preemptor("PodGroup", "ns", "job")
     scenario = Scenario(context, Units(world.state, priority, VictimRules()))
-    index = await occupants(scenario.units, world.state.view(tree.pending[0]).pool, ["cpu", "pods"], context.pause)
+    index = await current_index(scenario.units, world.state.view(tree.pending[0]).pool, ["cpu", "pods"], context.pause)
     search = VictimSearch(await Problem.prepare(scenario, tree, {each.uid for each in tree.pending}, index))
     await search.run()
     assert search.best.cost == (0, 0, 24)
@@ -135,7 +135,7 @@ async def test_the_index_leaves_out_earlier_victims_until_they_are_spared():
     state, pause = world.state, world.context().pause
     victim = next(each for each in state.items.values() if each.name == "a")
     for evicting, priorities in ((set(), {1, 2}), ({victim.uid}, {2}), (set(), {1, 2})):
-        index = await occupants(
+        index = await current_index(
             Units(state, 9, VictimRules(in_flight=InFlight(evicting))), state.view(victim).pool, ["cpu"], pause
         )
-        assert set(index.count_by_priority) == priorities
+        assert set(index.slots.count_by_priority) == priorities

@@ -11,9 +11,10 @@ from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Placed
 from berth_server.placement.preemption.search.bounds import least_costs
 from berth_server.placement.preemption.search.cost import cost_of
-from berth_server.placement.preemption.search.index import SlotTable, occupants
+from berth_server.placement.preemption.search.index import current_index
 from berth_server.placement.preemption.search.item_search import MAX_SAMPLE, MAX_SEARCHED
 from berth_server.placement.preemption.search.scenario import Scenario
+from berth_server.placement.preemption.search.slots import SlotTable
 from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules
 from testkit.group_objects import member_pod, pod_group
 from testkit.pods import budget_json, node_json, pod_json
@@ -70,8 +71,8 @@ async def kube_schedulers_costs(world):
     scenario, costs = Scenario(world.context(), units), []
     for node in world.state.candidates:
         placed, local = [Placed(world.pod("ns", "job"), node)], units.reprieve_order(units.on(node))
-        if await scenario.holds(local, placed):
-            costs.append(cost_of(units, await scenario.spare(local, placed, simple=False)))
+        if await scenario.all_fit(local, placed):
+            costs.append(cost_of(units, await scenario.spare(local, placed)))
     return costs
 
 
@@ -169,13 +170,14 @@ async def test_the_index_follows_nodes_pods_and_budgets(seed):
         for _ in range(3):
             change(rng, state)
         units = Units(state, 9, VictimRules(in_flight=InFlight(spent={(f"budget/ns/{rng.choice(APPS)}", 1): 1})))
-        index = await occupants(units, pool, ["cpu"], world.context().pause)
-        priorities, protected, (cpus,) = index.slots(np.arange(len(pool)), ["cpu"])
-        assert sorted(index.count_by_priority.elements()) == sorted(priorities[priorities < 9])
+        index = await current_index(units, pool, ["cpu"], world.context().pause)
+        priorities, protected, (cpus,) = index.slots.select(np.arange(len(pool)), ["cpu"])
+        assert sorted(index.slots.count_by_priority.elements()) == sorted(priorities[priorities < 9])
         for row, node in enumerate(pool.columns().uids):
             slots = zip(priorities[:, row], protected[:, row], cpus[:, row], strict=True)
             want = [
-                (one.priority, units.violations([one]), dict(one.items[0].requests)["cpu"]) for one in units.on(node)
+                (one.priority, units.budgets.count_violations([one]), dict(one.items[0].requests)["cpu"])
+                for one in units.on(node)
             ]
             assert sorted(slot for slot in slots if slot[0] < 9) == sorted(want)
             assert len(index.terminating.get(row, ())) == len([*state.occupancy.ledger.items_on(node)]) - len(want)
@@ -185,6 +187,6 @@ async def test_the_index_forgets_a_missing_group_with_its_last_member():
     world = World([node_json(), member_pod("a", "gone", on="n1"), member_pod("b", "gone", on="n1")])
     state, (pool,) = world.state, world.state.pools.values()
     for want, leaves in ((1, "ns/a"), (1, "ns/b"), (0, "")):
-        index = await occupants(Units(state, 9, VictimRules()), pool, ["cpu"], world.context().pause)
+        index = await current_index(Units(state, 9, VictimRules()), pool, ["cpu"], world.context().pause)
         assert len(vars(index)["_groups"]) == want
         state.remove_item(leaves)

@@ -14,24 +14,27 @@ The terms:
 What is chosen:
 
 - `choice`: the entry point, `choose`. Start here.
-- `units`: finds the units that may be evicted, and their budgets.
+- `units`, `budgets`: the units that may be evicted, and what their PodDisruptionBudgets allow.
 - `cost`: what a set of victims costs.
+- `harm`: decides between equal costs. It uses `mobility` and `fullness`.
 - `result`: the plan, or why there is none.
 
 The searches:
 
-- `item_search`: for an item without a group.
-- `victim_search`: branch and bound, for a group.
+- `item_search`: for an item without a group. Its parts are `item_ranking` and `row_deficit`.
+- `victim_search`: branch and bound, for a group. Its parts are `search_round`, `branch` and `row_options`.
 - `upstream`: kube-scheduler's algorithm for a group, whose result Berth must match or beat.
 - `resize`: for a running Pod that wants to grow.
 
 What the searches use:
 
-- `problem`: ranks rows and domains, finds covers, and breaks ties.
+- `problem`: builds the input of a search from the modules below.
+- `best`, `work`: the best solution so far, and the limits on the effort.
 - `steps`: turns a tree of groups into a list of choices.
-- `covers`: lists the covers of one row.
-- `scenario`: runs the real filters without a set of victims.
-- `index`: what each row could free, by priority. It is kept between searches.
+- `shapes`: on which rows evictions could help a member.
+- `ranking`: which rows and domains to try first.
+- `row_covers`, `covers`: list the covers of one row, with the filters and by arithmetic.
+- `scenario`: runs the real filters without a set of victims. It uses `blockers` and `sparing`.
+- `index`: what each row could free, by priority. It is kept between searches, in `slots` and `spent_budgets`.
 - `capacity`, `bounds`: lower bounds on the cost, from that index.
-- `fullness`: how full a topology domain gets, which breaks ties.
 """

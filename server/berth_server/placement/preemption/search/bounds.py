@@ -9,80 +9,98 @@
 For example, a Node lacks 4 cpu. It runs two Pods of priority 0 with 1 cpu each, one of priority 10 with 3 cpu, and one
 of priority 20 with 4 cpu. Priority 10 is enough, and then two Pods must go, so the bound is `Cost(0, 10, 2)`.
 
-A bound is exact if one resource is short, all items can go singly, and no victims share a budget. Amounts are
-float64[S, N], for S slots (items) on each of N rows (candidates).
+A bound is exact if one resource is short, all items can go singly, and no victims share a budget. Arrays of
+amounts are indexed by [slot, row], where a row is a candidate and a slot is one of its items.
 """
 
 from collections.abc import Sequence
 
 import numpy as np
 
-from berth_server.placement.preemption.search.index import Floats, SlotTable
-from berth_server.placement.preemption.search.steps import Mask
+from berth_server.placement.preemption.search.shapes import Mask
+from berth_server.placement.preemption.search.slots import Floats, SlotTable
 from berth_server.state.pool import Int64s
 
 
-def least_costs(slots: SlotTable, deficits: Floats, levels: Sequence[int]) -> Int64s:
-    """Return a lower bound on each row's Cost, as int64[3, N].
+def least_costs(slots: SlotTable, deficits: Floats, priorities: Sequence[int]) -> Int64s:
+    """Return a lower bound on each row's Cost, indexed by [field of `Cost`, row].
 
-    `deficits` has what each row lacks, with one line for each resource of `slots.amounts`. `levels` are the priorities
-    that may be evicted, in ascending order, and the highest must free enough on every row.
+    `deficits` has what each row lacks, with one line for each resource of `slots.amounts`. `priorities` are those that
+    may be evicted, in ascending order, and the highest must free enough on every row.
     """
-    priorities = np.array(levels)
-    size = deficits.shape[1]
-    violations = _violations(slots, deficits, slots.priorities <= priorities[-1])
-
-    # A higher priority only admits more victims, so bisection finds the lowest that needs no more violations.
-    low = np.zeros(size, np.intp)
-    high = np.full(size, len(levels) - 1)
-    while (low < high).any():
-        middle = (low + high) // 2
-        is_enough = _violations(slots, deficits, slots.priorities <= priorities[middle]) <= violations
-        low = np.where(is_enough, low, middle + 1)
-        high = np.where(is_enough, middle, high)
-
-    # Each resource needs some number of victims, and the largest number is the bound. Of the protected items, only as
-    # many may be used as the row has violations.
-    admitted = slots.priorities <= priorities[high]
-    items = violations  # each violation is one evicted item
-    for amounts, deficit in zip(slots.amounts, deficits, strict=True):
-        usable = _only(amounts, admitted & ~slots.protected)
-        if violations.any():
-            protected = _descending(_only(amounts, admitted & slots.protected))
-            # This is true for the first slots of each row, as many as the row has violations.
-            may_violate = np.arange(len(protected))[:, None] < violations
-            usable = np.vstack([usable, _only(protected, may_violate)])
-        items = np.maximum(items, _fewest(usable, deficit))
-    return np.array([violations, priorities[high], items])
+    ascending = np.array(priorities)
+    violations = _least_violations(slots, deficits, admitted=slots.priorities <= ascending[-1])
+    priority = _lowest_sufficient_priority(slots, deficits, ascending, violations)
+    items = _least_items(slots, deficits, violations, admitted=slots.priorities <= priority)
+    return np.array([violations, priority, items])
 
 
-def _violations(slots: SlotTable, deficits: Floats, admitted: Mask) -> Int64s:
+def _least_violations(slots: SlotTable, deficits: Floats, admitted: Mask) -> Int64s:
     """Count, for each row, the protected items that must go even if all other admitted items do.
 
-    The count exceeds S if even all admitted items free too little.
+    The count exceeds the number of slots if even all admitted items free too little.
     """
     violations = np.zeros(deficits.shape[1], np.int64)
     for amounts, deficit in zip(slots.amounts, deficits, strict=True):
-        rest = deficit - _only(amounts, admitted & ~slots.protected).sum(axis=0)
-        rows = np.flatnonzero(rest > 0)
-        protected = _only(amounts, admitted & slots.protected)[:, rows]
-        violations[rows] = np.maximum(violations[rows], _fewest(protected, rest[rows]))
+        unprotected = _zero_unless(admitted & ~slots.protected, amounts)
+        protected = _zero_unless(admitted & slots.protected, amounts)
+        still_lacking = deficit - unprotected.sum(axis=0)
+        rows = np.flatnonzero(still_lacking > 0)
+        for_resource = _fewest_to_reach(still_lacking[rows], protected[:, rows])
+        violations[rows] = np.maximum(violations[rows], for_resource)
     return violations
 
 
-def _fewest(amounts: Floats, deficit: Floats) -> Int64s:
+def _lowest_sufficient_priority(slots: SlotTable, deficits: Floats, ascending: Int64s, violations: Int64s) -> Int64s:
+    """Return, for each row, the lowest of the priorities that needs no more than the row's `violations`."""
+    # A higher priority only admits more victims, so this is a bisection, on all rows at once.
+    row_count = deficits.shape[1]
+    low = np.zeros(row_count, np.intp)
+    high = np.full(row_count, len(ascending) - 1)
+    while (low < high).any():
+        middle = (low + high) // 2
+        admitted = slots.priorities <= ascending[middle]
+        is_enough = _least_violations(slots, deficits, admitted) <= violations
+        low = np.where(is_enough, low, middle + 1)
+        high = np.where(is_enough, middle, high)
+    lowest: Int64s = ascending[high]
+    return lowest
+
+
+def _least_items(slots: SlotTable, deficits: Floats, violations: Int64s, admitted: Mask) -> Int64s:
+    """Count, for each row, the admitted items that must go. The resource that needs the most victims decides."""
+    items = violations  # each violation is one evicted item
+    for amounts, deficit in zip(slots.amounts, deficits, strict=True):
+        usable = _zero_unless(admitted & ~slots.protected, amounts)
+        if violations.any():
+            # Of the protected items, only as many may be used as the row has violations.
+            protected = _zero_unless(admitted & slots.protected, amounts)
+            usable = np.vstack([usable, _keep_largest(protected, counts=violations)])
+        items = np.maximum(items, _fewest_to_reach(deficit, usable))
+    return items
+
+
+def _keep_largest(amounts: Floats, counts: Int64s) -> Floats:
+    """Return as many of each row's largest amounts as `counts` says, with zeros in place of the others."""
+    slot_numbers = np.arange(len(amounts))[:, None]
+    return _zero_unless(slot_numbers < counts, _largest_first(amounts))
+
+
+def _fewest_to_reach(deficit: Floats, amounts: Floats) -> Int64s:
     """Count, for each row, the largest amounts that it takes to reach its deficit.
 
-    It exceeds S if all are too little.
+    The count exceeds the number of slots if all amounts together are too little.
     """
-    # Count the running sums that fall short, plus the one item that reaches the deficit, if there is a deficit.
-    counts: Int64s = (_descending(amounts).cumsum(axis=0) < deficit).sum(axis=0) + (deficit > 0)
+    running_sums = _largest_first(amounts).cumsum(axis=0)
+    falling_short = (running_sums < deficit).sum(axis=0)
+    # If there is a deficit, one more item is needed to reach it.
+    counts: Int64s = np.where(deficit > 0, falling_short + 1, falling_short)
     return counts
 
 
-def _only(amounts: Floats, kept: Mask) -> Floats:
-    return np.where(kept, amounts, 0.0)
+def _zero_unless(is_kept: Mask, amounts: Floats) -> Floats:
+    return np.where(is_kept, amounts, 0.0)
 
 
-def _descending(amounts: Floats) -> Floats:
+def _largest_first(amounts: Floats) -> Floats:
     return np.sort(amounts, axis=0)[::-1]

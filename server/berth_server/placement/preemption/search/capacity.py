@@ -8,7 +8,7 @@ A *row* is one candidate, and arrays of amounts are indexed by [resource, row]. 
 to 2^53; the real filters confirm every result.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from math import inf
 from typing import NamedTuple
 
@@ -20,15 +20,17 @@ from berth_server.framework.standing import unkept
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.bounds import least_costs
 from berth_server.placement.preemption.search.cost import NO_PRIORITY
-from berth_server.placement.preemption.search.index import Floats, Occupants
-from berth_server.placement.preemption.search.units import Unit
+from berth_server.placement.preemption.search.slots import Floats, SlotArrays
+from berth_server.placement.preemption.search.units import ITEM_LEVEL, Unit
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
-Levels = NDArray[np.int8]
+UnitLevels = NDArray[np.int8]
+Deficit = tuple[float, ...]
+"""How much of each resource a row lacks for a member."""
 
 
-def whole_items(bound: Floats) -> Floats:
+def round_up_items(bound: Floats) -> Floats:
     """Round a lower bound on items up. A rounding error must not add an item, or the search would prune the optimum."""
     return np.ceil(bound - 1e-9)
 
@@ -36,148 +38,200 @@ def whole_items(bound: Floats) -> Floats:
 class Prospects(NamedTuple):
     """What each of some rows offers to members of one size. Each array has one entry for each row."""
 
-    free: Floats
-    """How many members fit now."""
-    most: Floats
-    """How many fit if every unit up to the current priority goes."""
-    price: Floats
-    """A lower bound on the evicted items for each member beyond `free`. Infinity if no further member fits."""
+    fit_now: Floats
+    """How many members fit without an eviction."""
+    fit_at_most: Floats
+    """How many fit if all admitted items go."""
+    victims_per_member: Floats
+    """A lower bound on the evicted items for each member beyond `fit_now`. Infinity if no further member fits."""
 
-    def victims(self, members: int, starts: Rows) -> Floats:
+    def least_victims(self, members: int, starts: Rows) -> Floats:
         """Return a lower bound on the items evicted for that many `members` in each domain. Infinity means no fit.
 
         The rows are ordered by domain, and `starts` says where each domain begins.
         """
-        # `reduceat` combines the rows of each domain. A domain in which all members fit now costs nothing.
-        free = np.add.reduceat(self.free, starts)
-        most = np.add.reduceat(self.most, starts)
-        price = np.where(free < members, np.minimum.reduceat(self.price, starts), 0.0)
-        return np.where(most < members, inf, whole_items(np.maximum(members - free, 1) * price))
+        # `reduceat` combines the rows of each domain.
+        fit_now = np.add.reduceat(self.fit_now, starts)
+        fit_at_most = np.add.reduceat(self.fit_at_most, starts)
+        on_cheapest_row = np.minimum.reduceat(self.victims_per_member, starts)
+
+        victims_per_member = np.where(fit_now < members, on_cheapest_row, 0.0)  # nothing if all members fit now
+        further_members = np.maximum(members - fit_now, 1)
+        victims = round_up_items(further_members * victims_per_member)
+        return np.where(fit_at_most < members, inf, victims)
 
 
 class FreeCapacity:
-    """The free capacity of each row as the search evicts units and places members."""
+    """The free capacity of each row as the search evicts units and places members.
 
-    def __init__(self, profile: Profile, view: View, occupants: Occupants, resources: Sequence[str]) -> None:
+    Call `admit` before asking for bounds. It says which items the bounds may treat as victims, the *admitted* items.
+    """
+
+    def __init__(self, profile: Profile, view: View, slots: SlotArrays, resources: Sequence[str]) -> None:
         self.columns = view.columns
-        self._occupants = occupants
+        self._slots = slots
         self._resources = resources
-        indexes = [view.columns.resources[resource] for resource in resources]
-        # `unkept` is the free capacity, less what standing reservations keep from the preemptor.
-        self.free: Floats = unkept(profile, view)[indexes].astype(np.float64)
-        self._reach = self.free
-        """What would be free if all admitted items went. `admit` sets it."""
-        self._largest = self.free
-        """The largest request among the admitted items of each row. `admit` sets it."""
-        self.top_level = occupants.top_level()
-        """The highest `Unit.level` in the pool. It is 0 if no group must be evicted whole."""
-        self._admitted: int | Int64s = NO_PRIORITY
-        self._in_groups: list[Floats] = []
-        """For each `Unit.level` below the top, the part of `_reach` that only higher levels free. Filled on demand."""
-        self._amounts: dict[int, list[float]] = {}
-        """The cache of `amounts`, by the identity of an item's requests."""
-        self._freed: dict[Unit, dict[int, list[float]]] = {}
+        self._top_level = slots.top_level()
+        # What standing reservations keep for other items does not count as free.
+        resource_indexes = [view.columns.resources[resource] for resource in resources]
+        self._free: Floats = unkept(profile, view)[resource_indexes].astype(np.float64)
 
-    def admit(self, priority: int | Int64s, only: Iterable[Unit] | None = None) -> None:
-        """Let the bounds assume that the items up to `priority` can go, or `only` these units.
+        # `admit` sets these.
+        self._max_priority: int | Int64s = NO_PRIORITY
+        self._free_at_most = self._free
+        """What would be free if all admitted items went."""
+        self._largest_victim = self._free
+        """The largest request among the admitted items of each row."""
+        self._used_above_level: list[Floats] = []
+        """For each `Unit.level` below the top, what the admitted units of higher levels use. Filled on demand."""
 
-        `priority` is one for all rows, or one for each.
+        self._cached_amounts: dict[int, list[float]] = {}
+        self._cached_freed: dict[Unit, dict[int, list[float]]] = {}
+
+    @property
+    def has_whole_groups(self) -> bool:
+        """Whether the pool runs a group that can only be evicted whole."""
+        return self._top_level > ITEM_LEVEL
+
+    def admit(self, max_priority: int | Int64s, only: Iterable[Unit] | None = None) -> None:
+        """Let the bounds assume that the items up to `max_priority` can go, or `only` these units.
+
+        `max_priority` is one for all rows, or one for each.
         """
-        self._admitted = priority
-        self._in_groups = []
-        sums, self._largest = self._occupants.up_to(priority, self._resources)
-        if only is not None:
-            sums[:] = 0
-            for unit in only:
-                for row, amounts in self.freed_by(unit).items():
-                    sums[:, row] += amounts
-        self._reach = self.free + sums
+        self._max_priority = max_priority
+        self._used_above_level = []
+        totals = self._slots.up_to(max_priority, self._resources)
+        self._largest_victim = totals.largest
+        evictable = totals.sums if only is None else self._freed_by_all(only)
+        self._free_at_most = self._free + evictable
+
+    def _freed_by_all(self, units: Iterable[Unit]) -> Floats:
+        total = np.zeros(self._free.shape)
+        for unit in units:
+            for row, amounts in self.freed_by(unit).items():
+                total[:, row] += amounts
+        return total
+
+    def place(self, member: Item, row: int, victims: Iterable[Unit]) -> None:
+        """Place a member on a row, and evict units for it."""
+        self._change(member, row, victims, sign=1)
+
+    def unplace(self, member: Item, row: int, victims: Iterable[Unit]) -> None:
+        """Undo `place`."""
+        self._change(member, row, victims, sign=-1)
+
+    def _change(self, member: Item, row: int, victims: Iterable[Unit], sign: int) -> None:
+        requests = self.request_array(member)
+        self._free[:, row] -= sign * requests
+        self._free_at_most[:, row] -= sign * requests
+        # The victims do not change `_free_at_most`, which counts them as gone already.
+        for unit in victims:
+            for freed_row, amounts in self.freed_by(unit).items():
+                self._free[:, freed_row] += np.multiply(amounts, sign)
 
     def amounts(self, item: Item) -> list[float]:
         """Return an item's request of each of the search's resources."""
-        amounts = self._amounts.get(id(item.requests))
+        amounts = self._cached_amounts.get(id(item.requests))
         if amounts is None:
             requests = dict(item.requests)
-            amounts = self._amounts[id(item.requests)] = [
-                float(requests.get(resource, 0)) for resource in self._resources
-            ]
+            amounts = [float(requests.get(resource, 0)) for resource in self._resources]
+            self._cached_amounts[id(item.requests)] = amounts
         return amounts
+
+    def request_array(self, item: Item) -> Floats:
+        """Return `amounts` as an array."""
+        return np.array(self.amounts(item))
 
     def freed_by(self, unit: Unit) -> dict[int, list[float]]:
         """Return what a unit frees on each of its rows."""
-        freed = self._freed.get(unit)
-        if freed is None:
-            freed = self._freed[unit] = {}
-            for item, home in zip(unit.items, unit.candidates, strict=True):
-                if (row := self.columns.row_of_uid.get(home)) is not None:
-                    own = self.amounts(item)
-                    freed[row] = [a + b for a, b in zip(freed[row], own, strict=True)] if row in freed else own
+        freed = self._cached_freed.get(unit)
+        if freed is not None:
+            return freed
+        freed = {}
+        for item, candidate in zip(unit.items, unit.candidates, strict=True):
+            row = self.columns.row_of_uid.get(candidate)
+            if row is None:
+                continue
+            amounts = self.amounts(item)
+            if row in freed:
+                freed[row] = [earlier + amount for earlier, amount in zip(freed[row], amounts, strict=True)]
+            else:
+                freed[row] = amounts
+        self._cached_freed[unit] = freed
         return freed
 
-    def deficit(self, requests: Sequence[float], row: int) -> tuple[float, ...]:
+    def deficit(self, member: Item, row: int) -> Deficit:
         """Return how much of each resource a row lacks for a member."""
-        free = self.free[:, row].tolist()
-        return tuple(max(wanted - left, 0.0) if wanted else 0.0 for wanted, left in zip(requests, free, strict=True))
+        deficit = []
+        for requested, free in zip(self.amounts(member), self._free[:, row].tolist(), strict=True):
+            deficit.append(max(requested - free, 0.0) if requested else 0.0)
+        return tuple(deficit)
 
-    def least_costs(self, requests: Floats, rows: Rows, levels: Sequence[int]) -> Int64s:
+    def least_costs(self, requests: Floats, rows: Rows, priorities: Sequence[int]) -> Int64s:
         """Return a lower bound on the Cost of one more member on each of `rows`. See `bounds.least_costs`."""
-        deficits = np.where(requests[:, None] > 0, requests[:, None] - self.free[:, rows], 0.0)
+        requested = requests[:, None]  # indexed by [resource, row], with the same value for every row
+        deficits = np.where(requested > 0, requested - self._free[:, rows], 0.0)
         # Only the resources that some row lacks matter.
-        short = np.flatnonzero((deficits > 0).any(axis=1))
-        slots = self._occupants.slots(rows, [self._resources[index] for index in short.tolist()])
-        return least_costs(slots, deficits[short], levels)
-
-    def change(self, requests: Floats, row: int, victims: Iterable[Unit], sign: int) -> None:
-        """Place a member on a row and evict units for it, or with `sign` -1 undo that.
-
-        The victims leave `_reach` as it is, because it counts them as gone already.
-        """
-        self.free[:, row] -= sign * requests
-        self._reach[:, row] -= sign * requests
-        for unit in victims:
-            for freed_row, amounts in self.freed_by(unit).items():
-                self.free[:, freed_row] += np.multiply(amounts, sign)
-
-    def least_levels(self, requests: Floats, rows: Rows, members: int = 1, starts: Rows | None = None) -> Levels:
-        """Estimate the highest `Unit.level` that must be evicted for `members`: 0 if single items free enough.
-
-        The result has an entry for each row, or for each domain if `starts` says where the domains begin in `rows`. It
-        orders ties, of which the search compares only a few. So the search must come to a Node with lone Pods before a
-        thousand Nodes that cost as much, but would each lose a whole gang.
-        """
-        levels = np.zeros(len(rows if starts is None else starts), np.int8)
-        if not len(rows):
-            return levels
-        if not self._in_groups:
-            below_top = range(self.top_level)
-            self._in_groups = [
-                self._occupants.above_level(level, self._admitted, self._resources) for level in below_top
-            ]
-        # For each level, check whether the members fit while all units above it stay. Each failure raises the result.
-        for kept in self._in_groups:
-            most = np.full(len(rows), float(members))
-            for index in np.flatnonzero(requests).tolist():
-                reach = np.maximum(self._reach[index] - kept[index], self.free[index])
-                most = np.minimum(most, reach.take(rows) / requests[index])
-            if starts is not None:
-                most = np.add.reduceat(np.floor(np.maximum(most, 0.0)), starts)
-            levels += most < members
-        return levels
+        lacking_indexes = np.flatnonzero((deficits > 0).any(axis=1))
+        lacking_resources = [self._resources[index] for index in lacking_indexes.tolist()]
+        return least_costs(self._slots.select(rows, lacking_resources), deficits[lacking_indexes], priorities)
 
     def prospects(self, requests: Floats, rows: Rows, members: int) -> Prospects:
         """Evaluate rows for up to `members` members that each request at least `requests`."""
-        fit = np.full(len(rows), float(members))
-        most = fit
-        wanted = [(index, amount) for index, amount in enumerate(requests.tolist()) if amount]
-        free = {index: self.free[index].take(rows) for index, _ in wanted}
-        for index, amount in wanted:
-            fit = np.minimum(fit, free[index] / amount)
-            most = np.minimum(most, self._reach[index].take(rows) / amount)
-        fit = np.floor(np.maximum(fit, 0.0))
-        most = np.floor(np.maximum(most, 0.0))
-        price = np.zeros(len(rows))
-        for index, amount in wanted:
-            # No victim frees more than the row's largest item, so this many at least must go for one more member.
-            short = np.minimum((fit + 1) * amount - free[index], amount)
-            price = np.maximum(price, short / np.maximum(self._largest[index].take(rows), 1.0))
-        return Prospects(fit, most, np.where(most > fit, price, inf))
+        requested = {index: amount for index, amount in enumerate(requests.tolist()) if amount}
+        free = {index: self._free[index].take(rows) for index in requested}
+
+        # The scarcest resource decides how many members fit.
+        fit_now = np.full(len(rows), float(members))
+        fit_at_most = fit_now
+        for index, amount in requested.items():
+            fit_now = np.minimum(fit_now, free[index] / amount)
+            fit_at_most = np.minimum(fit_at_most, self._free_at_most[index].take(rows) / amount)
+        fit_now = _round_down_members(fit_now)
+        fit_at_most = _round_down_members(fit_at_most)
+
+        # No victim frees more than the row's largest item, so this many at least must go for one more member.
+        victims = np.zeros(len(rows))
+        for index, amount in requested.items():
+            lacking = np.minimum((fit_now + 1) * amount - free[index], amount)
+            largest = np.maximum(self._largest_victim[index].take(rows), 1.0)
+            victims = np.maximum(victims, lacking / largest)
+        return Prospects(fit_now, fit_at_most, np.where(fit_at_most > fit_now, victims, inf))
+
+    def unit_levels_of_rows(self, requests: Floats, rows: Rows) -> UnitLevels:
+        """Estimate, for each row, the highest `Unit.level` that must be evicted for one member.
+
+        The result orders ties, of which the search compares only a few. So the search must come to a Node with lone
+        Pods before a thousand Nodes that cost as much, but would each lose a whole gang.
+        """
+        levels = np.zeros(len(rows), np.int8)
+        for fitting in self._fitting_by_unit_level(requests, rows, members=1):
+            levels += fitting < 1  # where this level is not enough, the next one is needed
+        return levels
+
+    def unit_levels_of_domains(self, requests: Floats, rows: Rows, starts: Rows, members: int) -> UnitLevels:
+        """Like `unit_levels_of_rows`, for several members in each domain. `starts` says where each begins in `rows`."""
+        levels = np.zeros(len(starts), np.int8)
+        for fitting in self._fitting_by_unit_level(requests, rows, members):
+            fitting_by_domain = np.add.reduceat(_round_down_members(fitting), starts)
+            levels += fitting_by_domain < members
+        return levels
+
+    def _fitting_by_unit_level(self, requests: Floats, rows: Rows, members: int) -> Iterator[Floats]:
+        """For each `Unit.level` below the top, yield how many members fit each row if the units above it stay."""
+        if not len(rows):
+            return
+        if not self._used_above_level:
+            for level in range(self._top_level):
+                self._used_above_level.append(self._slots.sums_above_level(level, self._max_priority, self._resources))
+
+        for staying in self._used_above_level:
+            fitting = np.full(len(rows), float(members))
+            for index in np.flatnonzero(requests).tolist():
+                available = np.maximum(self._free_at_most[index] - staying[index], self._free[index])
+                fitting = np.minimum(fitting, available.take(rows) / requests[index])
+            yield fitting
+
+
+def _round_down_members(members: Floats) -> Floats:
+    return np.floor(np.maximum(members, 0.0))

@@ -11,21 +11,25 @@ The *members* are the pending items of the preemptor. A *unit* is one victim, or
 """
 
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Sequence
+from typing import NamedTuple
 
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.algorithm.feasibility import is_unresolvable
+from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.item import Item
+from berth_server.objects.related import RelatedKey
 from berth_server.placement.preemption.search import upstream
 from berth_server.placement.preemption.search.cost import Solution, cost_of
 from berth_server.placement.preemption.search.fullness import scored_resources
-from berth_server.placement.preemption.search.index import Occupants, occupants
+from berth_server.placement.preemption.search.index import Occupants, current_index
 from berth_server.placement.preemption.search.item_search import ItemSearch
 from berth_server.placement.preemption.search.problem import Problem, resources_of
 from berth_server.placement.preemption.search.result import BudgetUse, Preemption
-from berth_server.placement.preemption.search.scenario import Scenario, needed
-from berth_server.placement.preemption.search.steps import LayoutChangedError
+from berth_server.placement.preemption.search.scenario import Scenario
+from berth_server.placement.preemption.search.shapes import LayoutChangedError
+from berth_server.placement.preemption.search.sparing import find_needed
 from berth_server.placement.preemption.search.units import Unit, Units
 from berth_server.placement.preemption.search.victim_search import VictimSearch
 
@@ -43,28 +47,85 @@ async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: 
     members = [item for leaf in leaves(tree) for item in leaf.pending]
     if not members or is_unresolvable(tree):
         return None  # there is nobody to place, or too few members to reach the minimum
-    trial = context.trial
-    generation = units.state.generation
     try:
-        indexes = await _indexes(context, units, tree, members)
-        if not any(len(index.columns) for index in indexes):
-            return None  # there are no candidates
-        leaving = _leaving(units, indexes)
-        for chunk in chunks([*members, *leaving]):
-            await context.pause()
-            for item in chunk:
-                trial.remove(item.uid)
-        scenario = Scenario(context, units)
-        best = await _Chooser(scenario, tree, members, indexes, alone=alone).best()
-        if best is None:
-            return None
-        if await scenario.holds(best.victims, best.placed):
-            return await _confirmed(scenario, best, leaving)
-        if units.state.generation == generation:
-            return None  # the filters know an obstacle that the search does not, so a retry would fail in the same way
-        raise ClusterChangedError
+        return await _choose_for_members(context, units, tree, members, alone=alone)
     except LayoutChangedError:
         raise ClusterChangedError from None
+
+
+async def _choose_for_members(
+    context: PlacementContext, units: Units, tree: Tree, members: list[Item], *, alone: bool
+) -> Preemption | None:
+    generation_at_start = units.state.generation
+    indexes = await _refresh_indexes(context, units, tree, members)
+    if not any(len(index.columns) for index in indexes):
+        return None  # there are no candidates
+
+    leaving = _find_leaving_items(units, indexes)
+    await remove_from_trial(context, [*members, *leaving])
+
+    scenario = Scenario(context, units)
+    best = await _Chooser(scenario, tree, members, indexes, alone=alone).find_best()
+    if best is None:
+        return None
+
+    if await scenario.all_fit(best.victims, best.placed):
+        return await _finish_plan(scenario, best, leaving)
+    if units.state.generation == generation_at_start:
+        return None  # the filters know an obstacle that the search does not, so a retry would fail in the same way
+    raise ClusterChangedError
+
+
+async def _refresh_indexes(
+    context: PlacementContext, units: Units, tree: Tree, members: Sequence[Item]
+) -> list[Occupants]:
+    """Return the up-to-date index of each pool that the members use."""
+    member_by_pool = {member.pool: member for member in members}
+    indexes = []
+    for item in member_by_pool.values():
+        view = units.state.view(item)
+        resources = resources_of(context, members, view)
+        if _has_topology_key(tree):
+            resources += scored_resources(context, members, view)
+        indexes.append(await current_index(units, view.pool, resources, context.pause))
+    return indexes
+
+
+def _has_topology_key(tree: Tree) -> bool:
+    """Whether any group of a tree has a topology key."""
+    if tree.key:
+        return True
+    if isinstance(tree, Leaf):
+        return False
+    return any(_has_topology_key(child) for child in tree.children)
+
+
+def _find_leaving_items(units: Units, indexes: Iterable[Occupants]) -> list[Item]:
+    """Return the items whose capacity becomes free without a further eviction, whatever their priority."""
+    uids = set(units.rules.in_flight.evicting)
+    for index in indexes:
+        for terminating in index.terminating.values():
+            uids.update(item.uid for item in terminating)
+
+    leaving = []
+    for uid in sorted(uids):
+        item = units.state.items.get(uid)
+        if item is not None and units.rules.can_await(item):
+            leaving.append(item)
+    return leaving
+
+
+async def remove_from_trial(context: PlacementContext, items: Sequence[Item]) -> None:
+    """Make the context's trial treat items as gone, in short steps. For a pending item, that removes its nomination."""
+    for chunk in chunks(items):
+        await context.pause()
+        for item in chunk:
+            context.trial.remove(item.uid)
+
+
+class _SearchResult(NamedTuple):
+    best: Solution | None
+    is_optimal: bool
 
 
 class _Chooser:
@@ -79,148 +140,167 @@ class _Chooser:
         self._indexes = indexes
         self._alone = alone
 
-    async def best(self) -> Solution | None:
+    async def find_best(self) -> Solution | None:
         """Return the cheapest solution that the searches find, or None."""
         if len(self._indexes) != 1:
             # The search works on one pool. Members of several pools get kube-scheduler's answer.
-            return self._allowed(await upstream.for_tree(self._scenario, self._tree))
-        needs_all_members = len(list(_required(self._tree))) == len(self._members)
-        if needs_all_members:
-            return await self._for_all()
-        # The group has more members than its minimum needs. kube-scheduler places every member that fits the emptied
-        # cluster, so search for the same members, with its solution as the one to beat.
+            return self._if_allowed(await upstream.for_tree(self._scenario, self._tree))
+        if len(_members_for_minimum(self._tree)) != len(self._members):
+            return await self._for_group_with_surplus()
+        if self._alone:
+            return await self._for_lone_item()
+        return await self._for_whole_group()
+
+    async def _for_lone_item(self) -> Solution | None:
+        problem = await self._prepare_problem(self._members)
+        search = ItemSearch(problem)
+        await search.run()
+        return await _try_fewer_victims(problem, _SearchResult(search.best, search.exact))
+
+    async def _for_whole_group(self) -> Solution | None:
+        """Search for a group that needs all its pending members."""
+        problem = await self._prepare_problem(self._members)
+        result = await _search_for_group(problem)
+        if result.is_optimal:
+            return result.best
+        upstream_solution = self._if_allowed(await upstream.for_tree(self._scenario, self._tree))
+        solutions = [solution for solution in (result.best, upstream_solution) if solution is not None]
+        cheapest = min(solutions, key=lambda solution: solution.cost, default=None)
+        return await _try_fewer_victims(problem, _SearchResult(cheapest, is_optimal=False))
+
+    async def _for_group_with_surplus(self) -> Solution | None:
+        """Search for a group that has more pending members than its minimum needs."""
+        # kube-scheduler places every member that fits the emptied cluster. Search for the same members, with its
+        # solution as the one to beat.
         upstream_solution = await upstream.for_tree(self._scenario, self._tree)
-        best = None
-        placeable = {member.item.uid: member.item for member in upstream_solution.placed} if upstream_solution else {}
-        if upstream_solution is not None:
-            problem = await self._problem(placeable.values())
-            best = await self._polished(problem, await self._search(problem, self._allowed(upstream_solution)))
+        if upstream_solution is None:
+            return await self._for_minimum(placeable=[])
+        placeable = [member.item for member in upstream_solution.placed]
+        problem = await self._prepare_problem(placeable)
+        result = await _search_for_group(problem, to_beat=self._if_allowed(upstream_solution))
+        best = await _try_fewer_victims(problem, result)
         if best is not None:
             return best
-        # No placement was found for those members, so try the smallest set that lets the group start. If the group
-        # runs already, that is one more member.
-        required = list(_required(self._tree, placeable))
-        if not required:
-            placeable_first = [*placeable.values(), *self._members]
-            required = placeable_first[:1]
-        problem = await self._problem(required)
-        return await self._polished(problem, await self._search(problem))
+        return await self._for_minimum(placeable)
 
-    async def _for_all(self) -> Solution | None:
-        """Search for a preemptor that needs all its pending members."""
-        problem = await self._problem(self._members)
-        if self._alone:
-            for_item = ItemSearch(problem)
-            await for_item.run()
-            return await self._polished(problem, for_item)
-        search = await self._search(problem)
-        if search.exact:
-            return search.best
-        upstream_solution = await upstream.for_tree(self._scenario, self._tree)
-        solutions = [solution for solution in (search.best, self._allowed(upstream_solution)) if solution is not None]
-        search.best = min(solutions, key=lambda solution: solution.cost, default=None)
-        return await self._polished(problem, search)
+    async def _for_minimum(self, placeable: list[Item]) -> Solution | None:
+        """Search for the fewest members that let the group start. Those that kube-scheduler could place come first."""
+        members = _members_for_minimum(self._tree, {item.uid for item in placeable})
+        if not members:  # the group runs already, so place one more member
+            members = [placeable[0] if placeable else self._members[0]]
+        problem = await self._prepare_problem(members)
+        return await _try_fewer_victims(problem, await _search_for_group(problem))
 
-    async def _problem(self, members: Iterable[Item]) -> Problem:
-        return await Problem.prepare(self._scenario, self._tree, {member.uid for member in members}, self._indexes[0])
+    async def _prepare_problem(self, members: Iterable[Item]) -> Problem:
+        uids = {member.uid for member in members}
+        return await Problem.prepare(self._scenario, self._tree, uids, self._indexes[0])
 
-    async def _search(self, problem: Problem, best: Solution | None = None) -> VictimSearch:
-        search = VictimSearch(problem, best)
-        await search.run()
-        return search
-
-    async def _polished(self, problem: Problem, search: VictimSearch | ItemSearch) -> Solution | None:
-        """Return a search's result.
-
-        Unless it is proven optimal, first look for a placement with a subset of its victims.
-        """
-        best = search.best
-        if search.exact or best is None or not best.victims:
-            return best
-        again = VictimSearch(problem, best, only=frozenset(best.victims))
-        await again.run()
-        return again.best
-
-    def _allowed(self, solution: Solution | None) -> Solution | None:
+    def _if_allowed(self, solution: Solution | None) -> Solution | None:
         """Return the solution, or None if it breaks a budget while budgets are a hard limit."""
-        return None if solution and solution.cost.violations and self._scenario.units.rules.hard_budgets else solution
+        if solution is not None and solution.cost.violations and self._scenario.units.rules.hard_budgets:
+            return None
+        return solution
 
 
-def _required(tree: Tree, placeable: Container[str] = ()) -> Iterator[Item]:
-    """Yield the first members with which a tree reaches its minimum. Those whose UIDs are `placeable` come first."""
+async def _search_for_group(problem: Problem, to_beat: Solution | None = None) -> _SearchResult:
+    search = VictimSearch(problem, to_beat)
+    await search.run()
+    return _SearchResult(search.best, search.exact)
+
+
+async def _try_fewer_victims(problem: Problem, result: _SearchResult) -> Solution | None:
+    """Return a search's solution. Unless it is optimal, first look for a placement with a subset of its victims."""
+    best = result.best
+    if result.is_optimal or best is None or not best.victims:
+        return best
+    search = VictimSearch(problem, best, only=frozenset(best.victims))
+    await search.run()
+    return search.best
+
+
+def _members_for_minimum(tree: Tree, placeable: Container[str] = ()) -> list[Item]:
+    """Return the first members with which a tree reaches its minimum. Those whose UIDs are `placeable` come first."""
     if isinstance(tree, Leaf):
-        # `tree.required` has the members that the gang cannot do without. False sorts first, so these lead too.
-        members = sorted(tree.pending, key=lambda item: item.uid not in tree.required and item.uid not in placeable)
-        yield from members[: max(tree.needed, 0)]
-        return
-    needs = [list(_required(child, placeable)) for child in tree.children if not is_unresolvable(child)]
-    # Prefer the children that need no member, and then those whose members are all placeable.
-    needs.sort(
-        key=lambda child_members: (bool(child_members), any(item.uid not in placeable for item in child_members))
-    )
-    for members in needs[: tree.minimum]:
-        yield from members
+        return _members_for_minimum_of_leaf(tree, placeable)
+
+    def preference(child_members: list[Item]) -> tuple[bool, bool]:
+        # False sorts first: the children that need no member, and then those whose members are all placeable.
+        has_unplaceable = any(item.uid not in placeable for item in child_members)
+        return bool(child_members), has_unplaceable
+
+    children = [child for child in tree.children if not is_unresolvable(child)]
+    members_by_child = [_members_for_minimum(child, placeable) for child in children]
+    members_by_child.sort(key=preference)
+    members = []
+    for child_members in members_by_child[: tree.minimum]:
+        members.extend(child_members)
+    return members
 
 
-async def _indexes(context: PlacementContext, units: Units, tree: Tree, members: Sequence[Item]) -> list[Occupants]:
-    """Return the up-to-date index of each pool that the members use."""
-    indexes = []
-    for item in {member.pool: member for member in members}.values():
-        view = units.state.view(item)
-        resources = resources_of(context, members, view)
-        if _has_key(tree):
-            resources += scored_resources(context, members, view)
-        indexes.append(await occupants(units, view.pool, resources, context.pause))
-    return indexes
+def _members_for_minimum_of_leaf(leaf: Leaf, placeable: Container[str]) -> list[Item]:
+    preferred = []
+    others = []
+    for item in leaf.pending:
+        # `required` has the members that the gang cannot do without.
+        if item.uid in leaf.required or item.uid in placeable:
+            preferred.append(item)
+        else:
+            others.append(item)
+    count = max(leaf.needed, 0)
+    return (preferred + others)[:count]
 
 
-def _has_key(tree: Tree) -> bool:
-    """Whether any group of a tree has a topology key."""
-    return bool(tree.key) or (not isinstance(tree, Leaf) and any(map(_has_key, tree.children)))
-
-
-def _leaving(units: Units, indexes: Iterable[Occupants]) -> list[Item]:
-    """Return the items whose capacity becomes free without a further eviction, whatever their priority."""
-    state = units.state
-    rules = units.rules
-    uids = {item.uid for index in indexes for items in index.terminating.values() for item in items}
-    items = filter(None, map(state.items.get, sorted({*uids, *rules.in_flight.evicting})))
-    return list(filter(rules.can_await, items))
-
-
-async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]) -> Preemption:
+async def _finish_plan(scenario: Scenario, solution: Solution, leaving: Sequence[Item]) -> Preemption:
     """Drop the victims that a valid solution does not need, and find the items to wait for."""
     units = scenario.units
-    placed = best.placed
-    trial = scenario.context.trial
-    victims = await scenario.spare(units.reprieve_order(best.victims), placed, simple=False)
+    victims = await scenario.spare(units.reprieve_order(solution.victims), solution.placed)
+    awaited = await _find_awaited(scenario, victims, solution.placed, leaving)
+    return Preemption(
+        priority=units.priority,
+        placed=solution.placed,
+        victims=tuple(victims),
+        awaited=awaited,
+        cost=cost_of(units, victims),
+        budgets=budget_uses(units, victims),
+    )
 
-    async def can_stay(uids: Sequence[str], _: object) -> bool:
+
+async def _find_awaited(
+    scenario: Scenario, victims: Sequence[Unit], placed: Sequence[Placed], leaving: Sequence[Item]
+) -> tuple[Item, ...]:
+    """Return the leaving items that must be gone before the members fit."""
+    if not leaving:
+        return ()
+    trial = scenario.context.trial
+    used_candidates = {member.candidate for member in placed}
+
+    def is_on_used_candidate(uid: str) -> bool:
+        return not used_candidates.isdisjoint(scenario.units.state.occupancy.where(uid))
+
+    async def can_stay(uids: Sequence[str], _still_removed: object) -> bool:
         for uid in uids:
             trial.restore(uid)
-        if await scenario.holds(victims, placed):
+        if await scenario.all_fit(victims, placed):
             return True
         for uid in uids:
             trial.remove(uid)
         return False
 
-    used = {member.candidate for member in placed}
-    # If only capacity can reject the members, an item elsewhere matters only through terms of its own.
-    is_local = bool(leaving) and scenario.is_simple(placed)
-
-    def is_on_used(uid: str) -> bool:
-        return not used.isdisjoint(units.state.occupancy.where(uid))
-
-    near = {item.uid: item for item in leaving if not is_local or item.terms or is_on_used(item.uid)}
-    # Try to do without the items on other candidates first. The plan awaits those that cannot be put back.
-    order = sorted(near, key=is_on_used)
-    awaited = tuple(near[uid] for uid in await needed(order, can_stay))
-    return Preemption(
-        units.priority, placed, tuple(victims), awaited, cost_of(units, victims), budget_uses(units, victims)
-    )
+    relevant = leaving
+    if scenario.is_simple(placed):
+        # Only capacity can reject the members, so an item elsewhere matters only through terms of its own.
+        relevant = [item for item in leaving if item.terms or is_on_used_candidate(item.uid)]
+    item_by_uid = {item.uid: item for item in relevant}
+    elsewhere_first = sorted(item_by_uid, key=is_on_used_candidate)
+    needed_uids = await find_needed(elsewhere_first, can_stay)
+    return tuple(item_by_uid[uid] for uid in needed_uids)
 
 
 def budget_uses(units: Units, victims: Iterable[Unit]) -> tuple[BudgetUse, ...]:
     """Return the evictions that count against each budget."""
-    charged = Counter(key for unit in victims for keys in unit.budgets for key in keys)
-    return tuple(BudgetUse(units.budgets[key], units.allowed[key], charged[key]) for key in sorted(charged))
+    evictions = Counter[RelatedKey]()
+    for unit in victims:
+        for budgets_of_item in unit.budgets:
+            evictions.update(budgets_of_item)
+    budgets = units.budgets
+    return tuple(BudgetUse(budgets.by_key[key], budgets.allowed[key], evictions[key]) for key in sorted(evictions))

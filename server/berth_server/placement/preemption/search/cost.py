@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.group import POD_GROUP
+from berth_server.objects.group import POD_GROUP, Group
 from berth_server.placement.preemption.search.units import Unit, Units, importance
 
 NO_PRIORITY: Final = -(2**62)
@@ -42,33 +42,45 @@ def cost_of(units: Units, victims: Collection[Unit]) -> Cost:
     # Only the units that a budget covers can violate one. They are charged in kube-scheduler's order.
     covered = sorted((unit for unit in victims if unit.budgets), key=importance)
     priority = max((unit.priority for unit in victims), default=NO_PRIORITY)
-    return Cost(units.violations(covered), priority, sum(len(unit.items) for unit in victims))
+    return Cost(units.budgets.count_violations(covered), priority, sum(len(unit.items) for unit in victims))
 
 
-def whole_groups(victims: Collection[Unit], priority: int = NO_PRIORITY) -> tuple[tuple[int, int], ...]:
-    """Rank victims by their groups of mode `all` that have at least `priority`. The lowest result is the best.
+def rank_whole_groups(victims: Collection[Unit], min_priority: int = NO_PRIORITY) -> tuple[tuple[int, int], ...]:
+    """Rank victims by their groups of mode `all` that have at least `min_priority`. The lowest result is the best.
 
     The result has (`Unit.level`, number of items) for each such group, the largest first. The order is
     kube-scheduler's: single items go before a PodGroup, a PodGroup before a CompositePodGroup, and two small groups
     before a large one.
     """
-    groups = (unit for unit in victims if unit.group is not None and unit.priority >= priority)
-    return tuple(sorted(((unit.level, len(unit.items)) for unit in groups), reverse=True))
+    groups = [unit for unit in victims if unit.group is not None and unit.priority >= min_priority]
+    sizes = [(unit.level, len(unit.items)) for unit in groups]
+    return tuple(sorted(sizes, reverse=True))
 
 
-def broken_gangs(units: Units, victims: Collection[Unit]) -> int:
+def count_broken_gangs(units: Units, victims: Collection[Unit]) -> int:
     """Count the gangs that lose single members and then have fewer than their minimum."""
-    state = units.state
-    # A unit without a `group` is evicted on its own, although its item may be a member of a gang.
-    lone_units = (unit for unit in victims if unit.group is None)
-    evicted_alone = (item for unit in lone_units for item in unit.items)
-    lost = Counter((item.namespace, item.group) for item in evicted_alone if item.group)
     broken = 0
-    for (namespace, name), count in lost.items():
-        group = state.groups.named(POD_GROUP, namespace, name)
-        if group is not None and group.gang:
-            members = (state.items[uid] for uid in state.groups.linked(group))
-            running = sum(member.holds_capacity and not units.is_leaving(member) for member in members)
-            if running - count < group.minimum:
-                broken += 1
+    for (namespace, name), lost in _single_members_by_group(victims).items():
+        group = units.state.groups.named(POD_GROUP, namespace, name)
+        if group is None or not group.gang:
+            continue
+        if _count_running(units, group) - lost < group.minimum:
+            broken += 1
     return broken
+
+
+def _single_members_by_group(victims: Collection[Unit]) -> Counter[tuple[str, str]]:
+    """Count the victims that are evicted without the rest of their PodGroup, by the group's namespace and name."""
+    lost: Counter[tuple[str, str]] = Counter()
+    for unit in victims:
+        if unit.group is not None:
+            continue  # the whole group is evicted
+        for item in unit.items:
+            if item.group:
+                lost[item.namespace, item.group] += 1
+    return lost
+
+
+def _count_running(units: Units, group: Group) -> int:
+    members = [units.state.items[uid] for uid in units.state.groups.linked(group)]
+    return sum(1 for member in members if member.holds_capacity and not units.is_leaving(member))

@@ -9,13 +9,15 @@ met or can no longer be. The number of sets is exponential, so it stops after MA
 
 from collections.abc import Hashable, Sequence
 from math import inf
-from operator import ge, gt, sub
+from operator import ge, sub
 from typing import Final
 
 from berth_server.placement.preemption.search.units import Unit
 
 Amounts = Sequence[float]
 Cover = tuple[Unit, ...]
+_UnitOffer = tuple[Unit, Amounts]
+"""A unit, and what its eviction frees on the candidate."""
 MAX_STEPS: Final = 150
 """How many partial sets are tried once a cover is known. Seven units have 127, so they are always listed in full."""
 _MAX_STEPS_WITHOUT_COVER: Final = 4 * MAX_STEPS
@@ -29,85 +31,107 @@ class Covers:
     Deployment, only the first ones in `offers` are used.
     """
 
-    def __init__(self, deficit: Amounts, offers: Sequence[tuple[Unit, Amounts]], most: float = inf) -> None:
-        """`offers` has what each unit frees on the candidate, with the least important unit first.
-
-        Covers of more than `most` units are left out.
-        """
+    def __init__(self, deficit: Amounts, offers: Sequence[_UnitOffer], max_units: float = inf) -> None:
+        """`offers` has the least important unit first. Covers of more than `max_units` units are left out."""
         self.minimal: list[Cover] = []
         self.steps = 0
         self._deficit = deficit
-        self._most = most
-        useful = [(unit, frees) for unit, frees in offers if _helps(frees, deficit)]
+        self._max_units = max_units
+
+        useful = [(unit, frees) for unit, frees in offers if _frees_any_of(deficit, frees)]
         # The most useful units come first, so that the first covers are the cheapest.
-        self._offers = sorted(useful, key=lambda offer: _order(offer, deficit))
-        self._classes = [_class_of(unit) for unit, _ in self._offers]
-        self._rest = [[0.0] * len(deficit)]
-        """What the offers from each position on free together. A branch ends if that is too little."""
-        for _, frees in reversed(self._offers):
-            self._rest.insert(0, [amount + later for amount, later in zip(frees, self._rest[0], strict=True)])
-        self._largest = [max(amounts) for amounts in zip(*(frees for _, frees in useful), strict=True)]
+        self._offers = sorted(useful, key=self._offer_sort_key)
+        self._classes = [_interchangeable_class(unit) for unit, _ in self._offers]
+
+        amounts = [frees for _, frees in self._offers]
+        self._freed_from = _sums_from_each_position(amounts, len(deficit))
+        """For each position, what the offers from there on free together."""
+        self._largest = [max(of_resource) for of_resource in zip(*amounts, strict=True)]
         """For each resource, the most that any one unit frees."""
-        self._extend([], 0, deficit)
+
+        self._extend(chosen=[], start=0, lacking=deficit)
 
     @property
     def complete(self) -> bool:
         """Whether `minimal` has every cover."""
         return self.steps < MAX_STEPS
 
-    def _extend(self, chosen: list[int], start: int, short: Amounts) -> None:
-        """Record the covers that begin with the offers at the positions `chosen`, and go on from position `start`.
+    def _offer_sort_key(self, offer: _UnitOffer) -> tuple[bool, float]:
+        """Put the units without a budget first, and then those that free most for each item."""
+        unit, frees = offer
+        return bool(unit.budgets), -worth_per_item(unit, frees, self._deficit)
 
-        `short` is what is still lacking of each resource. It is negative if the chosen units free more than enough.
+    def _extend(self, chosen: list[_UnitOffer], start: int, lacking: Amounts) -> None:
+        """Record the covers that consist of the `chosen` offers and of offers from position `start` on.
+
+        `lacking` is what the chosen offers leave of the deficit. It is negative where they free more than enough.
         """
-        if max(short, default=0) <= 0:
-            # The deficit is met. The set is minimal if each of its units is needed for some resource.
-            chosen_offers = [self._offers[position] for position in chosen]
-            if all(any(map(_is_needed_for, frees, short, self._deficit)) for _, frees in chosen_offers):
-                self.minimal.append(tuple(unit for unit, _ in chosen_offers))
+        if max(lacking, default=0) <= 0:
+            self._record_if_minimal(chosen, lacking)
             return
-        if self._most < inf:
-            units_left = self._most - len(chosen)
-            if any(map(gt, short, (size * units_left for size in self._largest))):
-                return  # even the largest units would not meet the deficit within `most`
+        if self._needs_too_many_units(len(chosen), lacking):
+            return
+
         tried_classes = set()
-        for index in range(start, len(self._offers)):
+        for position in range(start, len(self._offers)):
             if self.minimal and not self.complete:
                 return  # MAX_STEPS are used up, and a cover is known
-            if not all(map(ge, self._rest[index], short)):
-                return  # all remaining offers together free too little
-            _, frees = self._offers[index]
-            if self._classes[index] not in tried_classes and _helps(frees, short):
-                tried_classes.add(self._classes[index])
-                self.steps += 1
-                if self.steps > _MAX_STEPS_WITHOUT_COVER:
-                    return
-                self._extend([*chosen, index], index + 1, list(map(sub, short, frees)))
+            rest_frees_enough = all(map(ge, self._freed_from[position], lacking))
+            if not rest_frees_enough:
+                return
+            offer = self._offers[position]
+            _, frees = offer
+            if self._classes[position] in tried_classes or not _frees_any_of(lacking, frees):
+                continue
+            tried_classes.add(self._classes[position])
+            self.steps += 1
+            if self.steps > _MAX_STEPS_WITHOUT_COVER:
+                return
+            still_lacking = list(map(sub, lacking, frees))
+            self._extend([*chosen, offer], position + 1, still_lacking)
+
+    def _record_if_minimal(self, chosen: list[_UnitOffer], lacking: Amounts) -> None:
+        """Record offers that meet the deficit, unless one of them is not needed."""
+        if all(self._is_needed(frees, lacking) for _, frees in chosen):
+            self.minimal.append(tuple(unit for unit, _ in chosen))
+
+    def _is_needed(self, frees: Amounts, lacking: Amounts) -> bool:
+        """Whether a cover that leaves `lacking` would lack a resource without the unit that frees `frees`."""
+        for deficit, freed, lacking_with_unit in zip(self._deficit, frees, lacking, strict=True):
+            if deficit > 0 and lacking_with_unit + freed > 0:
+                return True
+        return False
+
+    def _needs_too_many_units(self, chosen_count: int, lacking: Amounts) -> bool:
+        """Whether even the largest units could not free what is lacking within `max_units`."""
+        if self._max_units == inf:
+            return False
+        units_left = self._max_units - chosen_count
+        # `_largest` is empty if there is no offer.
+        return any(amount > largest * units_left for amount, largest in zip(lacking, self._largest, strict=False))
 
 
-def worth(unit: Unit, frees: Amounts, deficit: Amounts) -> float:
+def worth_per_item(unit: Unit, frees: Amounts, deficit: Amounts) -> float:
     """Return how much of a deficit a unit covers for each of its items. Each resource that it fully covers counts 1."""
-    pairs = zip(frees, deficit, strict=True)
-    return sum(min(amount / short, 1.0) for amount, short in pairs if short > 0) / len(unit.items)
+    shares = [min(freed / lacking, 1.0) for freed, lacking in zip(frees, deficit, strict=True) if lacking > 0]
+    return sum(shares) / len(unit.items)
 
 
-def _order(offer: tuple[Unit, Amounts], deficit: Amounts) -> tuple[bool, float]:
-    """Return a sort key that puts units without a budget first, and then those that free most for each item."""
-    unit, frees = offer
-    return bool(unit.budgets), -worth(unit, frees, deficit)
-
-
-def _is_needed_for(frees: float, short: float, deficit: float) -> bool:
-    """Whether a cover that leaves `short` would lack this resource without the unit that frees `frees`."""
-    return deficit > 0 and short + frees > 0
-
-
-def _helps(frees: Amounts, short: Amounts) -> bool:
+def _frees_any_of(lacking: Amounts, frees: Amounts) -> bool:
     """Whether a unit frees some of a resource that is lacking."""
-    return any(amount > 0 and lacking > 0 for amount, lacking in zip(frees, short, strict=True))
+    return any(freed > 0 and amount > 0 for freed, amount in zip(frees, lacking, strict=True))
 
 
-def _class_of(unit: Unit) -> Hashable:
+def _sums_from_each_position(amounts: list[Amounts], resource_count: int) -> list[list[float]]:
+    """Return the sum of `amounts[position:]` for each position."""
+    sums = [[0.0] * resource_count]
+    for own in reversed(amounts):
+        sums.append([amount + later for amount, later in zip(own, sums[-1], strict=True)])
+    sums.reverse()
+    return sums
+
+
+def _interchangeable_class(unit: Unit) -> Hashable:
     """Return a value that is equal for interchangeable units. A group is interchangeable with no other unit."""
     if len(unit.items) > 1:
         return unit

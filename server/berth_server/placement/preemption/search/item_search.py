@@ -1,6 +1,6 @@
 """Chooses the candidate and the victims for an item without a group.
 
-1. Arithmetic gives every *row* (candidate) a lower bound on its cost, and the rows are sorted by that bound.
+1. Arithmetic gives every row (candidate) a lower *bound* on its cost, and the rows are sorted by that bound.
 2. On each row in turn, the search lists the *covers*: the minimal sets of victims that free enough. The real filters
    check only a cover that would be the best so far.
 3. If no cover reaches the row's bound, kube-scheduler's victims are tried there too, so Berth is never worse on a row.
@@ -12,28 +12,32 @@ are really enough, the Pods of b are never read.
 
 Bounds are too low for groups that go whole, for victims that share a budget, and for victims that a filter requires. So
 if more rows can still win after MAX_SEARCHED, the search only samples the rest, as kube-scheduler does.
-
-Victims come in *units*: one item, or a group that is evicted whole.
 """
 
 from collections import Counter
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from math import inf
-from operator import ge, itemgetter, sub
+from operator import itemgetter
 from typing import Final
 
 import numpy as np
 
 from berth_server.groups.model.outcome import Placed
+from berth_server.placement.preemption.search.best import BestSoFar
 from berth_server.placement.preemption.search.cost import Cost, Solution, cost_of
-from berth_server.placement.preemption.search.covers import Covers, worth
-from berth_server.placement.preemption.search.problem import STEP_WORK, Harm, Problem
+from berth_server.placement.preemption.search.harm import Harm
+from berth_server.placement.preemption.search.item_ranking import rank_by_least_cost
+from berth_server.placement.preemption.search.problem import Problem
+from berth_server.placement.preemption.search.row_covers import CoverRequest
+from berth_server.placement.preemption.search.row_deficit import RowDeficit
+from berth_server.placement.preemption.search.shapes import FILTER_PASSED
 from berth_server.placement.preemption.search.units import Unit
-from berth_server.placement.preemption.search.victim_search import (
+from berth_server.placement.preemption.search.work import (
     MAX_ALIKE_ROWS,
-    MAX_TIE_WORK,
     ROWS_PER_BATCH,
-    some_levels,
+    SKIP_WORK,
+    STEP_WORK,
+    sample_priorities,
 )
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
@@ -45,246 +49,253 @@ MAX_SAMPLE: Final = 100
 
 It is kube-scheduler's minCandidateNodesAbsolute.
 """
-_SKIP_WORK: Final = STEP_WORK // 2
-"""The work of looking at a row and passing it over."""
 
 
 class ItemSearch:
     """One search for a single item. After `run`, `best` has the result, and `exact` says if it is proven optimal."""
 
     def __init__(self, problem: Problem) -> None:
-        self.best: Solution | None = None
+        (member,) = problem.members
         self.exact = False
+        self._item = member.item
         self._problem = problem
         self._scenario = problem.scenario
         self._units = problem.scenario.units
-        (self._member,) = problem.members
-        shape = problem.shapes[self._member.item.uid]
-        # `verdicts` has each filter's code on each row: 0 if the row passes, and otherwise a rejection.
-        self._is_blocked = np.logical_or.reduce(~np.isin(shape.verdicts, [0, *shape.capacity_codes]))
+        self._best = BestSoFar(None, hard_budgets=self._units.rules.hard_budgets)
+
+        shape = problem.shapes[self._item.uid]
+        is_about_capacity = np.isin(shape.verdicts, [FILTER_PASSED, *shape.capacity_codes])  # by [filter, row]
+        self._is_blocked = np.logical_or.reduce(~is_about_capacity)
         """For each row, whether something other than capacity rejects the item."""
-        self._harm: Harm | None = None
-        """The harm of `best`. It takes runs of the filters, so it is computed only at the first tie."""
-        self._tie_work = 0
-        """The work spent on ties since `best` last got cheaper. MAX_TIE_WORK limits it."""
-        self._searched = 0
+        self._searched_rows = 0
         """The number of rows that were searched since a solution is known."""
+        self._visits_by_likeness: Counter[Hashable] = Counter()
+
+    @property
+    def best(self) -> Solution | None:
+        """The best solution that is known."""
+        return self._best.solution
 
     async def run(self) -> None:
         """Search. Raises PluginError."""
-        rows, bounds = await self._problem.least_costs(self._member)
-        # Rows are alike if their items come from the same templates. Only a few of each likeness are tried for a tie.
-        alike: Counter[Hashable] = Counter()
+        rows, bounds = await rank_by_least_cost(self._problem)
         for position, row in enumerate(rows.tolist()):
-            bound = Cost(*bounds[:, position].tolist())
-            if not self._can_win(bound):
+            bound = _bound_at(bounds, position)
+            if not self._best.can_win(bound):
                 break
             if self.best is None:
-                # Compute a row's likeness only once it has a solution. That reads all items of the row, which would
-                # double the cost for an item that no eviction helps.
-                await self._search(row, bound)
-                if self.best:
-                    alike[self._problem.likeness(row)] += 1
+                await self._search_for_first_solution(row, bound)
                 continue
-            likeness = self._problem.likeness(row)
-            alike[likeness] += 1
-            if self._is_cheaper(bound):
-                if self._searched >= MAX_SEARCHED and not self._may_save_budgets(bound):
-                    await self._sample(rows[position:], bounds[:, position:])
-                    break
-            elif alike[likeness] > MAX_ALIKE_ROWS:
-                self._tie_work += _SKIP_WORK
-                continue
-            await self._search(row, bound)
+
+            alike_rows = self._count_alike_rows(row)
+            may_be_cheaper = self._best.is_beaten_by(bound)
+            if may_be_cheaper and self._has_searched_enough(bound):
+                await self._sample_rows(rows[position:], bounds[:, position:])
+                break
+            if may_be_cheaper or alike_rows <= MAX_ALIKE_ROWS:
+                await self._search_row(row, bound)
+            else:
+                self._best.tie_work += SKIP_WORK
+
         # The first row has the lowest bound, so a solution that reaches that bound is optimal.
-        self.exact = self.best is not None and self.best.cost <= tuple(bounds[:, 0].tolist())
+        self.exact = self.best is not None and self.best.cost <= _bound_at(bounds, 0)
 
-    async def _sample(self, rows: Rows, bounds: Int64s) -> None:
-        """Try kube-scheduler's victims on up to MAX_SAMPLE rows that can win.
+    async def _search_for_first_solution(self, row: int, bound: Cost) -> None:
+        await self._search_row(row, bound)
+        # Counting reads all items of the row. To count every row would double the cost for an item that no eviction
+        # helps, so only the row with the first solution is counted.
+        if self.best is not None:
+            self._count_alike_rows(row)
 
-        The rows are taken from all ranks, as in kube-scheduler's random sample.
-        """
-        costs = map(Cost._make, bounds.T.tolist())
-        can_win = [(row, bound) for row, bound in zip(rows.tolist(), costs, strict=True) if self._is_cheaper(bound)]
-        stride = len(can_win) // MAX_SAMPLE + 1
-        solved = 0
-        # With a stride of 3, the order is 0, 3, 6, ..., then 1, 4, 7, ..., and so on.
-        for position in np.argsort(np.arange(len(can_win)) % stride, kind="stable").tolist():
-            row, bound = can_win[position]
-            if solved < MAX_SAMPLE and self._is_cheaper(bound) and await self._try_upstream_victims(row):
-                solved += 1
+    def _count_alike_rows(self, row: int) -> int:
+        """Count a visit to a row. Return how many visited rows have items of the same templates, this one included."""
+        likeness = self._problem.occupants.likeness(row)
+        self._visits_by_likeness[likeness] += 1
+        return self._visits_by_likeness[likeness]
 
-    async def _search(self, row: int, bound: Cost) -> None:
+    def _has_searched_enough(self, next_bound: Cost) -> bool:
+        """Whether to only sample the remaining rows. Like kube-scheduler, go on while that may save a budget."""
+        may_save_budget = self._best.breaks_budget() and not next_bound.violations
+        return self._searched_rows >= MAX_SEARCHED and not may_save_budget
+
+    async def _sample_rows(self, rows: Rows, bounds: Int64s) -> None:
+        """Try kube-scheduler's victims on up to MAX_SAMPLE rows that may be cheaper than the best solution."""
+        all_bounds = [Cost(*fields) for fields in bounds.T.tolist()]
+        rows_with_bounds = zip(rows.tolist(), all_bounds, strict=True)
+        promising = [(row, bound) for row, bound in rows_with_bounds if self._best.is_beaten_by(bound)]
+
+        solved_rows = 0
+        for position in _spread_positions(len(promising)):
+            if solved_rows >= MAX_SAMPLE:
+                return
+            row, bound = promising[position]
+            if self._best.is_beaten_by(bound) and await self._try_upstream_victims(row):
+                solved_rows += 1
+
+    async def _search_row(self, row: int, bound: Cost) -> None:
         """Try the covers of a row, with victims up to the priority of its bound first, and then up to higher ones."""
-        problem = self._problem
         here = self._placed_on(row)
         await self._scenario.context.pause()
-        is_blocked = self._is_blocked[row]
-        if is_blocked and await problem.is_hopeless(here, row):
-            self._tie_work += _SKIP_WORK
+        if self._is_blocked[row] and await self._problem.cover_finder.is_hopeless(here, row):
+            self._best.tie_work += SKIP_WORK
             return
-        local = self._units.on(here.candidate)
-        blockers = await self._scenario.blockers(here.item, here.candidate) if is_blocked else ()
-        priorities = {unit.priority for unit in (*local, *blockers) if unit.priority > bound.priority}
-        for priority in some_levels([bound.priority, *sorted(priorities)]):
+
+        for max_priority in await self._priorities_to_try(row, bound):
             # Victims of a higher priority may be larger, so a single one may be enough.
-            bound_at_priority = max(bound, Cost(bound.violations, priority, min(bound.items, 1)))
-            if not self._can_win(bound_at_priority):
+            with_one_victim = Cost(bound.violations, max_priority, items=min(bound.items, 1))
+            bound_at_priority = max(bound, with_one_victim)
+            if not self._best.can_win(bound_at_priority):
                 break
             await self._scenario.context.pause()
-            if is_blocked:
-                covers, _, work = await problem.covers(self._member, row, priority, only=None, victims=(), placed=())
-                await self._offer_all(here, covers)
+            if self._is_blocked[row]:
+                work = await self._try_covers_with_blockers(row, max_priority)
             else:
-                work = await self._free_capacity(
-                    row, [unit for unit in local if unit.priority <= priority], bound_at_priority
-                )
-            if self._searched >= ROWS_PER_BATCH:  # ties among the first rows are compared however full these are
-                self._tie_work += work
-        if self._is_cheaper(bound):
+                work = await self._try_covers_of_capacity(row, max_priority, bound_at_priority)
+            # Ties among the first rows are always compared, however many items these rows have.
+            if self._searched_rows >= ROWS_PER_BATCH:
+                self._best.tie_work += work
+
+        if self._best.is_beaten_by(bound):
             await self._try_upstream_victims(row)
         if self.best is not None:
-            self._searched += 1
+            self._searched_rows += 1
 
-    async def _free_capacity(self, row: int, units: list[Unit], bound: Cost) -> int:
-        """Try the covers among some units, on a row that lacks only capacity. Return the work that this took."""
-        here = self._placed_on(row)
-        capacity = self._problem.capacity
+    async def _priorities_to_try(self, row: int, bound: Cost) -> list[int]:
+        """Return the priority of a row's bound, followed by the higher priorities of its possible victims."""
+        candidate = self._candidate_of(row)
+        units = list(self._units.on(candidate))
+        if self._is_blocked[row]:
+            units.extend(await self._scenario.blockers.find(self._item, candidate))
+        higher = {unit.priority for unit in units if unit.priority > bound.priority}
+        return sample_priorities([bound.priority, *sorted(higher)])
+
+    async def _try_covers_with_blockers(self, row: int, max_priority: int) -> int:
+        """Try the covers of a row on which more than capacity is in the way. Return the work that this took."""
+        found = await self._problem.cover_finder.find(CoverRequest(self._item, row, max_priority))
+        await self._offer_all(row, found.covers)
+        return found.work
+
+    async def _try_covers_of_capacity(self, row: int, max_priority: int, bound: Cost) -> int:
+        """Try the covers of a row that lacks only capacity. Return the work that this took."""
+        units = [unit for unit in self._units.on(self._candidate_of(row)) if unit.priority <= max_priority]
+        reading_work = 1 + len(units)
+        deficit = RowDeficit(self._problem.capacity, self._item, row)
+
         # Sparing the smallest units leaves the largest as the victims. Those usually reach the bound, and then only
         # covers of that size are of interest.
-        largest = self._spare(row, self._smallest_first(row, units))
+        largest = deficit.victims_after_sparing(deficit.order_for_sparing(units, self._units.budgets))
         if largest is None:
-            return 1 + len(units)
-        await self._offer(here, largest, cost_of(self._units, largest))
-        if self._searched >= MAX_SEARCHED:
-            return 1 + len(units)
-        # If this row cannot beat the best solution in violations or priority, a cover with more items is useless.
-        most = inf
-        if self.best is not None:
-            best = self.best.cost
-            if (best.violations, best.priority) <= (bound.violations, bound.priority):
-                most = best.items
-        covers = Covers(self._deficit(row), [(unit, capacity.freed_by(unit)[row]) for unit in reversed(units)], most)
-        await self._offer_all(here, covers.minimal)
-        return 1 + len(units) + covers.steps
+            return reading_work
+        await self._offer(row, largest, cost_of(self._units, largest))
+        if self._searched_rows >= MAX_SEARCHED:
+            return reading_work
+
+        covers = deficit.list_covers(units, self._max_useful_victims(bound))
+        await self._offer_all(row, covers.minimal)
+        return reading_work + covers.steps
+
+    def _max_useful_victims(self, bound: Cost) -> float:
+        """Return how many victims a cover on a row with this bound may have, if it is to beat or tie the best."""
+        if self.best is None:
+            return inf
+        best_cost = self.best.cost
+        if (bound.violations, bound.priority) < (best_cost.violations, best_cost.priority):
+            return inf  # the row may win by these fields, which count before the number of victims
+        return best_cost.items
 
     async def _try_upstream_victims(self, row: int) -> bool:
         """Try kube-scheduler's victims on a row: remove all units, and spare those that can stay.
 
         Return whether the item can fit there at all.
         """
-        scenario = self._scenario
         here = self._placed_on(row)
-        await scenario.context.pause()
-        local = self._units.reprieve_order(self._units.on(here.candidate))
-        victims = self._spare(row, local)
-        if victims is None:
+        await self._scenario.context.pause()
+        units = self._units.reprieve_order(self._units.on(here.candidate))
+        by_capacity = RowDeficit(self._problem.capacity, self._item, row).victims_after_sparing(units)
+        if by_capacity is None:
             return False
-        if not self._is_blocked[row]:
-            # Capacity alone decides here, unless a filter objects to the absence of these very victims. If it does,
-            # `_offer` refuses them, and the slower way below runs the filters for each unit.
-            cost = cost_of(self._units, victims)
-            await self._offer(here, victims, cost)
-            was_refused = self._can_win(cost) and self._is_cheaper(cost)  # otherwise they would be the best by now
-            if not was_refused:
-                return True
-        elif await self._problem.is_hopeless(here, row):
-            return False
-        if not await scenario.holds(local, (here,)):
-            return False
-        victims = await scenario.spare(local, (here,), simple=False)
-        await self._offer(here, victims, cost_of(self._units, victims))
+
+        if self._is_blocked[row]:
+            if await self._problem.cover_finder.is_hopeless(here, row):
+                return False
+            return await self._spare_with_filters(row, units)
+
+        cost = cost_of(self._units, by_capacity)
+        await self._offer(row, by_capacity, cost)
+        # If these victims still beat the best solution, `_offer` has refused them: a filter objects to their absence.
+        if self._best.can_win(cost) and self._best.is_beaten_by(cost):
+            return await self._spare_with_filters(row, units)
         return True
 
-    def _spare(self, row: int, units: Sequence[Unit]) -> list[Unit] | None:
-        """Spare each unit, in order, that the row's capacity allows.
+    async def _spare_with_filters(self, row: int, units: list[Unit]) -> bool:
+        """Offer the units that the filters do not let stay. Return False if the item does not fit even without all."""
+        placed = (self._placed_on(row),)
+        if not await self._scenario.all_fit(units, placed):
+            return False
+        victims = await self._scenario.spare(units, placed)
+        await self._offer(row, victims, cost_of(self._units, victims))
+        return True
 
-        Return the others, or None if all free too little.
-        """
-        capacity = self._problem.capacity
-        freed = [capacity.freed_by(unit)[row] for unit in units]
-        # The slack is what all units together free beyond the deficit, for each resource.
-        slack = [sum(amounts) - short for short, *amounts in zip(self._deficit(row), *freed, strict=True)]
-        if min(slack, default=0) < 0:
-            return None
-        victims = []
-        for unit, amounts in zip(units, freed, strict=True):
-            if all(map(ge, slack, amounts)):
-                slack = list(map(sub, slack, amounts))
-            else:
-                victims.append(unit)
-        return victims
-
-    def _smallest_first(self, row: int, units: Sequence[Unit]) -> list[Unit]:
-        """Sort units in the order in which to spare them: those that break a budget first, and then the smallest."""
-        capacity = self._problem.capacity
-        deficit = self._deficit(row)
-        # Among equals, spare those with a budget: a later preemptor may need what it allows.
-        ascending = sorted(
-            units, key=lambda unit: (worth(unit, capacity.freed_by(unit)[row], deficit), not unit.budgets)
-        )
-        violations = self._units.marks(reversed(ascending))  # of each unit, if the largest go first
-        return sorted(ascending, key=lambda unit: not violations[unit])
-
-    async def _offer_all(self, here: Placed, covers: Sequence[Sequence[Unit]]) -> None:
+    async def _offer_all(self, row: int, covers: Sequence[Sequence[Unit]]) -> None:
         """Offer each cover as a solution, the cheapest first."""
-        priced = [(cover, cost_of(self._units, cover)) for cover in covers]
-        for cover, cost in sorted(priced, key=itemgetter(1)):
-            await self._offer(here, cover, cost)
+        covers_with_costs = [(cover, cost_of(self._units, cover)) for cover in covers]
+        for cover, cost in sorted(covers_with_costs, key=itemgetter(1)):
+            await self._offer(row, cover, cost)
 
-    async def _offer(self, here: Placed, victims: Sequence[Unit], cost: Cost) -> None:
+    async def _offer(self, row: int, victims: Sequence[Unit], cost: Cost) -> None:
         """Make a solution the best one if it is cheaper, or as cheap with less harm, and if the filters agree."""
-        if not self._can_win(cost):
+        if not self._best.can_win(cost):
             return
-        scenario = self._scenario
         harm = None
         if self.best is not None and cost == self.best.cost:
-            if set(victims) == set(self.best.victims):
+            harm = await self._harm_if_lower(victims, self.best)
+            if harm is None:
                 return
-            await scenario.context.pause()
-            self._harm = self._harm or self._harm_of(self.best.victims)
-            if (harm := self._harm_of(victims)) >= self._harm:
-                return
-        if not self._problem.simple:  # something other than capacity can reject the item, so the filters must run
-            self._tie_work += STEP_WORK
-            if not await scenario.holds(victims, (here,)):
-                return
-            victims = await scenario.spare(self._units.reprieve_order(victims), (here,), simple=False)
-            cost = cost_of(self._units, victims)
-        if self._is_cheaper(cost):
-            harm = None
-            self._tie_work = 0
-        self.best = Solution((here,), tuple(victims), cost)
-        self._harm = harm
+        solution = await self._confirm(Solution((self._placed_on(row),), tuple(victims), cost))
+        if solution is not None:
+            self._best.replace(solution, harm)
 
-    def _harm_of(self, victims: Sequence[Unit]) -> Harm:
-        harm, work = self._problem.harm(victims, ())
-        self._tie_work += work
+    async def _harm_if_lower(self, victims: Sequence[Unit], best: Solution) -> Harm | None:
+        """Decide a tie. Return the victims' harm if it is lower than that of the best solution, or else None."""
+        if set(victims) == set(best.victims):
+            return None
+        await self._scenario.context.pause()
+        if self._best.harm is None:
+            self._best.harm = self._measure_harm(best.victims)
+        harm = self._measure_harm(victims)
+        return harm if harm < self._best.harm else None
+
+    def _measure_harm(self, victims: Sequence[Unit]) -> Harm:
+        harm, work = self._problem.harm_meter.measure(victims, placed=())
+        self._best.tie_work += work
         return harm
 
-    def _is_cheaper(self, cost: Cost) -> bool:
-        return self.best is None or cost < self.best.cost
-
-    def _can_win(self, cost: Cost) -> bool:
-        """Whether a cost is allowed, and beats the best solution or is still worth a tie."""
-        if cost.violations and self._units.rules.hard_budgets:
-            return False
-        if self.best is None or cost < self.best.cost:
-            return True
-        # A solution without victims does no harm, so no tie can beat it.
-        return cost == self.best.cost and cost.items > 0 and self._tie_work < MAX_TIE_WORK
-
-    def _may_save_budgets(self, bound: Cost) -> bool:
-        """Whether the best solution breaks a budget, and a row with this bound may break none.
-
-        Like kube-scheduler, the search does not stop while that is so.
-        """
-        return self.best is not None and self.best.cost.violations > 0 and not bound.violations
-
-    def _deficit(self, row: int) -> tuple[float, ...]:
-        """Return how much of each resource a row lacks for the item."""
-        capacity = self._problem.capacity
-        return capacity.deficit(capacity.amounts(self._member.item), row)
+    async def _confirm(self, solution: Solution) -> Solution | None:
+        """Return the solution without the victims that the filters let stay, or None if the filters reject it."""
+        if self._problem.simple:
+            return solution  # only capacity can reject the item, so no filter needs to run
+        self._best.tie_work += STEP_WORK
+        if not await self._scenario.all_fit(solution.victims, solution.placed):
+            return None
+        victims = await self._scenario.spare(self._units.reprieve_order(solution.victims), solution.placed)
+        return Solution(solution.placed, tuple(victims), cost_of(self._units, victims))
 
     def _placed_on(self, row: int) -> Placed:
-        return Placed(self._member.item, self._problem.capacity.columns.uids[row])
+        return Placed(self._item, self._candidate_of(row))
+
+    def _candidate_of(self, row: int) -> str:
+        return self._problem.capacity.columns.uids[row]
+
+
+def _bound_at(bounds: Int64s, position: int) -> Cost:
+    return Cost(*bounds[:, position].tolist())
+
+
+def _spread_positions(count: int) -> Iterator[int]:
+    """Yield all positions below `count` so that the first ones come from all ranks, as in a random sample.
+
+    For example, a stride of 3 gives 0, 3, 6, ..., then 1, 4, 7, ..., and so on.
+    """
+    stride = count // MAX_SAMPLE + 1
+    for offset in range(stride):
+        yield from range(offset, count, stride)

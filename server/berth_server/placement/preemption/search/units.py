@@ -1,4 +1,4 @@
-"""Finds the victim units that a preemptor may evict, and the PodDisruptionBudgets that cover their items.
+"""Finds the victim units that a preemptor may evict.
 
 A *unit* is one item, or all assigned members below the highest group whose disruption mode is `all`. For example,
 evicting one Pod of such a gang of eight costs eight evictions, on whatever Nodes they run. If one member may not be
@@ -10,7 +10,6 @@ eviction.
 
 from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
-from dataclasses import replace
 from math import inf
 from typing import Final
 
@@ -18,11 +17,11 @@ import msgspec
 from msgspec import Struct
 
 from berth_server.groups.model.assembly import MAX_DEPTH, members_below, seat_of
-from berth_server.objects.budget import BUDGET, Budget
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
-from berth_server.objects.related import Related, RelatedKey
+from berth_server.objects.related import RelatedKey
+from berth_server.placement.preemption.search.budgets import BudgetAllowances
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservations import Reservation
 from berth_server.state.view import View
@@ -30,6 +29,7 @@ from berth_server.state.view import View
 ITEM_LEVEL: Final = 0
 POD_GROUP_LEVEL: Final = 1
 COMPOSITE_LEVEL: Final = 2
+_BELOW_ALL_PRIORITIES: Final = -(2**63)
 
 
 class InFlight(Frozen):
@@ -82,7 +82,7 @@ class Unit(Struct, frozen=True, eq=False):
     group: Group | None
     """The group of mode `all` that makes the items a unit."""
     level: int
-    """0 for a single item, 1 for a PodGroup, 2 for a CompositePodGroup."""
+    """What is evicted: ITEM_LEVEL, POD_GROUP_LEVEL or COMPOSITE_LEVEL."""
     started: float
     """When its first item started. The creation time stands in for an unknown start."""
     exempt: int
@@ -94,24 +94,30 @@ def importance(unit: Unit) -> tuple[int, int, int, float, str]:
     return -unit.priority, -unit.level, -len(unit.items), unit.started, unit.items[0].uid
 
 
+def items_on(state: ClusterState, candidate: str) -> list[Item]:
+    """Return the items that use a candidate's capacity."""
+    items = map(state.items.get, state.occupancy.ledger.items_on(candidate))
+    return [item for item in items if item is not None]
+
+
 def disruption_root(state: ClusterState, item: Item) -> Group | None:
     """Return the highest group of mode `all` above an item, or None if the item is evicted alone."""
-    return (
-        highest_group_evicted_whole(state, state.groups.named(POD_GROUP, item.namespace, item.group))
-        if item.group
-        else None
-    )
+    if not item.group:
+        return None
+    return highest_group_evicted_whole(state, state.groups.named(POD_GROUP, item.namespace, item.group))
 
 
 def highest_group_evicted_whole(state: ClusterState, group: Group | None) -> Group | None:
     """Return the highest group of mode `all` among a group and its ancestors, or None."""
-    top = None
+    highest = None
+    current = group
     for _ in range(MAX_DEPTH):
-        if group is None:
+        if current is None:
             break
-        top = group if group.all_together else top
-        group = state.groups.parent(group)
-    return top
+        if current.all_together:
+            highest = current
+        current = state.groups.parent(current)
+    return highest
 
 
 def level_of(root: Group | None) -> int:
@@ -131,137 +137,98 @@ class Units:
         self.state = state
         self.priority = priority
         self.rules = rules
-        self.budgets: dict[RelatedKey, Related] = {}
-        """The budgets of the namespaces that have been read so far, as they were then."""
-        self.allowed: dict[RelatedKey, int] = {}
-        """The evictions that each budget still allows."""
-        self._budgets_in: dict[tuple[str, str], list[Related]] = {}
-        self._units: dict[str, Unit | None] = {}
+        self.budgets = BudgetAllowances(state, rules.in_flight.spent, rules.in_flight.revocable)
+        self._by_uid: dict[str, Unit | None] = {}
         """The units so far, by the UID of their item or group. None means that it may not be evicted."""
-        self._on: dict[str, list[Unit]] = {}
+        self._by_candidate: dict[str, list[Unit]] = {}
 
     def on(self, candidate: str) -> list[Unit]:
         """Return the units that have an item on a candidate, the most important first."""
-        ordered = self._on.get(candidate)
-        if ordered is None:
-            items = filter(None, map(self.state.items.get, self.state.occupancy.ledger.items_on(candidate)))
-            units = {self.of(item) for item in items}
+        if candidate not in self._by_candidate:
+            units = {self.unit_of(item) for item in items_on(self.state, candidate)}
             # A member may have come here since its unit was built. A plan with that unit fails its validation.
-            here = (unit for unit in units if unit is not None and candidate in unit.candidates)
-            ordered = self._on[candidate] = sorted(here, key=importance)
-        return ordered
+            here = [unit for unit in units if unit is not None and candidate in unit.candidates]
+            self._by_candidate[candidate] = sorted(here, key=importance)
+        return self._by_candidate[candidate]
 
-    def of(self, item: Item) -> Unit | None:
+    def unit_of(self, item: Item) -> Unit | None:
         """Return an item's unit, or None if the item may not be evicted."""
         if self.state.groups.priority_of(item) >= self.priority or self.is_leaving(item):
             return None
         group = disruption_root(self.state, item)
-        # A member that a caller has reserved goes with the rest of its tree's hold, even without the mode `all`.
-        is_unassigned_member = bool(item.group) and not item.assigned
-        if group is None and is_unassigned_member and (held := self.rules.in_flight.revocable.get(item.uid)):
-            return self._of_hold(held.group)
-        key = item.uid if group is None else group.uid
-        if key not in self._units:
-            self._units[key] = self._unit([item] if group is None else self._members(group), group)
-        return self._units[key]
-
-    def _of_hold(self, root: str) -> Unit | None:
-        """Return the unit of a tree that a caller has reserved. Its reservations end together, whatever its mode."""
-        if root not in self._units:
-            state = self.state
-            revocable = self.rules.in_flight.revocable
-            members = (state.items.get(uid) for uid, held in revocable.items() if held.group == root)
-            # A member below a group of mode `all` belongs to that group's unit instead.
-            alone = [item for item in members if item and not item.assigned and not disruption_root(state, item)]
-            self._units[root] = self._unit(alone, None)
-        return self._units[root]
+        if group is not None:
+            return self._unit_of_group(group)
+        if item.group and not item.assigned:
+            reservation = self.rules.in_flight.revocable.get(item.uid)
+            if reservation is not None:
+                return self._unit_of_reserved_tree(reservation.group)
+        if item.uid not in self._by_uid:
+            self._by_uid[item.uid] = self._build_unit([item], group=None)
+        return self._by_uid[item.uid]
 
     def is_leaving(self, item: Item) -> bool:
         """Whether an item is terminating, or has just been evicted."""
         return item.terminating or item.uid in self.rules.in_flight.evicting
 
-    def _members(self, group: Group) -> list[Item]:
-        """Return the assigned or reserved members below a group, except those that are leaving."""
-        members = (self.state.items[uid] for uid in sorted(members_below(self.state, group)))
-        return [member for member in members if seat_of(self.state, member) is not None and not self.is_leaving(member)]
+    def reprieve_order(self, units: Iterable[Unit]) -> list[Unit]:
+        """Sort units as kube-scheduler tries to spare them: those that break a budget first, then by importance."""
+        violations = self.budgets.violations_by_unit(sorted(units, key=importance))
+        breaking = [unit for unit, count in violations.items() if count]
+        harmless = [unit for unit, count in violations.items() if not count]
+        return breaking + harmless
 
-    def _unit(self, items: list[Item], group: Group | None) -> Unit | None:
+    def _unit_of_group(self, group: Group) -> Unit | None:
+        """Return the unit of the assigned or reserved members below a group, except those that are leaving."""
+        if group.uid not in self._by_uid:
+            members = []
+            for uid in sorted(members_below(self.state, group)):
+                member = self.state.items[uid]
+                if seat_of(self.state, member) is not None and not self.is_leaving(member):
+                    members.append(member)
+            self._by_uid[group.uid] = self._build_unit(members, group)
+        return self._by_uid[group.uid]
+
+    def _unit_of_reserved_tree(self, root_uid: str) -> Unit | None:
+        """Return the unit of a tree that a caller has reserved. Its reservations end together, whatever its mode."""
+        if root_uid not in self._by_uid:
+            members = []
+            for uid, reservation in self.rules.in_flight.revocable.items():
+                if reservation.group != root_uid:
+                    continue
+                member = self.state.items.get(uid)
+                # A member below a group of mode `all` belongs to that group's unit instead.
+                if member is not None and not member.assigned and disruption_root(self.state, member) is None:
+                    members.append(member)
+            self._by_uid[root_uid] = self._build_unit(members, group=None)
+        return self._by_uid[root_uid]
+
+    def _build_unit(self, items: list[Item], group: Group | None) -> Unit | None:
         """Build the unit of these items, or return None if they may not all be evicted."""
-        state = self.state
-        priority = -(2**63)  # below every real priority, as the start of a maximum
+        priority = _BELOW_ALL_PRIORITIES
         started = inf
         candidates = []
         budgets = []
         exempt = 0
         for item in items:
-            # A reserved item that is not a caller's is being bound, so its unit is not complete yet.
-            has_place = item.holds_capacity or item.uid in self.rules.in_flight.revocable
-            if not has_place or not self.rules.can_evict(item):
+            if not self._can_evict(item):
                 return None
-            priority = max(priority, state.groups.priority_of(item))
+            priority = max(priority, self.state.groups.priority_of(item))
             started = min(started, item.started or item.arrival)
-            candidates.append(seat_of(state, item) or "")
-            if covering := self.budgets_of(item):
+            candidates.append(seat_of(self.state, item) or "")
+            covering = self.budgets.covering(item)
+            if covering:
                 budgets.append(covering)
-            elif item.unready or item.phase == "Pending":
-                # No budget charges for the item now. Count it if one selects it, and so will once it is ready.
-                exempt += any(budget.value.selector.matches(item.labels) for budget in self._budgets_in_namespace(item))
+            elif self.budgets.will_cover_once_ready(item):
+                exempt += 1
         if not items or priority >= self.priority:
             return None
+
         unit = Unit(tuple(items), tuple(candidates), priority, tuple(budgets), group, level_of(group), started, exempt)
-        return None if self.rules.hard_budgets and self.violations([unit]) else unit
+        if self.rules.hard_budgets and self.budgets.count_violations([unit]):
+            return None
+        return unit
 
-    def budgets_of(self, item: Item) -> tuple[RelatedKey, ...]:
-        """Return the budgets against which the eviction of an item counts."""
-        if not item.assigned and item.uid in self.rules.in_flight.revocable:
-            # A caller's reserved item counts as if it ran.
-            item = replace(item, phase="Running", unready=False)
-        return tuple(budget.key for budget in self._budgets_in_namespace(item) if budget.value.covers(item))
-
-    def _budgets_in_namespace(self, item: Item) -> list[Related]:
-        budgets = self._budgets_in.get((item.kind, item.namespace))
-        if budgets is None:
-            keys = sorted(self.state.references.keys_to(item.kind, BUDGET, item.namespace))
-            budgets = self._budgets_in[item.kind, item.namespace] = [self.state.related[key] for key in keys]
-            for budget in budgets:
-                self.budgets[budget.key] = budget
-                self.allowed[budget.key] = self._allowed_by(budget)
-        return budgets
-
-    def _allowed_by(self, budget: Related) -> int:
-        """Return how many evictions a budget allows, less the recent ones that its status does not show yet."""
-        allowed: int = budget.value.allowed
-        return max(allowed - self.rules.in_flight.spent.get((budget.uid, budget.version), 0), 0)
-
-    def spent_budgets(self, kind: str) -> dict[RelatedKey, Budget]:
-        """Return the budgets that allow no further eviction, in the namespaces that have placed items of a kind."""
-        state = self.state
-        namespaces = (namespace for target_kind, namespace in state.occupancy.targets if target_kind == kind)
-        keys = (key for namespace in namespaces for key in state.references.keys_to(kind, BUDGET, namespace))
-        return {key: budget.value for key in keys if not self._allowed_by(budget := state.related[key])}
-
-    def violations(self, units: Iterable[Unit]) -> int:
-        """Count the evictions beyond a budget if all of `units` are evicted."""
-        spent: dict[RelatedKey, int] = {}
-        return sum(self.charge(unit, spent) for unit in units if unit.budgets)
-
-    def charge(self, unit: Unit, spent: dict[RelatedKey, int]) -> int:
-        """Add a unit's evictions to `spent`, the count for each budget. Return how many of them exceed a budget."""
-        beyond = 0
-        for budgets in unit.budgets:
-            exceeds = False
-            for key in budgets:
-                spent[key] = spent.get(key, 0) + 1
-                exceeds = exceeds or spent[key] > self.allowed[key]
-            beyond += exceeds
-        return beyond
-
-    def marks(self, units: Iterable[Unit]) -> dict[Unit, int]:
-        """Return each unit's evictions beyond a budget, if all of `units` are evicted in this order."""
-        spent: dict[RelatedKey, int] = {}
-        return {unit: self.charge(unit, spent) for unit in units}
-
-    def reprieve_order(self, units: Iterable[Unit]) -> list[Unit]:
-        """Sort units as kube-scheduler tries to spare them: those that break a budget first, then by importance."""
-        marks = self.marks(sorted(units, key=importance))
-        return sorted(marks, key=lambda unit: not marks[unit])
+    def _can_evict(self, item: Item) -> bool:
+        # A reserved item that is not a caller's is being bound, so its unit is not complete yet.
+        has_place = item.holds_capacity or item.uid in self.rules.in_flight.revocable
+        return has_place and self.rules.can_evict(item)

@@ -7,11 +7,11 @@
 4. Put back, or *spare*, every unit that the placement does not need. The others are the victims.
 
 It differs from kube-scheduler in two ways: terminating items count as gone, and every filter runs again when a unit is
-spared. `marks` has, for each unit, its evictions beyond a budget if all units went in the order of importance.
+spared.
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import cmp_to_key
 from heapq import merge
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -26,177 +26,233 @@ from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.cost import Solution, cost_of
 from berth_server.placement.preemption.search.scenario import Scenario
+from berth_server.placement.preemption.search.shapes import FILTER_PASSED
+from berth_server.placement.preemption.search.slots import Floats
 from berth_server.placement.preemption.search.units import Unit, importance
 from berth_server.state.pool import Columns
 from berth_server.state.view import Rows
 
 if TYPE_CHECKING:
-    from berth_server.objects.related import RelatedKey
-    from berth_server.placement.preemption.search.index import Floats
+    from berth_server.placement.preemption.search.budgets import EvictionsByBudget
 
 _UNITS_PER_SORT: Final = 2048
 """How many units are sorted in one step. Sorting a whole cluster at once would block the event loop."""
+_Violations = Mapping[Unit, int]
+"""Each unit's evictions beyond a budget, if all units went in the order of importance. The keys are in that order."""
 
 
 async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
     """Return kube-scheduler's placement and victims for a tree, or None if it does not fit even without any unit."""
-    context = scenario.context
-    units = scenario.units
-    pools = {item.pool for leaf in leaves(tree) for item in leaf.pending}
-    all_units: set[Unit] = set()
-    for candidate in [known.uid for known in units.state.candidates.values() if known.pool in pools]:
-        await context.pause()
-        all_units.update(units.on(candidate))
-    marks = await _marks(scenario, all_units)
+    all_units = await _find_all_units(scenario, tree)
+    violations = await _count_violations(scenario, all_units)
     await scenario.show(all_units)
+
     # Evaluate as kube-scheduler does: one greedy pass, without Berth's search or steering.
-    outcome = await evaluate(context, tree, search=False, skip=True, steer=False)
+    outcome = await evaluate(scenario.context, tree, search=False, skip=True, steer=False)
     if not outcome.fits:
         return None
-    placed = await _ranked(scenario, outcome, marks) or outcome.placed
-    if not await scenario.holds(all_units, placed):
+
+    placed = await _place_where_cheapest(scenario, outcome, violations)
+    if not placed:
+        placed = outcome.placed
+    if not await scenario.all_fit(all_units, placed):
         return None
-    # Only the units near the members can be in their way. If removing those is enough, all others are spared at once.
-    # Otherwise the far units are tried first, because they can usually all be spared together.
-    near = {unit for member in placed for unit in units.on(member.candidate)}
-    await scenario.show(())
-    simple = scenario.is_simple(placed)
-    if not simple:
-        for member in placed:
-            near |= await scenario.blockers(member.item, member.candidate)
-    is_enough = simple or await scenario.holds(near, placed)
-    to_try = (unit for unit in marks if unit in near or not is_enough)
-    # False sorts first: the far units before the near ones, and within each, those that break a budget.
-    order = sorted(to_try, key=lambda unit: (unit in near, not marks[unit]))
-    victims = await scenario.spare(order, placed, simple=simple)
-    return Solution(placed, tuple(victims), cost_of(units, victims))
+
+    victims = await _spare_unneeded(scenario, placed, violations)
+    return Solution(placed, tuple(victims), cost_of(scenario.units, victims))
 
 
-async def _marks(scenario: Scenario, all_units: set[Unit]) -> dict[Unit, int]:
-    """Return each unit's evictions beyond a budget, the most important unit first.
+async def _find_all_units(scenario: Scenario, tree: Tree) -> set[Unit]:
+    """Return the evictable units in the pools of a tree's members."""
+    units = scenario.units
+    pools = {item.pool for leaf in leaves(tree) for item in leaf.pending}
+    candidates = [candidate.uid for candidate in units.state.candidates.values() if candidate.pool in pools]
+    all_units: set[Unit] = set()
+    for candidate_uid in candidates:
+        await scenario.context.pause()
+        all_units.update(units.on(candidate_uid))
+    return all_units
 
-    Like `Units.marks`, in short steps.
-    """
-    sorted_parts = []
+
+async def _count_violations(scenario: Scenario, all_units: set[Unit]) -> _Violations:
+    """Sort the units by importance and charge them to their budgets, in short steps."""
     unsorted = list(all_units)
+    sorted_parts = []
     for start in range(0, len(unsorted), _UNITS_PER_SORT):
         await scenario.context.pause()
         sorted_parts.append(sorted(unsorted[start : start + _UNITS_PER_SORT], key=importance))
-    marks: dict[Unit, int] = {}
-    spent: dict[RelatedKey, int] = {}
+
+    violations = {}
+    charged: EvictionsByBudget = {}
     for count, unit in enumerate(merge(*sorted_parts, key=importance)):
-        marks[unit] = scenario.units.charge(unit, spent)
-        if not count % CHUNK:
+        violations[unit] = scenario.units.budgets.charge(unit, charged)
+        if count % CHUNK == 0:
             await scenario.context.pause()
-    return marks
+    return violations
+
+
+async def _place_where_cheapest(scenario: Scenario, outcome: Outcome, violations: _Violations) -> tuple[Placed, ...]:
+    """Place the members again in the chosen domains, each where that costs least. Return () if a minimum is missed."""
+    placed: list[Placed] = []
+    costs = _CandidateCosts(scenario, violations)
+    for leaf_outcome in placed_leaves(outcome):
+        leaf = leaf_outcome.group
+        assert isinstance(leaf, Leaf)
+        placed_in_leaf = 0
+        for item in leaf.pending:
+            await scenario.context.pause()
+            columns, rows = _feasible_rows(scenario, item, leaf_outcome)
+            if len(rows):
+                member = Placed(item, await costs.condemn_cheapest(columns, rows))
+                scenario.place(member)
+                placed.append(member)
+                placed_in_leaf += 1
+            elif item.uid in leaf.required:
+                return ()
+        if placed_in_leaf < leaf.needed:
+            return ()
+    return tuple(placed)
+
+
+def _feasible_rows(scenario: Scenario, item: Item, leaf_outcome: Outcome) -> tuple[Columns, Rows]:
+    """Return the rows in a leaf's domain that a member fits, the best scores first, or only its nominated row."""
+    cycle = scenario.context.cycle(item)
+    domain_rows = scenario.context.rows(cycle.view, leaf_outcome.region)
+    rows = domain_rows[cycle.filter(domain_rows) == FILTER_PASSED]
+    columns = cycle.view.columns
+    nominated_row = columns.row_of_name.get(item.nominated)
+    if nominated_row is not None and nominated_row in rows:
+        return columns, np.array([nominated_row])
+    return columns, rows[cycle.score(rows).order()]
+
+
+async def _spare_unneeded(scenario: Scenario, placed: tuple[Placed, ...], violations: _Violations) -> list[Unit]:
+    """Put back every unit that the placement does not need, and return the others."""
+    # Only the units near the members can be in their way: those on the same candidates, and those that block them.
+    near: set[Unit] = set()
+    for member in placed:
+        near.update(scenario.units.on(member.candidate))
+    await scenario.show(victims=())
+    is_simple = scenario.is_simple(placed)
+    if not is_simple:
+        for member in placed:
+            near.update(await scenario.blockers.find(member.item, member.candidate))
+
+    def order_for_sparing(units: Iterable[Unit]) -> list[Unit]:
+        # False sorts first: the far units, because they can usually all be spared together. Among the far units and
+        # among the near ones, those that break a budget come first.
+        return sorted(units, key=lambda unit: (unit in near, not violations[unit]))
+
+    near_by_importance = (unit for unit in violations if unit in near)
+    if is_simple:
+        return await scenario.spare_by_capacity(order_for_sparing(near_by_importance), placed)
+    if await scenario.all_fit(near, placed):  # all far units are spared at once
+        return await scenario.spare(order_for_sparing(near_by_importance), placed)
+    return await scenario.spare(order_for_sparing(violations.keys()), placed)
 
 
 class _CandidateCost(NamedTuple):
     """The cost of the units on one candidate that no earlier member has condemned."""
 
     violations: int
-    levels: tuple[tuple[int, int], ...]
+    items_by_priority: tuple[tuple[int, int], ...]
     """(priority, number of items) for each priority, the highest first."""
     items: int
-    kinds: tuple[tuple[int, int], ...]
+    unit_sizes: tuple[tuple[int, int], ...]
     """(`Unit.level`, number of items) for each unit, the most important first."""
 
+    def first_criteria(self) -> tuple[int, int, int]:
+        """Return the violations, the highest priority, and the number of items of that priority."""
+        if not self.items:
+            return (-1, 0, 0)  # a candidate without victims beats every other
+        top_priority, its_items = self.items_by_priority[0]
+        return self.violations, top_priority, its_items
 
-def _cost_of(units: list[Unit], marks: Mapping[Unit, int]) -> _CandidateCost:
-    levels: Counter[int] = Counter()
-    for unit in units:
-        levels[unit.priority] += len(unit.items)
-    kinds = tuple((unit.level, len(unit.items)) for unit in units)
-    return _CandidateCost(sum(marks.get(unit, 0) for unit in units), tuple(levels.items()), levels.total(), kinds)
 
-
-def _compare(first: _CandidateCost, second: _CandidateCost) -> int:
+def _compare_costs(first: _CandidateCost, second: _CandidateCost) -> int:
     """Return -1, 0 or 1 if the first cost is lower, equal or higher.
 
     Only as many priorities are compared as both costs have, so this cannot be a sort key.
     """
-    shared = min(len(first.levels), len(second.levels))
-    left, right = (
-        (cost.items > 0, cost.violations, cost.levels[:shared], cost.items, cost.kinds) for cost in (first, second)
-    )
-    return (left > right) - (left < right)
+    shared = min(len(first.items_by_priority), len(second.items_by_priority))
+
+    def criteria(cost: _CandidateCost) -> tuple[object, ...]:
+        return cost.items > 0, cost.violations, cost.items_by_priority[:shared], cost.items, cost.unit_sizes
+
+    left = criteria(first)
+    right = criteria(second)
+    if left == right:
+        return 0
+    return -1 if left < right else 1
 
 
-async def _ranked(scenario: Scenario, outcome: Outcome, marks: Mapping[Unit, int]) -> tuple[Placed, ...]:
-    """Place the members again in the chosen domains, each where that costs least. Return () if a minimum is missed."""
-    context = scenario.context
-    placed = list[Placed]()
-    costs = _Costs(scenario, marks)
-    for part in placed_leaves(outcome):
-        leaf = part.group
-        before = len(placed)
-        assert isinstance(leaf, Leaf)
-        for item in leaf.pending:
-            await context.pause()
-            columns, rows = _feasible(scenario, item, part)
-            if len(rows):
-                placed.append(Placed(item, await costs.condemn_cheapest(columns, rows)))
-                scenario.place(placed[-1])
-            elif item.uid in leaf.required:
-                return ()
-        if len(placed) - before < leaf.needed:
-            return ()
-    return tuple(placed)
-
-
-class _Costs:
+class _CandidateCosts:
     """The cost of each candidate, computed on first use and again after one of its units is condemned."""
 
-    def __init__(self, scenario: Scenario, marks: Mapping[Unit, int]) -> None:
+    def __init__(self, scenario: Scenario, violations: _Violations) -> None:
         self._scenario = scenario
-        self._marks = marks
+        self._violations = violations
         self._condemned: set[Unit] = set()
         self._costs: dict[str, _CandidateCost] = {}
-        self._heads: dict[int, tuple[Columns, Floats]] = {}
-        """The first criteria of each row's cost, by the identity of the pool's columns, to compare all rows at once.
+        self._criteria_by_pool: dict[int, tuple[Columns, Floats]] = {}
+        """The `first_criteria` of all rows of a pool, by the identity of its columns, to compare the rows at once.
 
-        They are the violations, the highest priority and its number of items, as float64[3, rows]. NaN means not
-        computed.
+        The array is indexed by [criterion, row]. NaN means that the row's cost is not computed.
         """
 
     async def condemn_cheapest(self, columns: Columns, rows: Rows) -> str:
         """Return the candidate with the cheapest cost, the earliest in `rows` among equals, and condemn its units."""
-        units = self._scenario.units
-        _, heads = self._heads.setdefault(id(columns), (columns, np.full((3, len(columns)), np.nan)))
-        for row in rows[np.isnan(heads[0, rows])].tolist():
-            uid = columns.uids[row]
-            cost = self._costs[uid] = _cost_of(
-                [unit for unit in units.on(uid) if unit not in self._condemned], self._marks
-            )
-            if cost.items:
-                top_priority, its_items = cost.levels[0]
-                heads[:, row] = (cost.violations, top_priority, its_items)
-            else:
-                heads[:, row] = (-1, 0, 0)  # -1 violations: a row without victims beats every other
-            await self._scenario.context.pause()
+        criteria = await self._compute_missing_costs(columns, rows)
+
         # Keep the rows that are best by the first criteria. Only those are compared in full.
-        for head in heads:
-            rows = rows[head[rows] == head[rows].min()]
-        distinct: dict[_CandidateCost, str] = {}
-        for row in rows.tolist():
-            distinct.setdefault(self._costs[columns.uids[row]], columns.uids[row])
-        chosen = distinct[min(distinct, key=cmp_to_key(_compare))]
-        newly = set(units.on(chosen)) - self._condemned
-        self._condemned |= newly
+        best_rows = rows
+        for criterion in criteria:
+            values = criterion[best_rows]
+            best_rows = best_rows[values == values.min()]
+
+        first_candidate_by_cost: dict[_CandidateCost, str] = {}
+        for row in best_rows.tolist():
+            uid = columns.uids[row]
+            first_candidate_by_cost.setdefault(self._costs[uid], uid)
+        lowest_cost = min(first_candidate_by_cost, key=cmp_to_key(_compare_costs))
+        cheapest = first_candidate_by_cost[lowest_cost]
+        self._condemn_units_on(cheapest)
+        return cheapest
+
+    async def _compute_missing_costs(self, columns: Columns, rows: Rows) -> Floats:
+        """Compute the cost of each of the rows that has none. Return the first criteria of the pool's rows."""
+        if id(columns) not in self._criteria_by_pool:
+            self._criteria_by_pool[id(columns)] = (columns, np.full((3, len(columns)), np.nan))
+        _, criteria = self._criteria_by_pool[id(columns)]
+
+        is_missing = np.isnan(criteria[0, rows])
+        for row in rows[is_missing].tolist():
+            uid = columns.uids[row]
+            self._costs[uid] = self._compute_cost(uid)
+            criteria[:, row] = self._costs[uid].first_criteria()
+            await self._scenario.context.pause()
+        return criteria
+
+    def _compute_cost(self, candidate: str) -> _CandidateCost:
+        units = [unit for unit in self._scenario.units.on(candidate) if unit not in self._condemned]
+        items_by_priority: Counter[int] = Counter()
+        for unit in units:
+            items_by_priority[unit.priority] += len(unit.items)
+        return _CandidateCost(
+            violations=sum(self._violations.get(unit, 0) for unit in units),
+            items_by_priority=tuple(items_by_priority.items()),
+            items=items_by_priority.total(),
+            unit_sizes=tuple((unit.level, len(unit.items)) for unit in units),
+        )
+
+    def _condemn_units_on(self, candidate: str) -> None:
+        newly_condemned = set(self._scenario.units.on(candidate)) - self._condemned
+        self._condemned |= newly_condemned
+
         # A condemned group also makes its other candidates cheaper, so their costs must be computed again.
-        homes = {home for unit in newly for home in unit.candidates}
-        for layout, known in self._heads.values():
-            known[:, [layout.row_of_uid[home] for home in homes if home in layout.row_of_uid]] = np.nan
-        return chosen
-
-
-def _feasible(scenario: Scenario, item: Item, part: Outcome) -> tuple[Columns, Rows]:
-    """Return the rows in a leaf's domain that a member fits, the best scores first, or only its nominated row."""
-    cycle = scenario.context.cycle(item)
-    rows = scenario.context.rows(cycle.view, part.region)
-    rows = rows[cycle.filter(rows) == 0]
-    columns = cycle.view.columns
-    nominated = columns.row_of_name.get(item.nominated)
-    if nominated is not None and nominated in rows:
-        return columns, np.array([nominated])
-    return columns, rows[cycle.score(rows).order()]
+        affected: set[str] = set()
+        for unit in newly_condemned:
+            affected.update(unit.candidates)
+        for columns, criteria in self._criteria_by_pool.values():
+            affected_rows = [columns.row_of_uid[uid] for uid in affected if uid in columns.row_of_uid]
+            criteria[:, affected_rows] = np.nan

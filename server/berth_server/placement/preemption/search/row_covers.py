@@ -1,0 +1,221 @@
+"""Reads the real victims of one row (candidate), and finds the sets of them with which a member fits there.
+
+Such a minimal set is a *cover*. If only capacity can reject the member, arithmetic finds the covers. Otherwise there
+may be *blockers*, which keep the member away by something else, such as a host port or anti-affinity. Then:
+
+1. Find the blockers that must go.
+2. Subtract what the blockers free from what the row lacks, and list the covers of the rest.
+3. Check the smallest of these covers with all filters.
+"""
+
+from collections.abc import Collection, Hashable, Sequence
+from collections.abc import Set as AbstractSet
+from typing import Final, NamedTuple
+
+from berth_server.framework.recheck import CandidateGone, Rejected
+from berth_server.groups.model.outcome import Placed
+from berth_server.objects.item import Item
+from berth_server.placement.preemption.search.capacity import Deficit, FreeCapacity
+from berth_server.placement.preemption.search.covers import Cover, Covers
+from berth_server.placement.preemption.search.scenario import Scenario
+from berth_server.placement.preemption.search.shapes import FILTER_PASSED, MemberShape
+from berth_server.placement.preemption.search.sparing import find_needed
+from berth_server.placement.preemption.search.units import Unit
+
+_FILTER_WORK: Final = 10
+"""The work of running the filters once. It needs a new view and PreFilter, as much as a step of the search."""
+_MAX_VERIFIED: Final = 8
+"""How many covers of a row the filters check. All free enough, so if the smallest fail, larger ones rarely pass."""
+
+
+class CoverRequest(NamedTuple):
+    """A member and a row, with what the search has decided so far."""
+
+    item: Item
+    row: int
+    max_priority: int
+    """The highest priority that a victim may have."""
+    only: AbstractSet[Unit] | None = None
+    """If this is given, no other unit may be a victim."""
+    victims: Collection[Unit] = ()
+    """The units that are evicted for the earlier members."""
+    placed: Sequence[Placed] = ()
+    """The earlier members."""
+
+    def admitted(self, units: Collection[Unit]) -> list[Unit]:
+        """Return those of the units that may become further victims."""
+        available = [unit for unit in units if unit.priority <= self.max_priority and unit not in self.victims]
+        if self.only is None:
+            return available
+        return [unit for unit in available if unit in self.only]
+
+
+class RowCovers(NamedTuple):
+    """The sets of further victims with which a member fits a row."""
+
+    covers: list[Cover]
+    complete: bool
+    """Whether `covers` certainly has every cover of the row."""
+    work: int
+
+
+class CoverFinder:
+    """Finds covers for the members of one preemptor."""
+
+    def __init__(
+        self, scenario: Scenario, capacity: FreeCapacity, shapes: dict[str, MemberShape], *, simple: bool
+    ) -> None:
+        """`shapes` has each member's shape by UID. `simple` says that only capacity can reject the members."""
+        self._scenario = scenario
+        self._capacity = capacity
+        self._shapes = shapes
+        self._simple = simple
+        self._cached_covers: dict[Hashable, RowCovers] = {}
+
+    async def find(self, request: CoverRequest) -> RowCovers:
+        """Return the minimal sets of further units with which the member fits the row."""
+        candidate = self._capacity.columns.uids[request.row]
+        await self._scenario.context.pause()  # finding the units of a row can take a cycle for each
+        deficit = self._capacity.deficit(request.item, request.row)
+        if not self._simple:
+            return await self._find_with_filters(request, Placed(request.item, candidate), deficit)
+        if not any(deficit):
+            return self._cover_deficit(request.row, deficit, [])
+        return self._cover_deficit(request.row, deficit, request.admitted(self._scenario.units.on(candidate)))
+
+    def _cover_deficit(self, row: int, deficit: Deficit, units: list[Unit]) -> RowCovers:
+        """Return the sets among `units` that free a row's deficit. A cached result counts as a work of 1."""
+        key = (row, deficit, *units)
+        if key in self._cached_covers:
+            return self._cached_covers[key]
+        offers = [(unit, self._capacity.freed_by(unit)[row]) for unit in reversed(units)]
+        covers = Covers(deficit, offers)
+        self._cached_covers[key] = RowCovers(covers.minimal, covers.complete, work=1)
+        return RowCovers(covers.minimal, covers.complete, work=1 + len(units) + covers.steps)
+
+    async def _find_with_filters(self, request: CoverRequest, member: Placed, deficit: Deficit) -> RowCovers:
+        local_units = request.admitted(self._scenario.units.on(member.candidate))
+        blockers = await self._find_blockers(request, member, local_units)
+        if blockers is None:
+            # No evictions lift the rejection. Finding that out took about three runs of the filters.
+            return RowCovers([], complete=False, work=3 * _FILTER_WORK)
+
+        remaining_deficit = self._deficit_without(blockers, request.row, deficit)
+        other_units = [unit for unit in local_units if unit not in blockers]
+        for_capacity = self._cover_deficit(request.row, remaining_deficit, other_units)
+        smallest = sorted(for_capacity.covers, key=len)[:_MAX_VERIFIED]
+        covers = [(*blockers, *cover) for cover in smallest]
+
+        verified = await self._verify(request, member, covers)
+        filter_runs = 1 + len(covers) + 2 * len(blockers)  # the first check, each cover, and about two for each blocker
+        return RowCovers(verified, complete=False, work=for_capacity.work + _FILTER_WORK * filter_runs)
+
+    def _deficit_without(self, evicted: list[Unit], row: int, deficit: Deficit) -> Deficit:
+        """Return what is left of a row's deficit once these units are gone."""
+        remaining = deficit
+        for unit in evicted:
+            freed = self._capacity.freed_by(unit).get(row)
+            if freed:
+                remaining = tuple(max(lacking - amount, 0.0) for lacking, amount in zip(remaining, freed, strict=True))
+        return remaining
+
+    async def _verify(self, request: CoverRequest, member: Placed, covers: list[Cover]) -> list[Cover]:
+        """Return the covers with which the member passes all filters."""
+        if len(self._shapes) == 1:
+            return covers  # the search confirms each complete placement, and that is enough for a single member
+        verified = []
+        for cover in covers:
+            victims = [*request.victims, *cover]
+            if await self._scenario.passes(victims, request.placed, member):
+                verified.append(cover)
+        return verified
+
+    async def _find_blockers(self, request: CoverRequest, member: Placed, local_units: list[Unit]) -> list[Unit] | None:
+        """Return a minimal set of units without which only capacity rejects a member, or None if none is found."""
+        scenario = self._scenario
+        capacity_codes = self._shapes[member.item.uid].capacity_codes
+        if await scenario.passes(request.victims, request.placed, member, capacity_codes):
+            return []
+        sufficient = await self._find_sufficient_removal(request, member, local_units)
+        if sufficient is None:
+            return None
+
+        async def can_stay(_batch: Sequence[Unit], still_removed: Collection[Unit]) -> bool:
+            return await self._rejection_without(still_removed, request, member) is None
+
+        return await find_needed(scenario.units.reprieve_order(sufficient), can_stay)
+
+    async def _find_sufficient_removal(
+        self, request: CoverRequest, member: Placed, local_units: list[Unit]
+    ) -> set[Unit] | None:
+        """Like `_find_blockers`, but the set need not be minimal."""
+        by_topology = request.admitted(await self._scenario.blockers.find(member.item, member.candidate))
+        local_with_terms = [unit for unit in local_units if _has_terms(unit)]
+        likely_blockers = {*by_topology, *local_with_terms}
+        everything = {*local_units, *by_topology}
+
+        # Removing everything can also remove what the member has affinity to, so try the likely blockers alone too.
+        rejection = None
+        for removed in (everything, likely_blockers):
+            if removed:
+                rejection = await self._rejection_without(removed, request, member)
+                if rejection is None:
+                    return removed
+
+        # Last, try keeping one of the likely blockers at a time.
+        needs_more_removed = self._is_resolvable(member, rejection)
+        for kept in local_units:
+            if kept not in likely_blockers:
+                continue
+            if needs_more_removed and len(kept.items) == 1:
+                continue  # if still more must go, such as a hold, it cannot help to keep a unit that runs only here
+            removed = likely_blockers - {kept}
+            if removed and await self._rejection_without(removed, request, member) is None:
+                return removed
+        return None
+
+    async def _rejection_without(
+        self, removed: Collection[Unit], request: CoverRequest, member: Placed
+    ) -> CandidateGone | Rejected | None:
+        """Return what rejects a member, apart from capacity, if the `removed` units go as well."""
+        capacity_codes = self._shapes[member.item.uid].capacity_codes
+        return await self._scenario.find_rejection([*request.victims, *removed], request.placed, member, capacity_codes)
+
+    async def is_hopeless(self, member: Placed, row: int) -> bool:
+        """Whether no eviction can lift what keeps the only member off a row. It takes one cycle at most."""
+        scenario = self._scenario
+        if await scenario.blockers.find(member.item, member.candidate):
+            return False  # evicting a blocker may help
+        if self._rejecting_filters(member.item, row) & scenario.units.rules.blocking_filters:
+            return True  # only the eviction of a blocker ends such a rejection, and there is none to evict
+
+        local_units = scenario.units.on(member.candidate)
+        if not local_units:
+            return True
+        if any(len(unit.items) > 1 for unit in local_units):
+            return False  # without the group's members elsewhere, a spread constraint may be harder to meet here
+        capacity_codes = self._shapes[member.item.uid].capacity_codes
+        rejection = await scenario.find_rejection(local_units, (), member, capacity_codes)
+        # All evictable units of the row are gone, so it is hopeless if the filters want still more to go.
+        return self._is_resolvable(member, rejection)
+
+    def _rejecting_filters(self, item: Item, row: int) -> set[str]:
+        """Return the names of the filters that reject a member on a row before any eviction."""
+        reasons = self._scenario.context.profile_of(item).reasons
+        names = set()
+        for code in self._shapes[item.uid].verdicts[:, row].tolist():
+            if code != FILTER_PASSED:
+                plugin_name, _reason = reasons[code - 1]  # the codes count from 1
+                names.add(plugin_name)
+        return names
+
+    def _is_resolvable(self, member: Placed, rejection: CandidateGone | Rejected | None) -> bool:
+        """Whether removing further items could end a rejection."""
+        if not isinstance(rejection, Rejected):
+            return False
+        return rejection.code in self._scenario.context.profile_of(member.item).resolvable
+
+
+def _has_terms(unit: Unit) -> bool:
+    """Whether an item of the unit has an affinity term, a host port or a claim."""
+    return any(item.terms for item in unit.items)

@@ -1,0 +1,118 @@
+"""Runs the filters for each member before any eviction, to learn on which rows (candidates) evictions could help.
+
+For example, no eviction helps on a Node whose taint the member does not tolerate, but evictions may help on a Node that
+lacks cpu. The result is the member's *shape*. Members that no filter can tell apart share one shape.
+"""
+
+from collections.abc import Hashable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.cycle_state import guarded
+from berth_server.framework.profile import Profile
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.objects.changes import ChangeKind
+from berth_server.objects.item import Item
+from berth_server.state.pool import Columns
+
+Mask = NDArray[np.bool_]
+FILTER_PASSED: Final = 0
+"""The code of a row that passes a filter. Any other code is a position in `Profile.reasons`, counted from 1."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class MemberShape:
+    """The filters' view of a member before any eviction."""
+
+    possible: Mask
+    """For each row, whether evictions could make the member fit."""
+    simple: bool
+    """Whether other items can keep the member out only by their requests, so arithmetic can replace the filters."""
+    capacity_codes: frozenset[int]
+    """The rejection codes of the filters that read only the row itself."""
+    verdicts: NDArray[np.uint8]
+    """The code of each filter on each row, indexed by [filter, row]."""
+
+
+class LayoutChangedError(Exception):
+    """Candidates were added or removed while a search was being prepared."""
+
+
+async def shapes_of(context: PlacementContext, members: Sequence[Item], columns: Columns) -> dict[str, MemberShape]:
+    """Return each member's shape by UID. Raises LayoutChangedError and PluginError."""
+    by_template: dict[Hashable, MemberShape] = {}
+    by_filter_input: dict[Hashable, MemberShape] = {}
+    by_uid = {}
+    for item in members:
+        template = item.template
+        if template not in by_template:
+            await context.pause()
+            cycle = context.cycle(item)
+            # The epoch changes whenever the rows are numbered anew.
+            if cycle.view.columns.epoch != columns.epoch:
+                raise LayoutChangedError
+            filter_input = _filter_input(cycle, item)
+            if filter_input not in by_filter_input:
+                by_filter_input[filter_input] = _compute_shape(cycle, has_siblings=len(members) > 1)
+            by_template[template] = by_filter_input[filter_input]
+        by_uid[item.uid] = by_template[template]
+    return by_uid
+
+
+def _filter_input(cycle: Cycle, item: Item) -> Hashable:
+    """Return all that the active filters read from an item. It can be equal for items of different templates."""
+    parts: list[Hashable] = [cycle.profile.name, item.requests, item.terms]
+    for plugin, _, _ in cycle.cycle_state.filters:
+        class_key = guarded(plugin.NAME, plugin.class_key, item)
+        parts.append((plugin.NAME, class_key))
+    return tuple(parts)
+
+
+def _compute_shape(cycle: Cycle, *, has_siblings: bool) -> MemberShape:
+    verdicts = cycle.verdicts()
+    possible = _rows_with_curable_rejections(cycle.profile, verdicts, has_siblings=has_siblings)
+    capacity_codes = _codes_of_row_local_filters(cycle.profile)
+    # `terms` are affinities, host ports and claims, through which items affect each other besides their requests.
+    simple = cycle.cycle_state.row_local and not cycle.item.terms
+    if simple and _requests_unknown_resource(cycle):
+        possible[:] = False
+    return MemberShape(possible, simple, capacity_codes, verdicts)
+
+
+def _codes_of_row_local_filters(profile: Profile) -> frozenset[int]:
+    row_local = {plugin.NAME for plugin in profile.filters if plugin.ROW_LOCAL}
+    codes = set()
+    for code, (plugin_name, _reason) in enumerate(profile.reasons, start=1):
+        if plugin_name in row_local:
+            codes.add(code)
+    return frozenset(codes)
+
+
+def _requests_unknown_resource(cycle: Cycle) -> bool:
+    """Whether the item requests a resource that no candidate has at all."""
+    requests = cycle.profile.checked_requests(cycle.item)
+    return any(resource not in cycle.view.columns.resources for resource, _amount in requests)
+
+
+def possible_rows(cycle: Cycle, *, has_siblings: bool = False) -> Mask:
+    """Return, for each row, whether every rejection there could end by evictions.
+
+    With `has_siblings`, a rejection also counts that could end once another member is placed, as one by affinity can.
+    """
+    return _rows_with_curable_rejections(cycle.profile, cycle.verdicts(), has_siblings=has_siblings)
+
+
+def _rows_with_curable_rejections(profile: Profile, verdicts: NDArray[np.uint8], *, has_siblings: bool) -> Mask:
+    is_curable_by_code = [True]  # the first entry is for FILTER_PASSED
+    for code, (_plugin, reason) in enumerate(profile.reasons, start=1):
+        # A queueing hint of the kind TARGET_ADDED says that placing another item can end this rejection.
+        sibling_may_help = has_siblings and any(hint.kind is ChangeKind.TARGET_ADDED for hint in profile.hints[reason])
+        is_curable_by_code.append(code in profile.resolvable or sibling_may_help)
+
+    is_curable = np.array(is_curable_by_code)[verdicts]  # indexed by [filter, row]
+    possible: Mask = np.logical_and.reduce(is_curable)  # true where all filters agree
+    return possible

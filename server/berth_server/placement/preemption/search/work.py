@@ -1,0 +1,38 @@
+"""The limits that the searches for victims share.
+
+A search cannot try everything, so it must stop at some point. The limits count *work* instead of time, so that the same
+cluster gives the same victims on every machine and in a replay. Reading one unit of victims is a work of 1, and so is
+trying one partial set of victims.
+"""
+
+from typing import Final
+
+import numpy as np
+
+STEP_WORK: Final = 10
+"""The work of choosing a row or a domain, which takes several array operations."""
+SKIP_WORK: Final = STEP_WORK // 2
+"""The work of looking at a row and passing it over."""
+MAX_TIE_WORK: Final = 300
+"""The work for solutions that only tie with the best. A uniform cluster has thousands, and they gain little."""
+
+ROWS_PER_BATCH: Final = 6
+"""For how many rows the real victims are read before the cheapest row is tried.
+
+The index ranks the rows only roughly, and reading the victims of all rows is slow.
+"""
+MAX_ALIKE_ROWS: Final = 4
+"""How many rows with items of the same templates are tried for a tie.
+
+The victims on such rows differ in little but age, so the work is better spent on other rows.
+"""
+MAX_PRIORITIES: Final = 12
+"""How many distinct priorities are tried. Each needs its own search, and few clusters have more PriorityClasses."""
+
+
+def sample_priorities(ascending: list[int]) -> list[int]:
+    """Return at most MAX_PRIORITIES of the priorities, evenly spaced and including the first and the last."""
+    if len(ascending) <= MAX_PRIORITIES:
+        return ascending
+    positions = np.linspace(0, len(ascending) - 1, MAX_PRIORITIES)
+    return [ascending[round(position)] for position in positions]
