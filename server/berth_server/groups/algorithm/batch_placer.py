@@ -17,9 +17,10 @@ If Node a offers the keys 10 and 30, and Node b offers 20 and 40, then three mem
 
 from collections.abc import Iterator, Sequence
 from itertools import groupby
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.shapes import INFEASIBLE, IncomparableError, Shape
@@ -34,33 +35,71 @@ _MAX_MERGED: Final = 16_384
 """The upper limit on members times domains in one batch. Sorting a batch of this size takes a few milliseconds."""
 
 
+class _Offers(NamedTuple):
+    """Some offers. A cell appears once for each member that it bids for."""
+
+    cells: Rows
+    keys: Int64s
+    """Indexed by [part of the key, offer]."""
+
+    def where(self, is_selected: NDArray[np.bool_]) -> "_Offers":
+        """Return the selected offers."""
+        positions = np.flatnonzero(is_selected)
+        return _Offers(self.cells[positions], self.keys.take(positions, axis=1))
+
+
+class _Race:
+    """The best `winner_count` keys that each line has been offered so far. Only the first part of a key is kept."""
+
+    def __init__(self, line_count: int, width: int, winner_count: int) -> None:
+        self._width = width
+        self._winner_count = winner_count
+        # Each line has its best keys on the left, and receives new offers on the right. The initial value lets every
+        # feasible offer into the race, and no other.
+        self._keys = np.full((line_count, winner_count + width), INFEASIBLE - 1, np.int64)
+
+    def enter(self, offers: _Offers) -> None:
+        """Add at most one offer for each cell."""
+        lines, columns = np.divmod(offers.cells, self._width)
+        self._keys[lines, self._winner_count + columns] = offers.keys[0]
+        self._keys.partition(self._winner_count - 1, axis=1)  # moves the best keys of each line to the left
+
+    def contenders(self, offers: _Offers) -> _Offers:
+        """Return the offers that are at least as good as the worst key that still wins in their line."""
+        lines = offers.cells // self._width
+        worst_winning_keys = self._keys[lines, self._winner_count - 1]
+        return offers.where(offers.keys[0] <= worst_winning_keys)
+
+
 class BatchPlacer:
     """Places members in several domains of one pool, and records their resource usage in the shapes' shared view."""
 
     def __init__(self, context: PlacementContext, domains: Sequence[Rows]) -> None:
         """`domains` holds the rows of each domain, ascending."""
         self._context = context
+        self._line_count = len(domains)
         self._width = max(1, *map(len, domains))
-        grid = np.full((len(domains), self._width), NO_ROW, np.intp)
+        grid = np.full((self._line_count, self._width), NO_ROW, np.intp)
         for line, rows in zip(grid, domains, strict=True):
             line[: len(rows)] = rows
-        self._rows = grid.ravel()
-        """The row in each cell."""
-        self._starts = np.arange(len(domains)) * self._width
-        """The first cell of each line."""
-        self._changed: list[Rows] = []
-        """A log of the cells that received members."""
-        self._keys: dict[Shape, tuple[Int64s, int]] = {}
-        """For each shape, the keys of all cells and the length of the log when they were last updated."""
+        self._row_of_cell = grid.ravel()
+        self._first_cell_of_line = np.arange(self._line_count) * self._width
+
+        self._change_log: list[Rows] = []
+        """For each placement so far, the cells that received members."""
+        self._cached_keys: dict[Shape, tuple[Int64s, int]] = {}
+        """For each shape, the keys of all cells, and how many entries of the log those keys reflect."""
 
     def batches(self, shapes: Sequence[int]) -> Iterator[slice]:
         """Split a list of members, given as shape indexes, into batches of consecutive members of one shape."""
+        largest_batch = max(_MAX_MERGED // self._line_count, 1)
         start = 0
-        max_batch = max(_MAX_MERGED // len(self._starts), 1)
-        for _, same_shape in groupby(shapes):
-            end = start + len(list(same_shape))
-            step = max_batch if end - start >= MIN_MERGED else 1
-            yield from (slice(first, min(first + step, end)) for first in range(start, end, step))
+        for _, members_of_shape in groupby(shapes):
+            member_count = len(list(members_of_shape))
+            end = start + member_count
+            batch_size = largest_batch if member_count >= MIN_MERGED else 1
+            for first in range(start, end, batch_size):
+                yield slice(first, min(first + batch_size, end))
             start = end
 
     async def place(self, shape: Shape, count: int) -> Rows:
@@ -69,113 +108,153 @@ class BatchPlacer:
         Raises PluginError, and IncomparableError if the rows have no keys that are independent of each other.
         """
         await self._context.pause()
-        return self._place_one(shape) if count == 1 else await self._place_many(shape, count)
+        if count == 1:
+            return self._place_one(shape)
+        return await self._place_many(shape, count)
+
+    # --- one member -------------------------------------------------------------------------------------------------
 
     def _place_one(self, shape: Shape) -> Rows:
         """Place one member in each domain, on the cell with the smallest key."""
         keys = self._current_keys(shape)
-        best = keys[0].reshape(-1, self._width)  # the first part of each key, as a grid
-        cells = best.argmin(axis=1) + self._starts
+        best_cells = self._best_cell_of_each_line(keys)
+        best_rows = self._row_of_cell[best_cells]
+        fits = keys[0].take(best_cells) != INFEASIBLE
+
+        shape.add(best_rows[fits])  # adds one member's usage to each of these rows
+        self._change_log.append(best_cells[fits])
+
+        row_of_line = np.where(fits, best_rows, NO_ROW)
+        return row_of_line[:, np.newaxis]
+
+    def _best_cell_of_each_line(self, keys: Int64s) -> Rows:
+        grid = keys[0].reshape(-1, self._width)
+        best_cells: Rows = grid.argmin(axis=1) + self._first_cell_of_line
         # Each later part of the key breaks the ties that the earlier ones left. INFEASIBLE is larger than any key.
         for part in keys[1:]:
-            is_tied_for_best = best == best.take(cells)[:, np.newaxis]
-            best = np.where(is_tied_for_best, part.reshape(best.shape), INFEASIBLE)
-            cells = best.argmin(axis=1) + self._starts
-        rows = self._rows[cells]
-        fits = keys[0].take(cells) != INFEASIBLE
-        shape.add(rows[fits])  # adds one member's usage to each of these rows
-        self._changed.append(cells[fits])
-        return np.where(fits, rows, NO_ROW)[:, np.newaxis]
+            best_of_line = grid.take(best_cells)[:, np.newaxis]
+            is_tied_for_best = grid == best_of_line
+            grid = np.where(is_tied_for_best, part.reshape(grid.shape), INFEASIBLE)
+            best_cells = grid.argmin(axis=1) + self._first_cell_of_line
+        return best_cells
+
+    # --- many members -----------------------------------------------------------------------------------------------
 
     async def _place_many(self, shape: Shape, count: int) -> Rows:
         """Sort each domain's offers, and give the best `count` offers to the members in order."""
-        cells, keys = await self._offers(shape, count)
-        # Sort by line, then by key, then by cell. lexsort takes the most significant array last.
-        cells = cells[np.lexsort((cells, *keys[::-1], cells // self._width))]
+        offers = await self._collect_offers(shape, count)
+        cells = self._cells_by_line_and_key(offers)
         lines = cells // self._width
-        offers_per_line = np.bincount(lines, minlength=len(self._starts))
-        # The offers are sorted by domain, so an offer's turn is its distance from the first offer of its domain.
-        first_offer_of_line = offers_per_line.cumsum() - offers_per_line
-        turns = np.arange(len(cells)) - first_offer_of_line[lines]
-        taken = turns < count
-        chosen = np.full((len(self._starts), count), NO_ROW, np.intp)
-        chosen[lines[taken], turns[taken]] = self._rows[cells[taken]]
-        members_per_cell = np.bincount(cells[taken])
-        changed = np.flatnonzero(members_per_cell)
-        shape.add(self._rows[changed], members_per_cell[changed])
-        self._changed.append(changed)
-        return chosen
+        ranks = self._ranks_within_lines(lines)
 
-    async def _offers(self, shape: Shape, count: int) -> tuple[Rows, Int64s]:
-        """Return the cell and the key of each offer that may win. A cell appears once for each member that it bids for.
+        # The offer with the rank 0 gets the first member of its line, and so on.
+        wins = ranks < count
+        winning_cells = cells[wins]
+        chosen_rows = np.full((self._line_count, count), NO_ROW, np.intp)
+        chosen_rows[lines[wins], ranks[wins]] = self._row_of_cell[winning_cells]
 
-        Each round collects one offer from every cell that is still in the race, and then adds a member to these cells
-        to get their next keys. A cell stays in the race while its key is among the best `count` of its line.
+        self._add_members(shape, winning_cells)
+        return chosen_rows
+
+    async def _collect_offers(self, shape: Shape, count: int) -> _Offers:
+        """Return the offers that may be among the best `count` of their line.
+
+        Each round collects one offer from every cell that is still in the race. A cell leaves the race when its offer
+        cannot win, because its later offers are no better.
+        """
+        saved_usage = [(array, array.copy()) for array in shape.scratch]
+        race = _Race(self._line_count, self._width, count)
+        offers = _Offers(np.arange(len(self._row_of_cell)), self._current_keys(shape))
+        rounds = []
+        for _ in range(count):
+            race.enter(offers)
+            offers = race.contenders(offers)
+            rounds.append(offers)
+            if not len(offers.cells):
+                break
+            await self._context.pause()
+            offers = self._next_offers(shape, offers)
+
+        # Take back the members that `_next_offers` has added. Only the offers that win will get one.
+        for array, saved in saved_usage:
+            array[:] = saved
+
+        all_cells = np.concatenate([of_round.cells for of_round in rounds])
+        all_keys = np.concatenate([of_round.keys for of_round in rounds], axis=1)
+        return race.contenders(_Offers(all_cells, all_keys))
+
+    def _next_offers(self, shape: Shape, offers: _Offers) -> _Offers:
+        """Add a member to each of these cells, and return what the cells offer for one more.
 
         A member may improve a row's key, as with a score that prefers full Nodes. The next member then takes that row
         too, but not before the first one has. So an offer's key is the row's worst key so far.
         """
-        saved = [(array, array.copy()) for array in shape.scratch]  # the arrays that `shape.add` changes
-        cells = np.arange(len(self._rows))
-        keys = self._current_keys(shape)
-        # Each line keeps its `count` best keys so far on the left, and receives the new offers on the right. Only the
-        # first part of a key is kept. The initial value lets every feasible offer into the race, and no other.
-        best = np.full((len(self._starts), count + self._width), INFEASIBLE - 1, np.int64)
-        all_cells = []
-        all_keys = []
-        for _ in range(count):
-            lines, columns = np.divmod(cells, self._width)
-            best[lines, count + columns] = keys[0]
-            best.partition(count - 1, axis=1)  # column `count - 1` now has the worst key that still wins
-            in_race = np.flatnonzero(keys[0] <= best[lines, count - 1])
-            cells = cells[in_race]
-            keys = keys.take(in_race, axis=1)
-            all_cells.append(cells)
-            all_keys.append(keys)
-            if not len(cells):
-                break
-            await self._context.pause()
-            shape.add(self._rows[cells])
-            keys = _worse(keys, shape.keys(self._rows[cells]))
-        # Offers are only bids. `_place_many` adds the usage of those that win.
-        for array, before in saved:
-            array[:] = before
-        cells = np.concatenate(all_cells)
-        keys = np.concatenate(all_keys, axis=1)
-        may_win = np.flatnonzero(keys[0] <= best[cells // self._width, count - 1])
-        return cells[may_win], keys.take(may_win, axis=1)
+        rows = self._row_of_cell[offers.cells]
+        shape.add(rows)
+        return _Offers(offers.cells, _worse_keys(offers.keys, shape.keys(rows)))
+
+    def _cells_by_line_and_key(self, offers: _Offers) -> Rows:
+        """Return the cells of the offers, sorted by line, then by key, and then by cell."""
+        lines = offers.cells // self._width
+        least_significant_first = (offers.cells, *offers.keys[::-1], lines)
+        return offers.cells[np.lexsort(least_significant_first)]
+
+    def _ranks_within_lines(self, sorted_lines: Rows) -> Rows:
+        """Number the entries of each line from 0. For example, the lines [0, 0, 0, 2, 2] give [0, 1, 2, 0, 1]."""
+        entries_per_line = np.bincount(sorted_lines, minlength=self._line_count)
+        first_entry_of_line = entries_per_line.cumsum() - entries_per_line
+        ranks: Rows = np.arange(len(sorted_lines)) - first_entry_of_line[sorted_lines]
+        return ranks
+
+    def _add_members(self, shape: Shape, cell_of_member: Rows) -> None:
+        members_per_cell = np.bincount(cell_of_member)
+        changed_cells = np.flatnonzero(members_per_cell)
+        shape.add(self._row_of_cell[changed_cells], members_per_cell[changed_cells])
+        self._change_log.append(changed_cells)
+
+    # --- keys -------------------------------------------------------------------------------------------------------
 
     def _current_keys(self, shape: Shape) -> Int64s:
         """Return the keys of all cells for the next member. Only the cells that changed are re-evaluated."""
-        if shape not in self._keys:
-            self._keys[shape] = self._initial_keys(shape), len(self._changed)
-        keys, seen = self._keys[shape]  # `seen` entries of the log are in the keys already
-        if seen < len(self._changed):
-            cells = np.concatenate(self._changed[seen:])
-            keys[:, cells] = shape.keys(self._rows[cells])
-        self._keys[shape] = keys, len(self._changed)
+        if shape in self._cached_keys:
+            keys, applied_entries = self._cached_keys[shape]
+            if applied_entries < len(self._change_log):
+                changed_cells = np.concatenate(self._change_log[applied_entries:])
+                keys[:, changed_cells] = shape.keys(self._row_of_cell[changed_cells])
+        else:
+            keys = self._initial_keys(shape)
+        self._cached_keys[shape] = keys, len(self._change_log)
         return keys
 
     def _initial_keys(self, shape: Shape) -> Int64s:
         """Return the keys of all cells, with INFEASIBLE for the padding. Raises IncomparableError."""
-        cells = np.flatnonzero(self._rows != NO_ROW)
-        order_keys = shape.keys(self._rows[cells])
-        feasible = cells[order_keys[0] != INFEASIBLE]
-        # Keys omit the scores that are scaled relative to other rows. That is right only if such a score is equal for
-        # all feasible rows of a line, so compare the neighbours within each line.
-        for raw in shape.scaled(self._rows[feasible]):
-            is_next_in_same_line = np.diff(feasible // self._width) == 0
-            if np.diff(raw)[is_next_in_same_line].any():
-                raise IncomparableError
-        keys = np.full((len(order_keys), len(self._rows)), INFEASIBLE, np.int64)
-        keys[:, cells] = order_keys
+        real_cells = np.flatnonzero(self._row_of_cell != NO_ROW)
+        real_keys = shape.keys(self._row_of_cell[real_cells])
+        is_feasible = real_keys[0] != INFEASIBLE
+        self._require_equal_scaled_scores(shape, real_cells[is_feasible])
+
+        part_count = len(real_keys)
+        keys = np.full((part_count, len(self._row_of_cell)), INFEASIBLE, np.int64)
+        keys[:, real_cells] = real_keys
         return keys
 
+    def _require_equal_scaled_scores(self, shape: Shape, feasible_cells: Rows) -> None:
+        """Raise IncomparableError if a score that is scaled relative to other rows differs within a line.
 
-def _worse(keys: Int64s, other_keys: Int64s) -> Int64s:
+        Keys omit such scores. That is right only if they are equal for all feasible rows of a line.
+        """
+        for raw_scores in shape.scaled(self._row_of_cell[feasible_cells]):
+            is_next_in_same_line = np.diff(feasible_cells // self._width) == 0
+            difference_to_next = np.diff(raw_scores)
+            if difference_to_next[is_next_in_same_line].any():
+                raise IncomparableError
+
+
+def _worse_keys(keys: Int64s, other_keys: Int64s) -> Int64s:
     """Compare two arrays of keys column by column, and return the lexicographically larger key of each pair."""
     # Go from the last part to the first, so that an earlier part overrides the later ones unless it ties.
     is_larger = keys[-1] > other_keys[-1]
-    for left, right in zip(keys[-2::-1], other_keys[-2::-1], strict=True):
-        is_larger = (left > right) | ((left == right) & is_larger)
+    for part in reversed(range(len(keys) - 1)):
+        is_tie = keys[part] == other_keys[part]
+        is_larger = (keys[part] > other_keys[part]) | (is_tie & is_larger)
     return np.where(is_larger, keys, other_keys)

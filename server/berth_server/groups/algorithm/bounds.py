@@ -11,7 +11,7 @@ A *place* is a domain in which the group may go, a *row* is one candidate, and a
 """
 
 from collections.abc import Hashable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 import numpy as np
@@ -42,14 +42,19 @@ def classify(members: Sequence[Item], *, by_labels: bool) -> list[list[Item]]:
         labels = frozenset(item.labels.items()) if by_labels else None
         # Specs are slow to compare, so a cheap key sorts the members first. Missing an equal class only costs time.
         classes = by_key.setdefault((item.pool, item.requests, item.nominated, labels), [])
-        for members_of_class in classes[-_COMPARED:]:
-            # Replicas usually share one spec object, and identity is quick to check.
-            if members_of_class[0].spec is item.spec or members_of_class[0].spec == item.spec:
-                members_of_class.append(item)
-                break
-        else:
-            classes.append([item])
-    return [items for classes in by_key.values() for items in classes]
+        _add_to_class(item, classes)
+    return [members_of_class for classes in by_key.values() for members_of_class in classes]
+
+
+def _add_to_class(item: Item, classes: list[list[Item]]) -> None:
+    """Add the item to one of the latest classes that has its spec, or else to a new class."""
+    for members_of_class in classes[-_COMPARED:]:
+        spec = members_of_class[0].spec
+        # Replicas usually share one spec object, and identity is quick to check.
+        if spec is item.spec or spec == item.spec:
+            members_of_class.append(item)
+            return
+    classes.append([item])
 
 
 def copies(cycle: Cycle, most: int) -> Int64s:
@@ -58,10 +63,13 @@ def copies(cycle: Cycle, most: int) -> Int64s:
     capacity = view.columns.capacity
     counts = np.full(len(view.columns), most, np.int64)
     for resource, amount in cycle.profile.checked_requests(cycle.item):
-        if amount and (index := view.columns.resources.get(resource)) is not None:
-            fitting = np.maximum(capacity[index] - view.used[index], 0) // amount
-            # Devices can provide a resource that the candidate does not list. If none do, a filter rejects the row.
-            np.minimum(counts, fitting, out=counts, where=capacity[index] > 0)
+        index = view.columns.resources.get(resource)
+        if not amount or index is None:
+            continue
+        free = np.maximum(capacity[index] - view.used[index], 0)
+        # Devices can provide a resource that the candidate does not list. If none do, a filter rejects the row.
+        is_listed = capacity[index] > 0
+        np.minimum(counts, free // amount, out=counts, where=is_listed)
     return counts
 
 
@@ -74,13 +82,17 @@ def passing(cycle: Cycle, *, is_monotone: bool) -> Mask:
     """
     mask = np.ones(len(cycle.view.columns), np.bool_)
     for plugin, _offset, prepared in cycle.cycle_state.filters:
-        if is_monotone or plugin.ROW_LOCAL:
-            rows = np.flatnonzero(mask)
-            # A custom filter expects only rows that passed all earlier filters, but here some were left out. So
-            # ask it tentatively: a row on which it raises an error then counts as passing.
-            custom = None if is_monotone else cycle.profile.custom_filters.get(plugin.NAME)
-            call = plugin.filter if custom is None else custom.filter_tentatively
-            mask[rows] = guarded(plugin.NAME, call, prepared, cycle.view, rows) == 0
+        is_rejection_final = is_monotone or plugin.ROW_LOCAL
+        if not is_rejection_final:
+            continue
+        # A custom filter expects only rows that passed all earlier filters. If some of those filters are skipped, ask
+        # it tentatively: a row on which it raises an error then counts as passing.
+        custom = None if is_monotone else cycle.profile.custom_filters.get(plugin.NAME)
+        run_filter = plugin.filter if custom is None else custom.filter_tentatively
+
+        rows = np.flatnonzero(mask)
+        codes = guarded(plugin.NAME, run_filter, prepared, cycle.view, rows)
+        mask[rows] = codes == 0
     return mask
 
 
@@ -92,8 +104,18 @@ async def possible(context: PlacementContext, group: Tree, places: Sequence[Regi
         return list(places)
     # If no member depends on where the others go, placing a member can only take rows away from the others.
     is_monotone = all(context.is_independent(item) for item in members)
-    mask = await _Counter(context, places, is_monotone).possible(group)
+    mask = await _Counter(context, places, is_monotone).may_reach_minimum(group)
     return [place for place, is_possible in zip(places, mask, strict=True) if is_possible]
+
+
+class _ExclusionKey(NamedTuple):
+    """Identifies an exclusion."""
+
+    row_order: _RowOrder
+    rule: Hashable
+    """What the members have in common, such as a host port."""
+    label: str
+    """The label of which each domain takes one member. If it is empty, each candidate takes one."""
 
 
 class _Exclusion(Mutable):
@@ -103,6 +125,7 @@ class _Exclusion(Mutable):
     """One of the members."""
     rows: Mask
     """The rows on which any of these members fits."""
+    place_of_row: Rows
     fitting: list[Int64s] = msgspec.field(default_factory=list)
     """For each class of these members, the upper bound in each place without the exclusion."""
 
@@ -115,65 +138,82 @@ class _Counter(Frozen):
     _is_monotone: bool
     """Whether placing a member can only take rows away from the others."""
 
-    async def possible(self, group: Tree) -> Mask:
+    async def may_reach_minimum(self, group: Tree) -> Mask:
         """Return whether the group may reach its minimum, for each place."""
         if isinstance(group, Leaf):
             return await self._upper_bound(group) >= group.needed  # the pending members that its minimum takes
+
         # Each child is counted as if it were alone. Siblings can only lower the true number, so this stays a bound.
-        children = [await self.possible(child) for child in group.children]
-        enough: Mask = sum(children, np.zeros(len(self._places), np.int64)) >= group.minimum
-        return enough
+        possible_children = np.zeros(len(self._places), np.int64)
+        for child in group.children:
+            is_possible = await self.may_reach_minimum(child)
+            possible_children[is_possible] += 1
+        return possible_children >= group.minimum
 
     async def _upper_bound(self, leaf: Leaf) -> Int64s:
         """Return for each place an upper bound on the pending members of a PodGroup that fit there."""
+        total, exclusions = await self._count_without_exclusions(leaf)
+
+        # Each exclusion gives a bound of its own: its members count once for each domain, and all others in full.
+        # Exclusions may share members, so their reductions do not add up. The smallest bound holds.
+        bound = total
+        for key, exclusion in exclusions.items():
+            view = self._context.trial.view(exclusion.item)
+            if key.row_order != _row_order(view):
+                continue  # candidates came or went during a pause
+            inside_exclusion = self._exclusion_limit(view, exclusion, key.label, unlimited=len(leaf.pending))
+            outside_exclusion = total - sum(exclusion.fitting)
+            bound = np.minimum(bound, inside_exclusion + outside_exclusion)
+        return bound
+
+    async def _count_without_exclusions(self, leaf: Leaf) -> tuple[Int64s, dict[_ExclusionKey, _Exclusion]]:
+        """Return for each place the bound by capacity and filters alone. Also return the exclusions of the members."""
         total = np.zeros(len(self._places), np.int64)
-        exclusions: dict[tuple[_RowOrder, Hashable, str], _Exclusion] = {}  # by row order, rule and label key
-        place_of_row: dict[_RowOrder, Rows] = {}
+        exclusions: dict[_ExclusionKey, _Exclusion] = {}
+        places_by_row_order: dict[_RowOrder, Rows] = {}
         for members in classify(leaf.pending, by_labels=True):
             await self._context.pause()
             cycle = self._context.cycle(members[0])
             row_order = _row_order(cycle.view)
-            if row_order not in place_of_row:
-                place_of_row[row_order] = self._place_of_rows(cycle.view)
-            copies_per_row = copies(cycle, len(members)) * passing(cycle, is_monotone=self._is_monotone)
-            fitting = np.minimum(self._sums(place_of_row[row_order], copies_per_row), len(members))
+            if row_order not in places_by_row_order:
+                places_by_row_order[row_order] = self._place_of_rows(cycle.view)
+            place_of_row = places_by_row_order[row_order]
+
+            copies_per_row = self._copies_on_passing_rows(cycle, len(members))
+            fitting = np.minimum(self._sum_by_place(place_of_row, copies_per_row), len(members))
             total += fitting
-            for rule, key in _exclusions(cycle):
-                exclusion_so_far = exclusions.setdefault(
-                    (row_order, rule, key), _Exclusion(cycle.item, copies_per_row > 0)
-                )
-                exclusion_so_far.rows |= copies_per_row > 0
-                exclusion_so_far.fitting.append(fitting)
-        # Each exclusion gives a bound of its own: its members count once for each domain, and all others in full.
-        # Exclusions may share members, so their reductions do not add up. The smallest bound holds.
-        bound = total
-        for (row_order, _, key), exclusion in exclusions.items():
-            view = self._context.trial.view(exclusion.item)
-            if row_order == _row_order(view):  # otherwise candidates came or went during a pause
-                limit = self._exclusion_limit(
-                    view, place_of_row[row_order], exclusion, key, unlimited=len(leaf.pending)
-                )
-                outside_exclusion = total - sum(exclusion.fitting)
-                bound = np.minimum(bound, outside_exclusion + limit)
-        return bound
 
-    def _exclusion_limit(
-        self, view: View, place_of_row: Rows, exclusion: _Exclusion, key: str, unlimited: int
-    ) -> Int64s:
-        """Return for each place how many members of an exclusion it can take: one for each domain of the label `key`.
+            for rule, label in _exclusion_rules(cycle):
+                key = _ExclusionKey(row_order, rule, label)
+                usable_rows = copies_per_row > 0
+                exclusion = exclusions.setdefault(key, _Exclusion(cycle.item, usable_rows, place_of_row))
+                exclusion.rows |= usable_rows
+                exclusion.fitting.append(fitting)
+        return total, exclusions
 
-        An empty `key` means one for each candidate. A row without the label takes `unlimited` members.
+    def _copies_on_passing_rows(self, cycle: Cycle, most: int) -> Int64s:
+        """Return how many copies of the cycle's item each row could take, with 0 where a filter rules that out."""
+        by_capacity = copies(cycle, most)
+        may_pass = passing(cycle, is_monotone=self._is_monotone)
+        return np.where(may_pass, by_capacity, 0)
+
+    def _exclusion_limit(self, view: View, exclusion: _Exclusion, label: str, *, unlimited: int) -> Int64s:
+        """Return for each place how many members of an exclusion it can take: one for each domain of `label`.
+
+        An empty `label` means one for each candidate. A row without the label takes `unlimited` members.
         """
-        if not key:
-            return self._sums(place_of_row, exclusion.rows.astype(np.int64))
-        domains = view.domains(key)
-        labelled = np.flatnonzero(exclusion.rows & domains.present)
+        if not label:
+            return self._sum_by_place(exclusion.place_of_row, exclusion.rows.astype(np.int64))
+        domains = view.domains(label)
+        lacks_label = exclusion.rows & ~domains.present
+        limit_per_row = np.where(lacks_label, unlimited, 0)
+
         # Only the first row of each pair of place and domain counts 1, so the sum over a place counts its domains.
-        pair_numbers = place_of_row[labelled] * len(domains.values) + domains.codes[labelled]
-        _, first = np.unique(pair_numbers, return_index=True)
-        limit_per_row = (exclusion.rows & ~domains.present) * unlimited
-        limit_per_row[labelled[first]] = 1
-        return self._sums(place_of_row, limit_per_row)
+        labelled_rows = np.flatnonzero(exclusion.rows & domains.present)
+        pair_numbers = exclusion.place_of_row[labelled_rows] * len(domains.values) + domains.codes[labelled_rows]
+        _, first_of_each_pair = np.unique(pair_numbers, return_index=True)
+        limit_per_row[labelled_rows[first_of_each_pair]] = 1
+        return self._sum_by_place(exclusion.place_of_row, limit_per_row)
 
     def _place_of_rows(self, view: View) -> Rows:
         """Return each row's index in `places`. A row outside all places gets the index after the last."""
@@ -182,7 +222,7 @@ class _Counter(Frozen):
             place_of_row[self._context.rows(view, place)] = place_index
         return place_of_row
 
-    def _sums(self, place_of_row: Rows, amounts: Int64s) -> Int64s:
+    def _sum_by_place(self, place_of_row: Rows, amounts: Int64s) -> Int64s:
         """Add up an amount for each row to an amount for each place."""
         sums = np.bincount(place_of_row, weights=amounts, minlength=len(self._places) + 1)
         return sums[:-1].astype(np.int64)  # the last entry is for the rows outside all places
@@ -192,11 +232,10 @@ def _row_order(view: View) -> _RowOrder:
     return view.pool.key, view.columns.epoch  # the epoch changes when candidates come or go
 
 
-def _exclusions(cycle: Cycle) -> set[tuple[Hashable, str]]:
+def _exclusion_rules(cycle: Cycle) -> set[tuple[Hashable, str]]:
     """Return the item's (rule, label key) pairs. Items with an equal pair never share a domain of that key."""
-    excluding = (plugin for plugin, _, _ in cycle.cycle_state.filters if isinstance(plugin, Excluding))
-    return {
-        exclusion
-        for plugin in excluding
-        for exclusion in guarded(plugin.NAME, plugin.exclusions, cycle.item, cycle.view)
-    }
+    rules: set[tuple[Hashable, str]] = set()
+    for plugin, _offset, _prepared in cycle.cycle_state.filters:
+        if isinstance(plugin, Excluding):
+            rules.update(guarded(plugin.NAME, plugin.exclusions, cycle.item, cycle.view))
+    return rules

@@ -12,7 +12,7 @@ cached rows are dropped if the state changed during the pause.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, TypeVar
 
 import numpy as np
 
@@ -24,16 +24,13 @@ from berth_server.framework.profile import Profile
 from berth_server.framework.steering import steering_of
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Tree, leaves, seats
+from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 from berth_server.state.domains import topology_value
 from berth_server.state.refusals import Refusals
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
-
-if TYPE_CHECKING:
-    from berth_server.objects.candidate import PoolKey
-
 
 T = TypeVar("T")
 CHUNK: Final = 64
@@ -78,14 +75,15 @@ class PlacementContext:
         """The candidates on which a bind has failed, which the item and similar items avoid."""
         self._engines = engines
         self._pause = pause
-        self._rows: dict[tuple[PoolKey, int, Region, str], Mapping[str, Rows]] = {}
+        self._cached_domains: dict[tuple[PoolKey, int, Region, str], Mapping[str, Rows]] = {}
         """The results of `_domains`, by pool, epoch of the pool's columns, region and label."""
 
     async def pause(self) -> None:
         """Let other tasks run if a pause is due."""
         generation = self._state.generation
-        if await self._pause() and generation != self._state.generation:
-            self._rows.clear()
+        has_paused = await self._pause()
+        if has_paused and generation != self._state.generation:
+            self._cached_domains.clear()
 
     async def warm_up(self, members: Sequence[Item], *, indexes_only: bool = False) -> None:
         """Let the plugins fill their slow caches for these members, with pauses in between.
@@ -93,7 +91,7 @@ class PlacementContext:
         With `indexes_only`, fill only the caches that items share.
         """
         for number, item in enumerate(members, 1):
-            for _ in self._engines[item.kind].profile_of(item).warm_up(item, self._state, indexes_only=indexes_only):
+            for _step in self.profile_of(item).warm_up(item, self._state, indexes_only=indexes_only):
                 await self.pause()
             if number % CHUNK == 0:
                 await self.pause()
@@ -101,7 +99,8 @@ class PlacementContext:
     def cycle(self, item: Item) -> Cycle:
         """Create a scheduling cycle for one member."""
         view = self.trial.view(item)
-        view.steers &= self.steers  # the first pass turns steering off
+        if not self.steers:
+            view.steers = False
         return self._engines[item.kind].cycle(item, view)
 
     def profile_of(self, item: Item) -> Profile:
@@ -124,17 +123,16 @@ class PlacementContext:
 
     def count_refused(self, placed: Iterable[Placed]) -> int:
         """Count the members that are placed on a candidate that has earlier refused them, or a similar item."""
-        members = placed if self._refusals else ()
-        return sum(member.candidate in avoided(member.item, self._refusals) for member in members)
+        if not self._refusals:
+            return 0
+        return sum(1 for member in placed if member.candidate in avoided(member.item, self._refusals))
 
     async def steering_cost(self, placed: Sequence[Placed]) -> int:
         """Return how much these placements take from gangs that wait for the same candidates. 0 means nothing.
 
         The result is the sum of the members' costs in `framework.steering`. The members must not be in the trial.
         """
-        standings = self._state.holds.all_standings
-        # A waiting gang wants the candidates of its plan, and those on which its members would fit right now.
-        wanted_candidates = {uid for standing in standings for _, uid in (*standing.assignments, *standing.gathered)}
+        wanted_candidates = self._candidates_wanted_by_gangs()
         if not wanted_candidates:
             return 0
         total = 0
@@ -143,14 +141,31 @@ class PlacementContext:
             if member.candidate not in wanted_candidates:
                 continue
             await self.pause()
-            cycle = self._engines[member.item.kind].cycle(member.item, self.trial.view(member.item))
-            steering = steering_of(cycle)
-            row = cycle.view.columns.row_of_uid.get(member.candidate)
-            if steering is not None and row is not None:
-                total += steering.costs().item(row)
+            cost = self._steering_cost_of(member)
+            if cost is not None:
+                total += cost
                 self.trial.place(member.item, member.candidate, member.assumed)  # the next member's cost depends on it
         self.trial.undo(mark)
         return total
+
+    def _candidates_wanted_by_gangs(self) -> set[str]:
+        """Return the UIDs of the candidates in the plans of waiting gangs, and of those where members fit right now."""
+        wanted = set()
+        for standing in self._state.holds.all_standings:
+            for _member_uid, candidate_uid in (*standing.assignments, *standing.gathered):
+                wanted.add(candidate_uid)
+        return wanted
+
+    def _steering_cost_of(self, member: Placed) -> int | None:
+        """Return the cost of a member on its candidate, or None if it is not steered or the candidate is gone."""
+        cycle = self._engines[member.item.kind].cycle(member.item, self.trial.view(member.item))
+        steering = steering_of(cycle)
+        row = cycle.view.columns.row_of_uid.get(member.candidate)
+        if steering is None or row is None:
+            return None
+        return steering.costs().item(row)
+
+    # --- topology domains -------------------------------------------------------------------------------------------
 
     def rows(self, view: View, region: Region) -> Rows:
         """Return the rows of a pool that are in the region, ascending."""
@@ -163,20 +178,9 @@ class PlacementContext:
     def _domains(self, view: View, region: Region, label: str) -> Mapping[str, Rows]:
         """Group the rows of the region by their value of `label`."""
         key = (view.pool.key, view.columns.epoch, region, label)
-        cached = self._rows.get(key)
-        if cached is None:
-            inside = self.rows(view, region)
-            domains = view.topology(label)
-            codes = domains.codes[inside]
-            # Each label value has an integer code. Sort the rows by it, and cut the result where the code changes.
-            order = np.argsort(codes, kind="stable")
-            edges = np.searchsorted(codes[order], np.arange(len(domains.values) + 1)).tolist()
-            cached = self._rows[key] = {
-                value: inside[order[edges[code] : edges[code + 1]]]
-                for value, code in domains.values.items()
-                if edges[code] < edges[code + 1]
-            }
-        return cached
+        if key not in self._cached_domains:
+            self._cached_domains[key] = _split_by_label(view, self.rows(view, region), label)
+        return self._cached_domains[key]
 
     def placements(self, group: Tree, region: Region) -> list[Region]:
         """Return the regions in which to try the group: one per domain of its topology key in `region`, in name order.
@@ -187,31 +191,40 @@ class PlacementContext:
         if not group.key:
             return [region]
         views = [self.trial.view(item) for item in _one_member_per_pool(group)]
-        pinned = self._pinned(group)
+        pinned_value = self._domain_of_scheduled_members(group)
         values: set[str] = set()
         for view in views:
             values.update(self._domains(view, region, group.key))
-        if pinned is not None:
-            # The scheduled members pin the group to their domain. Only pending members need a candidate there.
-            has_pending_members = bool(views)
-            values = {pinned} if pinned in values or not has_pending_members else set()
-        return [(*region, (group.key, value)) for value in sorted(values)]
+
+        if pinned_value is None:
+            return [(*region, (group.key, value)) for value in sorted(values)]
+        # The scheduled members pin the group to their domain. Only pending members need a candidate there.
+        has_pending_members = bool(views)
+        if has_pending_members and pinned_value not in values:
+            return []
+        return [(*region, (group.key, pinned_value))]
 
     def nominated(self, group: Tree, places: Sequence[Region]) -> Region | None:
         """Return the place to which the group's pending members are nominated. None if that is no place, or several."""
         # A place also has the keys of the ancestors. Rack 1 of zone a is not rack 1 of zone b.
         keys = [key for key, _value in places[0]]  # all places have the same keys
+        nominated_regions = set()
+        for candidate in self._nominated_candidates(group):
+            region = tuple((key, topology_value(candidate, key, self._state.related)) for key in keys)
+            nominated_regions.add(region)
+        matching = [place for place in places if place in nominated_regions]
+        return matching[0] if len(matching) == 1 else None
+
+    def _nominated_candidates(self, group: Tree) -> Iterator[Candidate]:
+        """Yield the existing candidates to which the group's pending members are nominated."""
         members = (item for leaf in leaves(group) for item in leaf.pending)
         nominations = {(item.pool, item.nominated) for item in members if item.nominated}
-        nominated_to = set()
         for pool, name in nominations:
             candidate = self._state.candidate_named(pool, name)
             if candidate is not None:
-                nominated_to.add(tuple((key, topology_value(candidate, key, self._state.related)) for key in keys))
-        matching = [place for place in places if place in nominated_to]
-        return matching[0] if len(matching) == 1 else None
+                yield candidate
 
-    def _pinned(self, group: Tree) -> str | None:
+    def _domain_of_scheduled_members(self, group: Tree) -> str | None:
         """Return the domain of the scheduled members, or None if no member is scheduled. Raises PinnedError."""
         values: set[str] = set()
         for uid in set(seats(group)):  # the candidates of the assigned and reserved members
@@ -223,6 +236,24 @@ class PlacementContext:
         if len(values) > 1:
             raise PinnedError(f"scheduled members are in {len(values)} domains of {group.key}")
         return values.pop() if values else None
+
+
+def _split_by_label(view: View, rows: Rows, label: str) -> dict[str, Rows]:
+    """Return the rows that have each value of the label. A value that none of `rows` has is left out."""
+    # Each value has an integer code. Sort the rows by it, and cut the result where the code changes.
+    domains = view.topology(label)
+    codes = domains.codes[rows]
+    order = np.argsort(codes, kind="stable")
+    all_codes_and_end = np.arange(len(domains.values) + 1)
+    start_of_code = np.searchsorted(codes[order], all_codes_and_end).tolist()
+
+    rows_by_value = {}
+    for value, code in domains.values.items():
+        start = start_of_code[code]
+        end = start_of_code[code + 1]
+        if start < end:
+            rows_by_value[value] = rows[order[start:end]]
+    return rows_by_value
 
 
 def _one_member_per_pool(group: Tree) -> Iterable[Item]:

@@ -10,6 +10,7 @@ For example, members of 4 cpu meet a rack whose Nodes have 10, 8 and 3 cpu free.
 from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 from typing_extensions import override
 
 from berth_server.framework.contracts import Codes
@@ -20,14 +21,16 @@ from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, Subj
 from berth_server.groups.algorithm.scores import Load
 from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.algorithm.shortfall import leaf_outcome
-from berth_server.groups.model.outcome import Outcome, Refused
+from berth_server.groups.model.outcome import Outcome, Refused, Region
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 
-_FEW: Final = 8
+_COST_OF_INDEXING: Final = 8
 """Selecting one row by index costs as much as reading this many rows of a slice."""
 _ONLY_SHAPE: Final = 0
 """The index of the members' single shape."""
+_ANY_ROW: Final = 0
+"""Stands for a member's row if the group does not fit. Then only the number of members matters."""
 # The last argument of `Subject.explain` says whether the member is the first that does not fit in its domain.
 _FIRST_REFUSAL: Final = True
 _LATER_REFUSAL: Final = False
@@ -44,32 +47,46 @@ class CountingEvaluator(DomainEvaluator):
     @override
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
         """Return each domain's outcome, without placements, and the usage that the members would add there."""
-        subject = self._subject
-        leaf = self._subject.leaf
-        cycle = self._shape.cycle
-        pool_size = len(cycle.view.columns)
-        rows_of_places = np.concatenate(list(subject.places.values()))
-        # A gang that is tied to one rack needs only a few rows of a large pool.
-        evaluated_rows = np.sort(rows_of_places) if len(rows_of_places) * _FEW < pool_size else ALL
-        takes = np.zeros(pool_size, np.int64)  # how many members each row takes
-        codes = np.zeros(pool_size, np.uint8)  # why each row rejects one more member
-        takes[evaluated_rows] = room(subject.shapes, evaluated_rows)
-        codes[evaluated_rows] = filter_after(subject.shapes, evaluated_rows, takes[evaluated_rows])
+        members_per_row, codes_when_full = self._fill_all_rows()
         outcomes = []
-        for place, rows in subject.places.items():
-            await subject.context.pause()
-            fitting = min(int(takes[rows].sum()), len(leaf.pending))
-            first_refusal: tuple[Refused, ...] = ()
-            if fitting < len(leaf.pending):
-                first_left_over = leaf.pending[fitting]
-                explanation = subject.explain(cycle, rows, codes[rows], _FIRST_REFUSAL)
-                first_refusal = (Refused(first_left_over, explanation),)
-            outcome = leaf_outcome(leaf, place, fitting, self._refusals(fitting), first_refusal)
+        for place, rows in self._subject.places.items():
+            await self._subject.context.pause()
+            fitting = min(int(members_per_row[rows].sum()), len(self._subject.leaf.pending))
+            outcome = self._outcome_of_domain(place, fitting, codes_when_full)
             load = Load()
             if outcome.fits and fitting:
-                load.add(subject.context, cycle.item, fitting)
+                load.add(self._subject.context, self._shape.cycle.item, fitting)
             outcomes.append((outcome, load))
         return outcomes
+
+    def _fill_all_rows(self) -> tuple[Int64s, Codes]:
+        """Return for each row of the pool how many members it takes, and why it then rejects one more."""
+        shapes = self._subject.shapes
+        pool_size = len(self._shape.cycle.view.columns)
+        rows = self._rows_to_evaluate(pool_size)
+
+        members_per_row = np.zeros(pool_size, np.int64)
+        members_per_row[rows] = count_fitting_members(shapes, rows)
+        codes_when_full = np.zeros(pool_size, np.uint8)
+        codes_when_full[rows] = filter_after(shapes, rows, members_per_row[rows])
+        return members_per_row, codes_when_full
+
+    def _rows_to_evaluate(self, pool_size: int) -> Rows | slice:
+        """Return the rows of the domains if they are few, as for a gang that is tied to one rack, or else all rows."""
+        rows_of_domains = np.concatenate(list(self._subject.places.values()))
+        if len(rows_of_domains) * _COST_OF_INDEXING < pool_size:
+            return np.sort(rows_of_domains)
+        return ALL
+
+    def _outcome_of_domain(self, place: Region, fitting: int, codes_when_full: Codes) -> Outcome:
+        """Return the outcome of a domain that takes `fitting` members, with the refusal of the first one left over."""
+        leaf = self._subject.leaf
+        first_refusal: tuple[Refused, ...] = ()
+        if fitting < len(leaf.pending):
+            rows = self._subject.places[place]
+            explanation = self._subject.explain(self._shape.cycle, rows, codes_when_full[rows], _FIRST_REFUSAL)
+            first_refusal = (Refused(leaf.pending[fitting], explanation),)
+        return leaf_outcome(leaf, place, fitting, self._count_refusals(fitting), first_refusal)
 
     @override
     async def completed(self, outcome: Outcome) -> Outcome:
@@ -77,12 +94,18 @@ class CountingEvaluator(DomainEvaluator):
         subject = self._subject
         cycle = self._shape.cycle
         rows = subject.places[outcome.region]
-        refusals = self._refusals(outcome.found)
+        refusals = self._count_refusals(outcome.found)
+
         # The first refusal already has its explanation. All later refusals share a second one.
-        explanation = subject.explain(cycle, rows, cycle.filter(rows), _LATER_REFUSAL) if refusals > 1 else None
-        # If the group does not fit, only the number of members matters, not their rows.
-        chosen = await self._place(rows, outcome.found) if outcome.fits else [0] * outcome.found
-        row_of_member = chosen + [NO_ROW] * refusals
+        explanation = None
+        if refusals > 1:
+            explanation = subject.explain(cycle, rows, cycle.filter(rows), _LATER_REFUSAL)
+
+        if outcome.fits:
+            rows_of_placed = await self._place(rows, outcome.found)
+        else:
+            rows_of_placed = [_ANY_ROW] * outcome.found
+        row_of_member = rows_of_placed + [NO_ROW] * refusals
         return await subject.with_members(outcome, row_of_member, explanations={_ONLY_SHAPE: explanation})
 
     async def _place(self, rows: Rows, count: int) -> list[int]:
@@ -95,7 +118,7 @@ class CountingEvaluator(DomainEvaluator):
             chosen += rows_in_domain.tolist()
         return chosen
 
-    def _refusals(self, placed: int) -> int:
+    def _count_refusals(self, placed: int) -> int:
         """Count the members that are tried and rejected after `placed` members have fit.
 
         The evaluation stops at the rejection that makes the minimum unreachable.
@@ -105,7 +128,7 @@ class CountingEvaluator(DomainEvaluator):
         return min(left_over, may_fail + 1)
 
 
-def room(shapes: Shapes, rows: Rows | slice) -> Int64s:
+def count_fitting_members(shapes: Shapes, rows: Rows | slice) -> Int64s:
     """Return how many members of the single shape fit on each of `rows`, up to the number of members.
 
     This is a bisection on all rows at once. Each probe puts members on the rows and asks the filters for one more.
@@ -113,19 +136,28 @@ def room(shapes: Shapes, rows: Rows | slice) -> Int64s:
     shapes.reset()
     member_count = len(shapes.of_member)
     by_capacity = copies(shapes.distinct[0].cycle, member_count)[rows]  # how many members the free capacity takes
+    # `low` members are known to fit on each row, and more than `high` do not.
     low = np.zeros(len(by_capacity), np.int64)
     high = np.full(len(by_capacity), member_count, np.int64)
-    # `low` members are known to fit on each row, and more than `high` do not. Usually capacity alone decides, and the
-    # first two probes settle the row. The third settles rows that take one member, as with a host port.
-    probes = iter((by_capacity, by_capacity + 1, 2))
-    while (unsettled := low < high).any():
-        probe = next(probes, (low + high + 1) // 2)  # after these three, bisect
-        middle = np.minimum(np.maximum(probe, low + 1), high)
-        # `middle` members fit if the last of them passes the filters beside the others.
-        fits = filter_after(shapes, rows, np.maximum(middle - 1, 0)) == 0
-        low = np.where(fits, middle, low)
-        high = np.where(fits | ~unsettled, high, middle - 1)
+    # Usually capacity alone decides, and the first two guesses settle the row. The third settles the rows that take one
+    # member, as with a host port. After these three, bisect.
+    first_guesses: list[Int64s | int] = [by_capacity, by_capacity + 1, 2]
+    while (low < high).any():
+        guess = first_guesses.pop(0) if first_guesses else (low + high + 1) // 2
+        probe = np.minimum(np.maximum(guess, low + 1), high)  # the guess, limited to the counts that are still open
+        fits = _do_members_fit(shapes, rows, probe)
+
+        is_settled = low >= high
+        low = np.where(fits, probe, low)
+        high = np.where(fits | is_settled, high, probe - 1)
     return low
+
+
+def _do_members_fit(shapes: Shapes, rows: Rows | slice, counts: Int64s) -> NDArray[np.bool_]:
+    """Return for each row whether it takes its count of members: whether the last one passes beside the others."""
+    all_but_last = np.maximum(counts - 1, 0)
+    fits: NDArray[np.bool_] = filter_after(shapes, rows, all_but_last) == 0
+    return fits
 
 
 def filter_after(shapes: Shapes, rows: Rows | slice, counts: Int64s) -> Codes:

@@ -10,7 +10,7 @@ import pytest
 from berth_server.framework.engine import Engine
 from berth_server.groups.algorithm.batch_placer import NO_ROW, BatchPlacer
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.counting import room
+from berth_server.groups.algorithm.counting import count_fitting_members
 from berth_server.groups.algorithm.shapes import IncomparableError, Shapes
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
@@ -132,7 +132,7 @@ def test_room(capacity: int, used: int, want: int) -> None:
         state.put_item(item(f"x{number}", on="p1"))
     them = alike(context(state), members(*[{}] * 40))
     assert them is not None
-    assert room(them, np.array([0])).tolist() == [want]
+    assert count_fitting_members(them, np.array([0])).tolist() == [want]
     assert state.view(item("z")).used.tolist() == [[used, 0]]
 
 
@@ -142,7 +142,7 @@ def test_a_large_request_does_not_wrap() -> None:
     state = state_of(candidate("p1", capacity={"runs": 9000, "mem": 5 * huge}))
     them = alike(context(state), members(*[{"requests": {"mem": huge}}] * 2000))
     assert them is not None
-    assert room(them, np.array([0])).tolist() == [5]
+    assert count_fitting_members(them, np.array([0])).tolist() == [5]
 
 
 async def test_many_on_few() -> None:

@@ -14,7 +14,7 @@ from berth_server.framework.enabled_plugins import ProfileError
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.counting import room
+from berth_server.groups.algorithm.counting import count_fitting_members
 from berth_server.groups.algorithm.shapes import IncomparableError, Shapes
 from berth_server.kinds.pod.model.features import required_features
 from berth_server.kinds.pod.model.objects import PodSpec
@@ -129,7 +129,7 @@ def test_members_of_a_service_are_counted_at_once_and_placed_one_by_one():
     members = [replace(replica(name), labels=WEB | {"index": name}) for name in "0123"]
     shapes = Shapes(PlacementContext(state, {"Pod": Engine(profile())}, PODS, Trial(state)), members[0])
     assert all(map(shapes.add, members))
-    assert room(shapes, slice(None)).tolist() == [2, 1]
+    assert count_fitting_members(shapes, slice(None)).tolist() == [2, 1]
     with pytest.raises(IncomparableError):
         shapes.distinct[0].keys(np.arange(2))
 
