@@ -16,7 +16,7 @@ from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.restore import Restored
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.placement.standing.keeper import PERIOD_SECONDS
+from berth_server.placement.standing.rules import PERIOD_SECONDS
 from berth_server.rpc.codec.simulation import simulate_question
 from testkit.builders import run, runtime_pod
 from testkit.devices import device_claim, device_class, device_slice, uses

@@ -14,7 +14,7 @@ from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.standing.forecast import Forecast
-from berth_server.placement.standing.keeper import REVIEW_SECONDS
+from berth_server.placement.standing.progress import REVIEW_SECONDS
 from berth_server.queue.wait import WaitReason
 from testkit.builders import ago
 from testkit.devices import device_claim, uses

@@ -4,12 +4,27 @@ For example, a Pod needs all 8 GPUs of a Node, and each GPU that becomes free is
 After `reserveAfter`, Berth chooses the Node that is likely to be empty soonest, and keeps each GPU that is freed there
 until the large Pod starts. Nothing is evicted. The item or tree that waits is the reservation's *owner*.
 
-- `keeper`: decides who gets a reservation, and when it moves or ends. Start here.
+The life of a reservation:
+
+- `keeper`: the entry points, and the two forms of a reservation. Start here.
+- `post_filter`: notifies the keeper of each failed attempt of a gang.
+- `creator`: makes new reservations.
+- `maintainer`: updates, moves and ends the existing ones.
+- `records`: stores the reservations in the state.
+
+Who gets one, and for how long:
+
 - `owners`: finds what a key of the queue has to place, and whether it may be an owner.
+- `rules`: which keys may get a reservation now, and on which candidates.
+- `progress`: whether a reservation is getting nearer to its start.
+- `patience`: counts how long each candidate has been kept without progress.
+
+Where it goes:
+
 - `planner`: chooses the candidates on which an owner will fit soonest.
 - `forecast`: predicts when the running items end.
-- `patience`: counts how long each candidate has been kept without progress.
-- `post_filter`: notifies the keeper of each failed attempt of a gang.
+- `outlook`: estimates how near the start of a plan is.
+- `gathering`: finds where some members of a gang fit right now.
 
 This package only maintains the records (`state.holds.Standing`). The filters and `framework.steering` apply them.
 """

@@ -48,44 +48,65 @@ class Owners:
 
     async def of_key(self, key: QueueKey, pause: Pause) -> Owner | None:
         """Return what a key has to place, or None if it cannot be placed for a reason other than the filters."""
-        subject = self._state.groups.get(key.uid) if key.is_group else self._state.items.get(key.uid)
-        if isinstance(subject, Group):
-            ready = await self._trees.assembled_in_steps(subject, pause)
-            return await self.of_tree(key, subject, ready.tree, pause) if isinstance(ready, ReadyTree) else None
-        if subject is None or self._reader.ineligibility(subject) is not None:
+        if key.is_group:
+            return await self._of_group_key(key, pause)
+        item = self._state.items.get(key.uid)
+        if item is None or self._reader.ineligibility(item) is not None:
             return None
-        return await self.of_tree(key, subject, Leaf(subject.name, minimum=1, pending=(subject,)), pause)
+        tree_of_one = Leaf(item.name, minimum=1, pending=(item,))
+        return await self.of_tree(key, item, tree_of_one, pause)
+
+    async def _of_group_key(self, key: QueueKey, pause: Pause) -> Owner | None:
+        root = self._state.groups.get(key.uid)
+        if root is None:
+            return None
+        assembled = await self._trees.assembled_in_steps(root, pause)
+        if not isinstance(assembled, ReadyTree):
+            return None  # the tree is incomplete or invalid
+        return await self.of_tree(key, root, assembled.tree, pause)
 
     async def of_tree(self, key: QueueKey, subject: Item | Group, tree: Tree, pause: Pause) -> Owner | None:
         """Like `of_key`, for a tree that is already assembled."""
-        reader = self._reader
         members = [item for leaf in leaves(tree) for item in leaf.pending]
+        if not members:
+            return None
         if any(self._health.failures(item.uid).is_persistent for item in members):
             return None  # its binds keep failing
-        # Look for constraints that Berth cannot evaluate. One member stands for all with the same pool and requests.
-        for item in {(item.pool, item.requests): item for item in members}.values():
-            await pause()
-            if reader.kind(item).eligibility.blockers(item, self._state.view(item), reader.profile_of(item)):
-                return None
+        if await self._has_unsupported_constraint(members, pause):
+            return None
         owner = Owner(key, subject, tree, members)
-        return owner if members and self._is_wanted(owner) else None
+        return owner if self._may_driver_try(owner) else None
 
     def still_waits(self, owner: Owner) -> bool:
         """Whether no member has been placed or deleted during the pauses of an evaluation."""
-        state = self._state
-        items = (state.items.get(item.uid) for item in owner.members)
-        all_wait = all(item is not None and not item.assigned and item.uid not in state.reserved for item in items)
-        return all_wait and self._is_wanted(owner)
+        for member in owner.members:
+            item = self._state.items.get(member.uid)
+            if item is None or item.assigned or item.uid in self._state.reserved:
+                return False
+        return self._may_driver_try(owner)
 
-    def _is_wanted(self, owner: Owner) -> bool:
-        """Whether the driver may try the owner: it is not left to a caller, or that caller is waiting in line."""
+    async def _has_unsupported_constraint(self, members: list[Item], pause: Pause) -> bool:
+        """Whether a member has a constraint that Berth cannot evaluate."""
+        # One member stands for all with the same pool and requests.
+        examples = {(item.pool, item.requests): item for item in members}
+        for item in examples.values():
+            await pause()
+            eligibility = self._reader.kind(item).eligibility
+            if eligibility.blockers(item, self._state.view(item), self._reader.profile_of(item)):
+                return True
+        return False
+
+    def _may_driver_try(self, owner: Owner) -> bool:
+        """Whether the owner is not left to a caller, or that caller is waiting in line."""
         groups = self._trees.below(owner.subject) if isinstance(owner.subject, Group) else ()
         return why_left_to_caller(self._reader, [*groups, *owner.members]) is None
 
 
 def _needs_several(tree: Tree) -> bool:
     """Whether the tree, or any group in it, needs more than one further member to reach its minimum."""
-    return _fewest_needed(tree) > 1 or (isinstance(tree, Composite) and any(map(_needs_several, tree.children)))
+    if _fewest_needed(tree) > 1:
+        return True
+    return isinstance(tree, Composite) and any(_needs_several(child) for child in tree.children)
 
 
 def _fewest_needed(tree: Tree) -> int:
@@ -93,4 +114,5 @@ def _fewest_needed(tree: Tree) -> int:
     if isinstance(tree, Leaf):
         return max(tree.needed, 0)
     # A composite's minimum counts children, so take the children that need the fewest members.
-    return sum(sorted(map(_fewest_needed, tree.children))[: tree.minimum])
+    needs_of_children = sorted(_fewest_needed(child) for child in tree.children)
+    return sum(needs_of_children[: tree.minimum])

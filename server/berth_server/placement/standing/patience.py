@@ -1,6 +1,6 @@
 """Counts how long standing reservations have kept each candidate without progress, summed over their owners.
 
-`StandingKeeper` gives a reservation up when the count of one of its candidates reaches the `limit`, which is
+A reservation is given up when the count of one of its candidates reaches the `limit`, which is
 `giveUpAfter`. For example, with a limit of 30 minutes, one owner keeps a Node in vain for 20 minutes and is deleted.
 The next owner then has only 10 minutes there. After that the Node is *closed* to reservations for 30 minutes.
 
@@ -48,11 +48,11 @@ class Patience:
 
         A candidate that is closed to one priority is closed to all lower ones too.
         """
-        return frozenset(
-            uid
-            for (uid, owners_priority), count in self._in_vain.items()
-            if count.seconds >= limit and priority <= owners_priority
-        )
+        closed_uids = set()
+        for (uid, owners_priority), count in self._in_vain.items():
+            if count.seconds >= limit and priority <= owners_priority:
+                closed_uids.add(uid)
+        return frozenset(closed_uids)
 
     def expire(self, now: float, limit: float) -> bool:
         """Forget the candidates that have not been kept for `limit`. Return whether one of them was closed."""

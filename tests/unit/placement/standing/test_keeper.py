@@ -9,9 +9,11 @@ from berth_server.config.queue import QueueConfig
 from berth_server.groups.model.tree import Composite, Leaf
 from berth_server.objects.clock import SECOND
 from berth_server.objects.steps import ShortSteps
-from berth_server.placement.standing.keeper import HOPELESS_SECONDS, PERIOD_SECONDS, REVIEW_SECONDS
+from berth_server.placement.standing.creator import HOPELESS_SECONDS
 from berth_server.placement.standing.owners import Owner
 from berth_server.placement.standing.planner import StandingPlanner
+from berth_server.placement.standing.progress import REVIEW_SECONDS
+from berth_server.placement.standing.rules import PERIOD_SECONDS
 from testkit.builders import NOW, ago
 from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
 from testkit.holders import avoiding
@@ -286,7 +288,7 @@ async def test_a_new_leader_keeps_the_emptiest_node_although_it_has_more_pods(re
         pod["spec"]["containers"][0]["resources"]["requests"] |= requests
     harness = await stage(*nodes("a", "b"), *running, BIG)
     await harness.drive()
-    harness.service.standing._config = ON
+    harness.service.standing._rules.config = ON
     await harness.service.standing.take_over()
     assert places(harness) == {"big": ["a"]}
 
@@ -294,14 +296,14 @@ async def test_a_new_leader_keeps_the_emptiest_node_although_it_has_more_pods(re
 async def test_a_new_leader_that_runs_out_of_time_says_so_and_begins_to_work(monkeypatch):
     harness = await stage(*nodes("a", "b"), on("a"), on("b"), BIG, pod_json("next", cpu="4"))
     await harness.drive()
-    plan = StandingPlanner.soonest
+    plan = StandingPlanner.soonest_plan
 
     def slowly(*arguments, **options):
         harness.clock.advance(PERIOD_SECONDS)
         return plan(*arguments, **options)
 
-    monkeypatch.setattr(StandingPlanner, "soonest", slowly)
-    harness.service.standing._config = ON
+    monkeypatch.setattr(StandingPlanner, "soonest_plan", slowly)
+    harness.service.standing._rules.config = ON
     await harness.service.standing.take_over()
     assert list(places(harness)) == ["big"]
     assert ("not all standing reservations were derived in time", {}) in harness.log.lines
@@ -347,7 +349,7 @@ async def test_a_change_in_any_pause_leaves_no_reservation_for_what_is_gone(occa
         if occasion == "a review":
             await checked(harness)
             await harness.advance(REVIEW_SECONDS)
-        keeper._config = ON
+        keeper._rules.config = ON
         countdown = pauses
         await (keeper.take_over() if occasion == "a new leader" else keeper.check(ON))
         if countdown > 0:

@@ -1,0 +1,116 @@
+"""Makes new standing reservations for the keys that wait for capacity.
+
+The *hard* form of a reservation blocks other items. It needs a plan: the candidates on which the whole owner is
+expected to fit soonest. The *soft* form only steers other items away, so it is enough that some members of the gang fit
+right now. Planning is costly, so each check tries only a few keys.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.standing.forecast import OutdatedError
+from berth_server.placement.standing.gathering import gather_places
+from berth_server.placement.standing.owners import Owner, Owners
+from berth_server.placement.standing.planner import Plan, StandingPlanner
+from berth_server.placement.standing.records import StandingRecords
+from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
+from berth_server.queue.key import QueueKey
+
+HOPELESS_SECONDS: Final = 120.0
+"""How long a key is passed over after it was found not to fit even on empty candidates."""
+TRIES_A_CHECK: Final = 8
+"""For how many keys a check tries to plan a new reservation, in each form."""
+_TRIES_TO_INHERIT: Final = 2
+"""A new leader plans once more if a candidate is added or removed during its first try."""
+
+
+@dataclass(eq=False)
+class StandingCreator:
+    """Plans reservations, and stores those whose owner still waits afterwards."""
+
+    _reader: Reader
+    _owners: Owners
+    _rules: StandingRules
+    _records: StandingRecords
+
+    async def create(self, keys: Iterable[QueueKey], planner: StandingPlanner, *, is_soft: bool) -> None:
+        """Make reservations for the first keys, in queue order, that could ever fit. Make at most one hard one."""
+        line = self._line_up(keys, is_soft=is_soft)
+        # A hopeless key returns only after all others have had their try. Otherwise the first keys would use up every
+        # try.
+        checks_for_whole_line = len(line) // TRIES_A_CHECK
+        hopeless_seconds = HOPELESS_SECONDS + PERIOD_SECONDS * checks_for_whole_line
+
+        for key in line[:TRIES_A_CHECK]:
+            if not self._rules.is_within_limit(key, is_soft=is_soft):
+                return
+            owner = await self._owners.of_key(key, planner.pause)
+            if owner is None:
+                self._rules.pass_over(key, hopeless_seconds, is_soft=is_soft)
+                continue
+
+            seconds_until_due = 0.0 if is_soft else self._rules.seconds_until_due(owner)
+            if not await self._reserve(owner, planner, is_soft=is_soft):
+                # An owner that is too young for the hard form is passed over only until it is due.
+                seconds = seconds_until_due if seconds_until_due > 0 else hopeless_seconds
+                self._rules.pass_over(key, seconds, is_soft=is_soft)
+            elif not is_soft and self._reader.state.holds.is_owner(owner.members[0].uid):
+                return  # the hard reservation was made
+
+    def _line_up(self, keys: Iterable[QueueKey], *, is_soft: bool) -> list[QueueKey]:
+        """Return the keys that are worth a try, in the order of their turns."""
+        worth_a_try = (key for key in keys if self._rules.is_worth_a_try(key, is_soft=is_soft))
+        line = [self._rules.key_in_line(key, is_soft=is_soft) for key in worth_a_try]
+        return sorted(line, key=lambda key: key.order)
+
+    async def _reserve(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
+        """Plan a reservation, and make it if the owner still waits. Return False if the owner cannot have one."""
+        if not self._rules.is_entitled(owner, is_soft=is_soft):
+            return False
+        closed = await self._rules.closed_candidates(owner, planner, is_soft=is_soft)
+        plan = await planner.soonest_plan(owner, closed)
+        return await self._reserve_by_plan(owner, plan, planner, is_soft=is_soft)
+
+    async def inherit(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
+        """Make a reservation on the candidates that the last leader has most likely kept for the owner.
+
+        Return False if the owner cannot have one.
+        """
+        for _ in range(_TRIES_TO_INHERIT):
+            try:
+                return await self._inherit_once(owner, planner, is_soft=is_soft)
+            except OutdatedError:
+                planner.forget_forecast()
+        return False
+
+    async def _inherit_once(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
+        if not self._rules.is_entitled(owner, is_soft=is_soft):
+            return False
+        closed = await self._rules.closed_candidates(owner, planner, is_soft=is_soft)
+        plan = await planner.soonest_plan(owner, closed)
+        if plan is not None:
+            # The last leader has drained some candidates. The forecast alone may prefer others with younger items.
+            emptiest = await planner.soonest_plan(owner, closed, by_use=True)
+            if emptiest is not None and await planner.is_better(emptiest, plan):
+                plan = emptiest
+        return await self._reserve_by_plan(owner, plan, planner, is_soft=is_soft)
+
+    async def _reserve_by_plan(
+        self, owner: Owner, found_plan: Plan | None, planner: StandingPlanner, *, is_soft: bool
+    ) -> bool:
+        """Make the reservation if the owner still waits. Return False if there is nothing to reserve."""
+        if found_plan is None and not is_soft:
+            return False
+        gathered = await gather_places(self._reader, owner, planner.pause)
+        if found_plan is None and not gathered:
+            return False
+
+        plan = found_plan or Plan()
+        outlook = await planner.outlook_of(plan)
+        # The cluster may have changed during the pauses above.
+        is_current = plan.has_all_candidates(self._reader.state) and self._owners.still_waits(owner)
+        if is_current and self._rules.is_within_limit(owner.key, is_soft=is_soft):
+            self._records.begin(owner, plan, gathered, outlook, is_soft=is_soft)
+        return True

@@ -1,0 +1,147 @@
+"""Keeps the existing standing reservations up to date, and ends those that no longer help their owner.
+
+Each check updates a reservation's expected start, or gives the reservation up after `giveUpAfter` without progress.
+Every REVIEW_SECONDS there is also a *review*, which plans again and moves the reservation if other candidates are
+better. For example, the kept Node still runs a long Job, while another Node has become almost empty.
+
+The *hard* form of a reservation blocks other items, and the *soft* form only steers them. Any `await` here may pause,
+and the reservation may end meanwhile because its owner is placed.
+"""
+
+from dataclasses import replace
+
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.standing.gathering import gather_places
+from berth_server.placement.standing.outlook import NO_OUTLOOK
+from berth_server.placement.standing.owners import Owner, Owners
+from berth_server.placement.standing.planner import Plan, StandingPlanner
+from berth_server.placement.standing.progress import REVIEW_SECONDS, StandingProgress
+from berth_server.placement.standing.records import StandingRecords, build_standing
+from berth_server.placement.standing.rules import StandingRules
+from berth_server.state.holds import Standing
+
+
+class StandingMaintainer:
+    """Updates, moves and ends reservations."""
+
+    def __init__(self, context: ContextParts, owners: Owners, rules: StandingRules, records: StandingRecords) -> None:
+        self._reader = context.reader
+        self._clock = context.reader.clock
+        self._state = context.state
+        self._queue = context.queue
+        self._log = context.telemetry.log
+        self._owners = owners
+        self._rules = rules
+        self._records = records
+
+    async def maintain_all(self, planner: StandingPlanner) -> list[int]:
+        """Update or end each reservation. Return the priorities of the hard ones that were given up."""
+        standings = self._state.holds.all_standings
+        # A reservation whose progress is not tracked comes from a dump, and is left as it is.
+        owner_uids = [standing.uid for standing in standings if self._records.progress_of(standing.uid) is not None]
+
+        given_up_priorities = []
+        for uid in owner_uids:
+            given_up = await self._maintain(uid, planner)
+            if given_up is not None and not given_up.is_soft:
+                self._log.warning("a standing reservation made no progress", owner=given_up.title)
+                given_up_priorities.append(given_up.priority)
+        return given_up_priorities
+
+    async def _maintain(self, uid: str, planner: StandingPlanner) -> Standing | None:
+        """Update or end the reservation of one owner. Return the reservation if it was given up."""
+        before = self._state.holds.standing(uid)
+        progress = self._records.progress_of(uid)
+        if before is None or progress is None:
+            return None  # the owner was placed during a pause
+        is_valid = await self._validate(before, progress, planner)
+        outlook = await planner.outlook_of(progress.plan) if is_valid else NO_OUTLOOK
+
+        standing = self._standing_unless_replaced(uid, progress)
+        if standing is None:
+            return None
+        if not is_valid:
+            self._records.end(standing, "ended")
+            return None
+
+        seconds_without_progress = progress.count_time(standing, outlook, self._rules.patience, self._clock.monotonic())
+        if seconds_without_progress < self._rules.config.give_up_after:
+            self._records.store_with_outlook(standing, outlook)
+            return None
+        self._rules.note_given_up(standing)
+        self._records.end(standing, "given_up")
+        return standing
+
+    async def _validate(self, standing: Standing, progress: StandingProgress, planner: StandingPlanner) -> bool:
+        """Return whether a reservation may stay. Review it if that is due, or if one of its candidates is gone."""
+        now = self._clock.monotonic()
+        if not standing.is_soft:
+            # A hard reservation must not stay on a Node that an autoscaler has begun to count.
+            autoscaled_nodes = await planner.autoscaled_nodes()
+            if not autoscaled_nodes.isdisjoint(standing.kept):
+                return False
+
+        has_lost_candidate = any(uid not in self._state.candidates for uid in standing.kept)
+        if now < progress.review_at and not has_lost_candidate:
+            return True
+        progress.review_at = now + REVIEW_SECONDS
+        return await self._review(standing.uid, progress, planner)
+
+    async def _review(self, uid: str, progress: StandingProgress, planner: StandingPlanner) -> bool:
+        """Move a reservation if another place is better, or if its plan has failed. Return False if it must end."""
+        owner = await self._find_owner(uid, planner, is_soft=progress.is_soft)
+        if owner is None:
+            return False
+
+        closed = await self._rules.closed_candidates(owner, planner, is_soft=progress.is_soft)
+        alternative = await planner.soonest_plan(owner, closed)
+        current_plan = await planner.revalidate(progress.plan, owner)
+        is_moving = await self._should_move(owner, current_plan, alternative, planner)
+        plan = alternative if is_moving else current_plan
+        gathered = await gather_places(self._reader, owner, planner.pause)
+
+        old = self._standing_unless_replaced(uid, progress)
+        if old is None:
+            return True  # there is nothing left to end
+        # A soft reservation can go on without a plan, as long as some members of its gang fit right now.
+        needs_plan = not progress.is_soft or not gathered
+        if plan is None and needs_plan:
+            return False
+
+        # The record is stored at once, so that the state never differs from the plan.
+        progress.plan = plan or Plan()
+        new = build_standing(owner, progress.plan, gathered, created_at=old.created_at, is_soft=progress.is_soft)
+        if is_moving:
+            self._note_move(progress)
+            self._records.store(new)
+        else:
+            self._records.store(replace(new, expected_start=old.expected_start, window=old.window))
+        return True
+
+    async def _find_owner(self, uid: str, planner: StandingPlanner, *, is_soft: bool) -> Owner | None:
+        """Return the owner as it is now, or None if it has left the queue or can no longer be an owner."""
+        key = self._queue.key(uid)
+        if key is None:
+            return None
+        return await self._owners.of_key(self._rules.key_in_line(key, is_soft=is_soft), planner.pause)
+
+    async def _should_move(
+        self, owner: Owner, current_plan: Plan | None, alternative: Plan | None, planner: StandingPlanner
+    ) -> bool:
+        """Whether to replace the current plan, which is None if it has failed, by the alternative."""
+        if alternative is None:
+            return False
+        if current_plan is not None and not await planner.is_better(alternative, current_plan):
+            return False
+        return alternative.has_all_candidates(self._state) and self._owners.still_waits(owner)
+
+    def _note_move(self, progress: StandingProgress) -> None:
+        progress.note_move(self._clock.monotonic())
+        if not progress.is_soft:
+            self._records.note_capacity_released("moved")
+
+    def _standing_unless_replaced(self, uid: str, progress: StandingProgress) -> Standing | None:
+        """Return the reservation that `progress` belongs to, or None if it has ended or was replaced during a pause."""
+        if self._records.progress_of(uid) is not progress:
+            return None
+        return self._state.holds.standing(uid)

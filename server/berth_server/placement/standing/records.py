@@ -1,0 +1,165 @@
+"""Stores, updates and removes standing reservations, and counts those changes in a metric.
+
+A reservation has two parts. The state has its `Standing`, which the filters read. This module has its
+`StandingProgress`, which decides when the reservation moves or is given up. The state ends a `Standing` by itself when
+a member is placed or deleted, and `forget_ended` then drops the other part.
+
+The *hard* form of a reservation blocks other items, and the *soft* form only steers them. The metric counts hard ones.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from math import inf
+
+from berth_server.groups.model.assembly import seat_of
+from berth_server.groups.model.outcome import Placed
+from berth_server.objects.clock import SECOND
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.standing.outlook import NO_OUTLOOK, Outlook
+from berth_server.placement.standing.owners import Owner
+from berth_server.placement.standing.planner import Plan
+from berth_server.placement.standing.progress import REVIEW_SECONDS, StandingProgress
+from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
+from berth_server.state.holds import Standing
+
+
+class StandingRecords:
+    """Keeps each reservation's record in the state together with its progress."""
+
+    def __init__(self, context: ContextParts, rules: StandingRules) -> None:
+        self._clock = context.reader.clock
+        self._state = context.state
+        self._holds = context.state.holds
+        self._queue = context.queue
+        self._telemetry = context.telemetry
+        self._rules = rules
+        self._progress_by_owner: dict[str, StandingProgress] = {}
+
+    def progress_of(self, owner_uid: str) -> StandingProgress | None:
+        """Return the progress of an owner's reservation. A reservation that was loaded from a dump has none."""
+        return self._progress_by_owner.get(owner_uid)
+
+    # --- beginning --------------------------------------------------------------------------------------------------
+
+    def begin(self, owner: Owner, plan: Plan, gathered: Sequence[Placed], outlook: Outlook, *, is_soft: bool) -> None:
+        """Store a new reservation, and end those that it pushes beyond `maxReservations`."""
+        self.forget_ended()  # the progress of this owner's last reservation is about to be replaced
+        now = self._clock.monotonic()
+        self._progress_by_owner[owner.key.uid] = StandingProgress(
+            plan,
+            owner.key.priority,
+            is_soft,
+            review_at=now + REVIEW_SECONDS,
+            counted_until=now,
+            lowest_share_in_use=outlook.share_in_use,
+            earliest_start=now + outlook.wait,
+        )
+        standing = build_standing(owner, plan, gathered, created_at=self._clock.wall(), is_soft=is_soft)
+        self.store_with_outlook(standing, outlook)
+        self._end_those_beyond_limit()
+
+        if not is_soft:
+            self._telemetry.metrics.standing_changes["created"].inc()
+            # The owner must leave its class of equal keys, because only the owner may use the kept capacity.
+            self._queue.activate(owner.key.uid, now)
+
+    def begin_without_plan(self, owner: Owner, gathered: Sequence[Placed]) -> None:
+        """Store a soft reservation that has only the places where members of the gang fit right now."""
+        self.begin(owner, Plan(), gathered, NO_OUTLOOK, is_soft=True)
+        # A plan needs a forecast, which would delay the next item. So have the next check make the plan.
+        self._progress_by_owner[owner.key.uid].review_at = -inf
+
+    def _end_those_beyond_limit(self) -> None:
+        hard_first = sorted(self._holds.all_standings, key=lambda standing: standing.is_soft)
+        for displaced in hard_first[self._rules.config.max_reservations :]:
+            self.end(displaced, "displaced")
+
+    # --- updating ---------------------------------------------------------------------------------------------------
+
+    def store(self, standing: Standing) -> None:
+        """Put a record into the state, unless the state has an equal one."""
+        if standing != self._holds.standing(standing.uid):
+            self._state.put_related(standing.related)
+
+    def store_with_outlook(self, standing: Standing, outlook: Outlook) -> None:
+        """Store a reservation with its expected start, and retry the owner if all of the kept capacity is free."""
+        if outlook.wait == inf:
+            self.store(replace(standing, expected_start=None, window=0.0))
+        else:
+            expected_start = self._clock.wall() + round(outlook.wait * SECOND)
+            # A short item may use the kept capacity if it ends before the expected start. The time that is left for
+            # that is not updated until the next check, so it is shortened by the period of the checks.
+            backfill_window = max(outlook.wait - PERIOD_SECONDS, 0.0)
+            self.store(replace(standing, expected_start=expected_start, window=backfill_window))
+
+        # The free capacity would otherwise stay idle until the owner's backoff ends.
+        if outlook.share_in_use == 0 and self._queue.is_backing_off(standing.uid):
+            self._queue.activate(standing.uid, self._clock.monotonic(), reset=True)
+
+    def update_gathered(self, standing: Standing, gathered: Sequence[Placed]) -> None:
+        """Replace the places where members fit right now. More places are progress for the soft form."""
+        progress = self.progress_of(standing.uid)
+        has_more_places = len(gathered) > len(standing.gathered)
+        if progress is not None and progress.is_soft and has_more_places:
+            progress.counted_until = self._clock.monotonic()
+        self.store(replace(standing, gathered=_uid_pairs(gathered)))
+
+    # --- ending -----------------------------------------------------------------------------------------------------
+
+    def end(self, standing: Standing, outcome: str) -> None:
+        """Remove a reservation. `outcome` is the label under which the metric counts that."""
+        self._state.remove_related(standing.related.key)
+        self._progress_by_owner.pop(standing.uid, None)
+        if not standing.is_soft:
+            self.note_capacity_released(outcome)
+
+    def forget_ended(self) -> None:
+        """Account for the reservations that the state has ended, because a member was placed or deleted."""
+        ended_owners = [uid for uid in self._progress_by_owner if self._holds.standing(uid) is None]
+        for uid in ended_owners:
+            progress = self._progress_by_owner.pop(uid)
+            if progress.is_soft:
+                continue
+            # Only a start is progress, and only where it happens. A deleted owner leaves its time to the next one.
+            started_on = self._candidates_of_placed_members(progress.plan)
+            self._rules.patience.renew(started_on, progress.priority)
+            self.note_capacity_released("ended")
+
+    def _candidates_of_placed_members(self, plan: Plan) -> Iterator[str]:
+        """Yield the UIDs of the candidates on which the plan's members are now assigned or reserved."""
+        for member in plan.members:
+            item = self._state.items.get(member.item.uid)
+            if item is None:
+                continue
+            candidate_uid = seat_of(self._state, item)
+            if candidate_uid:
+                yield candidate_uid
+
+    def note_capacity_released(self, outcome: str) -> None:
+        """Count a hard reservation that has moved or ended, and let other keys try the capacity that it leaves."""
+        self._telemetry.metrics.standing_changes[outcome].inc()
+        self._rules.retry_passed_over()
+
+
+def build_standing(owner: Owner, plan: Plan, gathered: Sequence[Placed], *, created_at: int, is_soft: bool) -> Standing:
+    """Return the record that the state stores, as yet without an expected start."""
+    return Standing(
+        uid=owner.key.uid,
+        kind=owner.subject.kind,
+        namespace=owner.subject.namespace,
+        name=owner.subject.name,
+        priority=owner.key.priority,
+        order=owner.key.order,
+        pools=tuple(sorted({item.pool for item in owner.members})),
+        members=frozenset(item.uid for item in owner.members),
+        kept=plan.requests_by_candidate(),
+        created_at=created_at,
+        assignments=_uid_pairs(plan.members),
+        is_soft=is_soft,
+        gathered=_uid_pairs(gathered),
+    )
+
+
+def _uid_pairs(members: Iterable[Placed]) -> tuple[tuple[str, str], ...]:
+    """Return (UID of the member, UID of its candidate) for each placement."""
+    return tuple((member.item.uid, member.candidate) for member in members)

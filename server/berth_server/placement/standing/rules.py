@@ -1,0 +1,128 @@
+"""Decides which keys of the queue may get a standing reservation now, and which candidates they may keep.
+
+The *hard* form of a reservation blocks other items, and is for any key that has waited for `reserveAfter`. The *soft*
+form only steers other items away, and is for gangs. Earlier failures count against a key, separately for each form:
+
+- A key that could not get a reservation is passed over for a while.
+- A key whose reservation was given up goes to the back of the line.
+"""
+
+from dataclasses import replace
+from typing import Final
+
+from berth_server.objects.clock import SECOND
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.standing.owners import Owner
+from berth_server.placement.standing.patience import Patience
+from berth_server.placement.standing.planner import StandingPlanner
+from berth_server.queue.key import QueueKey
+from berth_server.state.holds import Standing
+
+PERIOD_SECONDS: Final = 5.0
+"""How often `StandingKeeper.check` must be called."""
+
+
+class StandingRules:
+    """Applies the queue's configuration, and the memory of earlier failures, to each key that wants a reservation."""
+
+    def __init__(self, context: ContextParts) -> None:
+        self.config = context.given.queue
+        """Each check replaces this with the current configuration."""
+        self.patience = Patience()
+        """How long hard reservations have kept each candidate without progress."""
+        self._reader = context.reader
+        self._clock = context.reader.clock
+        self._holds = context.state.holds
+        self._queue = context.queue
+        self._passed_over_until: dict[tuple[str, bool], float] = {}
+        """Until when a key that could not get a reservation is passed over, by (UID, is_soft). In monotonic seconds."""
+        self._given_up_at: dict[tuple[str, bool], int] = {}
+        """When a key's last reservation was given up, by (UID, is_soft). In wall microseconds."""
+
+    @property
+    def are_reservations_on(self) -> bool:
+        """Whether standing reservations are configured, and this replica is the leader."""
+        return bool(self.config.reserve_after) and self._reader.replica.leader
+
+    # --- who may have a reservation ---------------------------------------------------------------------------------
+
+    def is_worth_a_try(self, key: QueueKey, *, is_soft: bool) -> bool:
+        """Whether a key lacks this form of reservation, and may qualify for it. This check is cheap."""
+        if (key.uid, is_soft) in self._passed_over_until:
+            return False
+        existing = self._holds.standing(key.uid)
+        if is_soft:
+            return key.is_group and existing is None
+        has_hard_form = existing is not None and not existing.is_soft
+        return key.arrival <= self.latest_due_arrival() and not has_hard_form
+
+    def is_entitled(self, owner: Owner, *, is_soft: bool) -> bool:
+        """Whether the owner qualifies: as a gang for the soft form, and by its age for the hard form."""
+        if is_soft:
+            return owner.is_gang
+        return self.seconds_until_due(owner) == 0
+
+    def is_within_limit(self, key: QueueKey, *, is_soft: bool) -> bool:
+        """Whether a reservation for the key would be among the first `maxReservations`. It displaces later ones."""
+        others = [standing for standing in self._holds.all_standings if standing.uid != key.uid]
+        ahead = [standing for standing in others if _goes_before(standing, key, is_soft=is_soft)]
+        return len(ahead) < self.config.max_reservations
+
+    def latest_due_arrival(self) -> int:
+        """Return the wall time, in microseconds, by which a key must have arrived to have waited for `reserveAfter`."""
+        return self._clock.wall() - round(self.config.reserve_after * SECOND)
+
+    def seconds_until_due(self, owner: Owner) -> float:
+        """Return the seconds until the owner's oldest pending member has waited for `reserveAfter`, or 0 if it has.
+
+        The age of the key is not enough: a group can be much older than its members, if a Job has replaced them.
+        """
+        oldest_arrival = min(item.arrival for item in owner.members)
+        return max(oldest_arrival - self.latest_due_arrival(), 0) / SECOND
+
+    def key_in_line(self, key: QueueKey, *, is_soft: bool) -> QueueKey:
+        """Return the key as if it had arrived when its last reservation was given up, if one was.
+
+        Otherwise an old owner that never fits would take every turn on its candidates, and starve those that could fit.
+        """
+        given_up_at = self._given_up_at.get((key.uid, is_soft))
+        return key if given_up_at is None else replace(key, arrival=given_up_at)
+
+    async def closed_candidates(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> frozenset[str]:
+        """Return the UIDs of the candidates that this form of reservation must leave out."""
+        if is_soft:
+            return frozenset()
+        kept_in_vain = self.patience.closed(owner.key.priority, self.config.give_up_after)
+        return kept_in_vain | await planner.autoscaled_nodes()
+
+    # --- earlier failures -------------------------------------------------------------------------------------------
+
+    def pass_over(self, key: QueueKey, seconds: float, *, is_soft: bool) -> None:
+        """Do not try this form of reservation for the key during the next `seconds`."""
+        self._passed_over_until[key.uid, is_soft] = self._clock.monotonic() + seconds
+
+    def retry_passed_over(self) -> None:
+        """Give all keys another try, because they may fit on candidates that have just become available."""
+        self._passed_over_until.clear()
+
+    def note_given_up(self, standing: Standing) -> None:
+        """Send the owner of this reservation to the back of the line."""
+        self._given_up_at[standing.uid, standing.is_soft] = self._clock.wall()
+
+    def forget_expired(self) -> None:
+        """Forget the failures whose time is over, and the given-up reservations of keys that have left the queue."""
+        now = self._clock.monotonic()
+        has_candidate_opened = self.patience.expire(now, self.config.give_up_after)
+        if has_candidate_opened:
+            self.retry_passed_over()
+        self._passed_over_until = {key: until for key, until in self._passed_over_until.items() if until > now}
+        self._given_up_at = {
+            (uid, is_soft): at for (uid, is_soft), at in self._given_up_at.items() if uid in self._queue
+        }
+
+
+def _goes_before(standing: Standing, key: QueueKey, *, is_soft: bool) -> bool:
+    """Whether an existing reservation ranks before a new one for `key`: hard before soft, and then in queue order."""
+    if standing.is_soft != is_soft:
+        return not standing.is_soft
+    return standing.order < key.order
