@@ -9,6 +9,16 @@ In the order in which a key meets them:
 - `work_queue`: Pop and Done, between which a driver has its attempt on a key.
 - `requeuer`: decides at Done whether the key waits again, and reports why.
 
+The parts of `group_keys`:
+
+- `waiting_members`: indexes the unassigned members of each PodGroup.
+- `relevant_fields`: which changes of a member or group can affect a placement.
+- `completeness`: whether a tree is worth an attempt yet.
+- `retry_delays`: times the retry delays of members.
+- `tree_reports`: delays the message that a tree is incomplete.
+- `tree_signature`: which trees get the same verdict.
+- `tree_walks`: finds the top and the PodGroups of a tree.
+
 Also:
 
 - `pending_rows`: converts the queue's entries for listings.

@@ -6,6 +6,7 @@ from berth_server.framework.engine import Engines
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import merged_hints
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.item import Item
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
@@ -24,7 +25,8 @@ class QueueingParts:
     """`handlers` and `keys` fill the queue, `work` serves Pop and Done, and `requeuer` puts a key back."""
 
     def __init__(self, context: ContextParts, dispatcher: Dispatcher, reporter: Reporter, health: BindHealth) -> None:
-        self._reader = reader = context.reader
+        self._reader = context.reader
+        reader = context.reader
         reservations = context.reservations
         attempts = context.attempts
         queue = context.queue
@@ -56,14 +58,18 @@ class QueueingParts:
         try:
             if item is None:
                 return self.keys.signature(uid)  # the key is a tree of groups
-            if item.group is not None or item.nominated:
-                return None  # its verdict depends on its own group or nomination
-            if self._reader.kind(item).eligibility.settled(item):
-                return None  # it cannot be scheduled until it changes, whatever the filters say
-            is_left_to_caller = why_left_to_caller(self._reader, [item])
-            return None if is_left_to_caller else self._reader.signature(item)
+            return self._signature_of_item(item)
         except PluginError:
             return None  # its attempt reports the error
+
+    def _signature_of_item(self, item: Item) -> Signature:
+        if item.group is not None or item.nominated:
+            return None  # its verdict depends on its own group or nomination
+        if self._reader.kind(item).eligibility.settled(item):
+            return None  # it cannot be scheduled until it changes, whatever the filters say
+        if why_left_to_caller(self._reader, [item]):
+            return None
+        return self._reader.signature(item)
 
 
 def queueing_hints(kinds: Kinds, engines: Engines) -> QueueingHints:
@@ -73,5 +79,8 @@ def queueing_hints(kinds: Kinds, engines: Engines) -> QueueingHints:
     # A caveat comes from the item itself, a related object such as an unbound claim, or another item's affinity term.
     changes = ChangeKind.RELATED_CHANGED, ChangeKind.TARGET_REMOVED
     hints[IneligibleReason.NOT_JUDGED.value] = frozenset(QueueingHint(change, Scope.NAMESPACE) for change in changes)
-    profiles = [engine.profile for of_kinds in engines.values() for engine in of_kinds.values()]
-    return merged_hints([*(profile.hints for profile in profiles), hints, HINTS])
+
+    hints_of_plugins = []
+    for engines_by_kind in engines.values():
+        hints_of_plugins += [engine.profile.hints for engine in engines_by_kind.values()]
+    return merged_hints([*hints_of_plugins, hints, HINTS])

@@ -18,30 +18,36 @@ def shown_row(reader: Reader, row: PendingRow) -> results.PendingItem:
     """Return a queue row as a PendingItem, with its remaining backoff as of now."""
     uid = row.key.uid
     clock = reader.clock
-    item = reader.state.groups.by_uid(uid) if row.key.is_group else reader.state.items[uid]
+    subject = reader.state.groups.by_uid(uid) if row.key.is_group else reader.state.items[uid]
     now = clock.monotonic()
     wall = clock.wall()
 
-    def moment(at: float | None) -> datetime | None:
-        # A time in the past is shown as now.
-        return None if at is None else instant(wall + round(max(at - now, 0.0) * SECOND))
+    def wall_time_of(monotonic_time: float | None) -> datetime | None:
+        if monotonic_time is None:
+            return None
+        return instant(wall + round(_seconds_until(monotonic_time, now) * SECOND))
 
     # The API shows a key that the brake has paused as being in backoff.
     state = PendingState.BACKOFF if row.wait_reason is WaitReason.BRAKE else PendingState[row.state.name]
     return results.PendingItem(
-        kind=item.kind,
-        namespace=item.namespace,
-        name=item.name,
-        uid=item.uid,
+        kind=subject.kind,
+        namespace=subject.namespace,
+        name=subject.name,
+        uid=subject.uid,
         state=state,
         position=row.position,
         attempts=row.attempts,
         reasons=row.reasons,
         message=row.message,
-        not_before=moment(row.not_before),
+        not_before=wall_time_of(row.not_before),
         pool_position=row.pool_position,
-        backoff_left=max((row.not_before or now) - now, 0.0),
+        backoff_left=_seconds_until(row.not_before, now) if row.not_before else 0.0,
         errors=row.errors,
         wait_reason="" if row.wait_reason is None else row.wait_reason.value,
-        wait_until=moment(row.wait_until),
+        wait_until=wall_time_of(row.wait_until),
     )
+
+
+def _seconds_until(monotonic_time: float, now: float) -> float:
+    """Return the seconds that are left. A time in the past counts as now."""
+    return max(monotonic_time - now, 0.0)

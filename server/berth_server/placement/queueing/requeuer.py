@@ -38,6 +38,8 @@ _SYNC_RESULTS: Final[Mapping[Done | WaitReason, str]] = {
     WaitReason.CONFLICT: "conflict",
 }
 """The label of the metric `sync` for each result of an attempt that is neither a bind nor an error."""
+_REJECTED_BY_FILTERS: Final = ""
+"""The empty reason of a status says that the filters rejected the item, so that more capacity may help."""
 
 
 @dataclass(eq=False)
@@ -64,7 +66,7 @@ class Requeuer:
             self._telemetry.log.exception("internal error during an attempt", run_uid=attempt.uid)
             wait = Wait(WaitReason.ERROR, repr(error))
         finally:
-            self._count(attempt.result.code, wait)
+            self._count_failure(attempt.result.code, wait)
             if wait is not None:
                 self._report(attempt, wait)
             self._queue.done(attempt.number, wait, self._reader.clock.monotonic())
@@ -75,7 +77,7 @@ class Requeuer:
 
         A write that is already in flight continues, and its end activates the key if necessary.
         """
-        self._release(attempt)
+        self._release_unsent(attempt)
         wait = Wait(WaitReason.ERROR, "the lease of the attempt ended")
         self._queue.done(attempt.number, wait, self._reader.clock.monotonic())
 
@@ -87,7 +89,7 @@ class Requeuer:
                 # The wait CONFLICT has the key tried again at once.
                 return CONFLICT if self._is_pending_again(attempt.uid) else None
             case Wait(reason=WaitReason.CONFLICT):
-                return self._conflict([attempt])
+                return self._wait_after_conflict([attempt])
             case Wait() as wait:
                 return wait
             case Done.SETTLED:  # the item needs no place any more
@@ -95,7 +97,7 @@ class Requeuer:
             case Done.INVALID | Done.CANCELLED:
                 return await self._terminate(attempt.uid, result.cause, result.detail)
             case Done.RESERVED | Done.NOTHING:
-                return self._unfinished(attempt)
+                return self._abort_unfinished(attempt)
 
     def _wait_of_tree(self, attempt: Attempt) -> Wait | None:
         """Return why the key of a tree waits, or None if it leaves the queue.
@@ -113,32 +115,38 @@ class Requeuer:
             return None if has_nothing_left else outcome
         has_unbound_member = any(member.result.outcome is Done.RESERVED for member in members)
         if outcome is not Done.RESERVED or has_unbound_member:
-            return self._unfinished(attempt)
+            return self._abort_unfinished(attempt)
         if key is None:
             return None  # no member is left to place
+        return self._wait_after_binds(attempt)
+
+    def _wait_after_binds(self, attempt: Attempt) -> Wait:
+        """Return the wait of a tree that still has members to place after the binds of this attempt."""
+        members = attempt.parts.values()
         for reason in FAILED_BINDS:  # the worst first
-            if failed := [member for member in members if member.result.code is reason]:
-                return self._wait_of_members(failed, len(members))
+            failed = [member for member in members if member.result.code is reason]
+            if failed:
+                return self._wait_of_failed_binds(failed, len(members))
         return Wait(WaitReason.MORE_MEMBERS)
 
-    def _wait_of_members(self, failed: Sequence[Attempt], size: int) -> Wait:
+    def _wait_of_failed_binds(self, failed: Sequence[Attempt], size: int) -> Wait:
         """Return the longest wait among the `failed` binds, which all have one reason. `size` members were reserved."""
         waits = [member.result.outcome for member in failed if isinstance(member.result.outcome, Wait)]
         longest = max(waits, key=lambda wait: wait.until or -inf)
         if longest.reason is WaitReason.CONFLICT:
-            return self._conflict(failed)
+            return self._wait_after_conflict(failed)
         if longest.reason is WaitReason.BIND_REFUSED:
             longest = refused(failed[0].result.cause, f"to assign {len(failed)} of {size} members")
         return replace(longest, size=size)
 
-    def _unfinished(self, attempt: Attempt) -> Wait:
+    def _abort_unfinished(self, attempt: Attempt) -> Wait:
         """Return the wait of a key whose driver has called Done without Plan or without Bind.
 
         Release what it reserved.
         """
         if attempt.result.outcome is Done.NOTHING:
             return Wait(WaitReason.ERROR)
-        self._release(attempt)
+        self._release_unsent(attempt)
         return Wait(WaitReason.ERROR, "reserved, but not bound before the attempt was done", size=len(attempt.parts))
 
     def _is_pending_again(self, uid: str) -> bool:
@@ -147,22 +155,22 @@ class Requeuer:
         is_queued = item is not None and self._reader.kind(item).eligibility.is_queued(item)
         return is_queued and self._reservations.of_item(uid) is None
 
-    def _conflict(self, attempts: Sequence[Attempt]) -> Wait:
+    def _wait_after_conflict(self, attempts: Sequence[Attempt]) -> Wait:
         """Return the wait after a conflict: retry at once, unless our copy of an item is known to be outdated.
 
         Another bind of that copy would only conflict again.
         """
-        # A conflict has proved `stale_version` outdated. Look for the items of which we have no newer version yet.
-        failures = [
-            self._health.failures(attempt.uid).count
-            for attempt in attempts
-            if (item := self._reader.state.items.get(attempt.uid)) and item.version <= attempt.result.stale_version
-        ]
-        if not failures:
+        failure_counts = [self._health.failures(attempt.uid).count for attempt in attempts if self._is_stale(attempt)]
+        if not failure_counts:
             return CONFLICT
         # The item's next update activates the key. The time is a fallback in case no update arrives.
-        until = self._reader.clock.monotonic() + backoff(max(failures), jitter=lambda: 0.0)
+        until = self._reader.clock.monotonic() + backoff(max(failure_counts), jitter=lambda: 0.0)
         return Wait(WaitReason.STALE_VIEW, "its bind conflicted with a change that the watch has not shown yet", until)
+
+    def _is_stale(self, attempt: Attempt) -> bool:
+        """Whether the watch has shown no newer version of the item than the one that its conflict proved outdated."""
+        item = self._reader.state.items.get(attempt.uid)
+        return item is not None and item.version <= attempt.result.stale_version
 
     async def _terminate(self, uid: str, reason: str, message: str) -> Wait | None:
         """Write the terminal status of an item that will never be placed. Return a wait if that write fails."""
@@ -177,18 +185,19 @@ class Requeuer:
             return Wait(WaitReason.ERROR, str(error))
         return None
 
-    def _release(self, attempt: Attempt) -> None:
+    def _release_unsent(self, attempt: Attempt) -> None:
         """Drop the attempt's reservations for which no write has been sent."""
-        attempt_ids = {part.uid: part.id for part in (attempt.parts.values() if attempt.is_group else (attempt,))}
-        held = filter(None, map(self._reservations.of_item, attempt_ids))
-        unsent = [
-            reservation
-            for reservation in held
-            if reservation.state is State.HELD and reservation.attempt_id == attempt_ids[reservation.item.uid]
-        ]
+        item_attempts = attempt.parts.values() if attempt.is_group else [attempt]
+        unsent = []
+        for item_attempt in item_attempts:
+            reservation = self._reservations.of_item(item_attempt.uid)
+            if reservation is None or reservation.attempt_id != item_attempt.id:
+                continue
+            if reservation.state is State.HELD:
+                unsent.append(reservation)
         self._reservations.drop_all(unsent, End.LEASE_ENDED)
 
-    def _count(self, code: Done | WaitReason, wait: Wait | None) -> None:
+    def _count_failure(self, code: Done | WaitReason, wait: Wait | None) -> None:
         """Count a failed attempt. The binder counts assignments."""
         metrics = self._telemetry.metrics
         if wait is not None and wait.reason in FAILED:
@@ -200,33 +209,45 @@ class Requeuer:
 
     def _report(self, attempt: Attempt, wait: Wait) -> None:
         """Report in the items' status why they are pending."""
-        result = attempt.result
-        item = self._reader.state.items.get(attempt.uid)
         if is_left_to_caller(wait):
-            # The status already has the result of the caller's Plan. But a nomination that an item still has must be
-            # ended here, because no attempt would end it.
-            for pending in [item] if item else self._groups.waiting(attempt.uid):
-                if pending.nominated and not self._reader.state.holds.is_preempting(pending.uid):
-                    self._reporter.withdraw(pending.uid, f"it {wait.message}", WAITING_FOR_CALLER)
+            # The status already has the result of the caller's Plan.
+            self._withdraw_nominations(attempt.uid, wait)
             return
         reason = _status_reason(wait, is_group=attempt.is_group)
-        if reason is not None and item is not None:
+        if reason is None:
+            return
+
+        result = attempt.result
+        item = self._reader.state.items.get(attempt.uid)
+        if item is not None:
             self._reporter.waits(item, wait.message, result.detail, reason=reason, decision_id=result.decision_id)
-        elif reason is not None and attempt.is_group:
-            self._reporter.group_waits(attempt.uid, wait.message, result.decision_id, reason)
-            # If several gang runs were tried, each member gets the message of its own run.
-            for uid, member_wait in (result.by_member or {}).items():
-                if member_wait.message != wait.message:
-                    self._reporter.member_waits(
-                        uid, member_wait.message, _status_reason(member_wait, is_group=False) or ""
-                    )
+        elif attempt.is_group:
+            self._report_tree(attempt, wait, reason)
+
+    def _withdraw_nominations(self, key_uid: str, wait: Wait) -> None:
+        """End the nominations of a key that is left to a caller, because no attempt would end them."""
+        item = self._reader.state.items.get(key_uid)
+        pending_items = self._groups.waiting(key_uid) if item is None else [item]
+        for pending in pending_items:
+            if pending.nominated and not self._reader.state.holds.is_preempting(pending.uid):
+                self._reporter.withdraw(pending.uid, f"it {wait.message}", WAITING_FOR_CALLER)
+
+    def _report_tree(self, attempt: Attempt, wait: Wait, reason: str) -> None:
+        self._reporter.group_waits(attempt.uid, wait.message, attempt.result.decision_id, reason)
+
+        # If several gang runs were tried, each member gets the message of its own run.
+        waits_by_member = attempt.result.by_member or {}
+        for uid, member_wait in waits_by_member.items():
+            if member_wait.message != wait.message:
+                member_reason = _status_reason(member_wait, is_group=False) or _REJECTED_BY_FILTERS
+                self._reporter.member_waits(uid, member_wait.message, member_reason)
 
 
 def _status_reason(wait: Wait, *, is_group: bool) -> str | None:
     """Return the reason for the status of the waiting items, or None if nothing is to be written now.
 
-    "" means that the filters rejected the item, so that more capacity may help. A brief wait is not written.
-    `GroupKeys` reports why a tree was not evaluated, after a delay, because most trees are complete by then.
+    A brief wait is not written. Nor is the reason why a tree was not evaluated: `GroupKeys` reports that after a delay,
+    because most trees are complete by then.
     """
     match wait.reason:
         case WaitReason.BIND_REFUSED | WaitReason.PRE_BIND_FAILED:
@@ -238,4 +259,4 @@ def _status_reason(wait: Wait, *, is_group: bool) -> str | None:
         case WaitReason.UNSCHEDULABLE if MEMBER_BLOCKED in wait.reasons:
             return MEMBER_BLOCKED
         case _:
-            return "" if wait.reason in REJECTED else None
+            return _REJECTED_BY_FILTERS if wait.reason in REJECTED else None

@@ -13,7 +13,7 @@ from berth_server.api.ports import LEASE_SECONDS
 from berth_server.api.requests import ExistingItem
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.binding.health import BindHealth
-from berth_server.placement.context.attempts import Attempts
+from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.group_keys import GroupKeys
@@ -74,27 +74,34 @@ class WorkQueue:
         The *brake* is a circuit breaker: it pauses a workload whose binds are refused or stall.
         """
         members = self.groups.waiting(key.uid) if key.is_group else [self._reader.state.items[key.uid]]
-        # One member stands for the workload of its tree.
-        wait = self._health.brake(key.uid, members[0]) if members else None
-        if wait is not None and self._health.refusal_for(members[0]):  # a pause because of slow binds is brief
+        if not members:
+            return None
+        example = members[0]  # one member stands for the workload of its tree
+        wait = self._health.brake(key.uid, example)
+        # Only a pause because of refused binds is shown in the status. A pause because of slow binds is brief.
+        if wait is not None and self._health.refusal_for(example):
             self._reporter.paused(members, wait.message)
         return wait
 
     def _begin(self, popped: Popped, now: float, lease: float) -> results.PoppedItem:
         """Start the attempt on a popped key, and return what the driver gets."""
-        uid = popped.key.uid
-        attempt = self._attempts.start(popped.attempt, uid, now=now, lease=lease, is_group=popped.key.is_group)
-        if popped.key.is_group:
-            root = self._reader.state.groups.by_uid(uid)
-            named = ExistingItem(root.kind, root.namespace, root.name, uid)
-            # The field `attempt` counts the executions of a Run. A tree has no such count.
-            return results.PoppedItem(attempt.id, named, attempt=1, lease_until=attempt.lease_until, is_group=True)
-        item = self._reader.state.items[uid]
-        named = ExistingItem(item.kind, item.namespace, item.name, uid)
+        key = popped.key
+        attempt = self._attempts.start(popped.attempt, key.uid, now=now, lease=lease, is_group=key.is_group)
+        return self._popped_tree(attempt) if key.is_group else self._popped_item(attempt)
+
+    def _popped_tree(self, attempt: Attempt) -> results.PoppedItem:
+        root = self._reader.state.groups.by_uid(attempt.uid)
+        named = ExistingItem(root.kind, root.namespace, root.name, attempt.uid)
+        # The field `attempt` counts the executions of a Run. A tree has no such count.
+        return results.PoppedItem(attempt.id, named, attempt=1, lease_until=attempt.lease_until, is_group=True)
+
+    def _popped_item(self, attempt: Attempt) -> results.PoppedItem:
+        item = self._reader.state.items[attempt.uid]
+        named = ExistingItem(item.kind, item.namespace, item.name, attempt.uid)
         # No later placement can invalidate the reservation of an independent item, so a driver may pipeline its plan.
         is_coupled = self._reader.profile_of(item).couples_items  # a plugin makes items depend on each other
-        independent = not is_coupled and self._reader.kind(item).eligibility.is_independent(item)
-        return results.PoppedItem(attempt.id, named, item.attempt, attempt.lease_until, is_independent=independent)
+        is_independent = not is_coupled and self._reader.kind(item).eligibility.is_independent(item)
+        return results.PoppedItem(attempt.id, named, item.attempt, attempt.lease_until, is_independent=is_independent)
 
     def _has_ready_keys(self) -> bool:
         """Whether the queue still has keys that may be popped now.
@@ -113,19 +120,27 @@ class WorkQueue:
 
     def abandon(self, attempt_ids: Sequence[str]) -> None:
         """End the attempts of a driver that has disconnected. Those that have already ended are ignored."""
-        for attempt in filter(None, map(self._attempts.find, attempt_ids)):
-            if not self._attempts.defer_end(attempt.id):
+        for attempt_id in attempt_ids:
+            attempt = self._attempts.find(attempt_id)
+            if attempt is not None and not self._attempts.defer_end(attempt.id):
                 self._requeuer.lose(self._attempts.end(attempt.id))
 
     def is_idle(self) -> bool:
         """Whether no key is active, and every attempt in flight waits for another component to prepare its claims."""
         counts = self.counts()
-        # The attempt of a member has the id "<id of its tree's attempt>/<UID>", and a tree counts once. A caller's
-        # reservation has the id "".
-        waiting = {
-            reservation.attempt_id.partition("/")[0] for reservation in self._reservations if reservation.waiting_for
-        }
-        return not counts["active"] and counts["in_flight"] <= len(waiting - {""})
+        if counts["active"]:
+            return False
+        return counts["in_flight"] <= len(self._attempts_waiting_for_claims())
+
+    def _attempts_waiting_for_claims(self) -> set[str]:
+        """Return the ids of the attempts with a reservation that waits for its claims. A tree counts once."""
+        attempt_ids = set()
+        for reservation in self._reservations:
+            # The attempt of a member has the id "<id of its tree's attempt>/<UID>". A caller's reservation has no id.
+            attempt_id, _, _ = reservation.attempt_id.partition("/")
+            if reservation.waiting_for and attempt_id:
+                attempt_ids.add(attempt_id)
+        return attempt_ids
 
     def counts(self) -> dict[str, int]:
         """Return how many keys are in each state, and how many events are kept for attempts in flight."""

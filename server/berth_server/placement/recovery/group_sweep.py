@@ -29,25 +29,36 @@ class GroupSweeper:
     _telemetry: Telemetry
     _keys: GroupKeys
     _would_fit: Callable[[Group], Awaitable[bool]]
-    _left: list[Group] = field(default_factory=list)
+    _unchecked_roots: list[Group] = field(default_factory=list)
     """The roots that the current pass has yet to check. When the list is empty, the next pass begins."""
 
     async def sweep(self) -> int:
         """Check the next batch of trees, activate those that would fit, and return their number."""
-        waits = self._queue.waits_for_event
-        if not self._left:
-            self._left = sorted(
-                (group for group in self._reader.state.groups if waits(group.uid)), key=lambda group: group.arrival
-            )
-        batch = self._left[:TREES_A_SWEEP]
-        self._left = self._left[TREES_A_SWEEP:]
-        rescued = 0
-        for root in batch:
+        activated = 0
+        for root in self._take_next_batch():
             await asyncio.sleep(0)
-            # `_would_fit` pauses, and an event may wake the tree meanwhile. So ask the queue again afterwards.
-            if waits(root.uid) and await self._would_fit(root) and waits(root.uid):
-                rescued += 1
-                self._keys.retry_now(root.uid)
-                self._telemetry.metrics.queue_activations["group_sweep"].inc()
-                self._telemetry.log.warning("the sweep activated a group that fits", group=root.title)
-        return rescued
+            if await self._waits_although_it_fits(root):
+                self._activate(root)
+                activated += 1
+        return activated
+
+    def _take_next_batch(self) -> list[Group]:
+        if not self._unchecked_roots:
+            waiting_roots = [group for group in self._reader.state.groups if self._queue.waits_for_event(group.uid)]
+            self._unchecked_roots = sorted(waiting_roots, key=lambda group: group.arrival)
+        batch = self._unchecked_roots[:TREES_A_SWEEP]
+        self._unchecked_roots = self._unchecked_roots[TREES_A_SWEEP:]
+        return batch
+
+    async def _waits_although_it_fits(self, root: Group) -> bool:
+        if not self._queue.waits_for_event(root.uid):
+            return False
+        if not await self._would_fit(root):
+            return False
+        # The dry run pauses, and an event may have woken the tree meanwhile.
+        return self._queue.waits_for_event(root.uid)
+
+    def _activate(self, root: Group) -> None:
+        self._keys.retry_now(root.uid)
+        self._telemetry.metrics.queue_activations["group_sweep"].inc()
+        self._telemetry.log.warning("the sweep activated a group that fits", group=root.title)

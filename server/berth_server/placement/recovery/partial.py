@@ -42,46 +42,65 @@ class PartialGroups:
         self._telemetry = telemetry
         self._groups = groups
         self._timeout = timeout
-        self._not_before = 0.0
+        self._next_turn_at = 0.0
         """When the next group may be unassigned, in monotonic seconds.
 
         It is infinite while a group is being unassigned.
         """
-        self._since: dict[str, float] = {}
+        self._partial_since: dict[str, float] = {}
         """When each tree was first seen to be below its minimum, in monotonic seconds, by root UID."""
         self._unstarted_since: dict[str, float] = {}
         """The same for those of these trees that have not started (`Rank.PARTLY_BOUND`). Only they can time out."""
 
     def __len__(self) -> int:
-        return len(self._since)
+        return len(self._partial_since)
 
     @property
     def oldest_age(self) -> float:
         """The longest time for which any group has been partly bound, in seconds, or 0 if there is none."""
-        return self._reader.clock.monotonic() - min(self._since.values()) if self._since else 0.0
+        if not self._partial_since:
+            return 0.0
+        return self._reader.clock.monotonic() - min(self._partial_since.values())
 
     def check(self) -> None:
         """Update the set of partly bound groups, and unassign at most one that has exceeded the timeout."""
         now = self._reader.clock.monotonic()
-        self._groups.flush()  # brings `news` up to date: the UIDs of the trees that have changed since the last check
-        to_check = {*self._since, *self._groups.news}
-        self._groups.news = set()
-        # Any rank but FRESH means that a tree has members bound, but too few.
-        below_minimum = [uid for uid in to_check if self._rank(uid) is not Rank.FRESH]
-        self._since = {uid: self._since.get(uid, now) for uid in below_minimum}
+        self._update_partial_trees(now)
+
+        may_unassign = self._reader.replica.leader and self._timeout > 0
+        if not may_unassign or now < self._next_turn_at:
+            return
+        group = self._choose_group_to_unassign(now)
+        if group is not None:
+            self._next_turn_at = inf
+            self._dispatcher.tasks.start(self._unassign_group(group), f"unassign {group.title}")
+
+    def _update_partial_trees(self, now: float) -> None:
+        """Look at the trees that were partly bound at the last check, and at those that have changed since."""
+        self._groups.flush()  # brings `changed_trees` up to date
+        uids = {*self._partial_since, *self._groups.changed_trees}
+        self._groups.changed_trees = set()
+
+        below_minimum = [uid for uid in uids if self._rank(uid) is not Rank.FRESH]
+        self._partial_since = {uid: self._partial_since.get(uid, now) for uid in below_minimum}
+
         unstarted = [uid for uid in below_minimum if self._rank(uid) is Rank.PARTLY_BOUND]
         self._unstarted_since = {uid: self._unstarted_since.get(uid, now) for uid in unstarted}
-        overdue = (uid for uid, since in self._unstarted_since.items() if now >= since + self._timeout)
-        late = [group for group in map(self._reader.state.groups.get, overdue) if group is not None]
-        may_unassign = self._reader.replica.leader and self._timeout > 0
-        if not may_unassign or now < self._not_before:
-            return
+
+    def _choose_group_to_unassign(self, now: float) -> Group | None:
+        """Return the least important group that has exceeded the timeout, and has members that can be unassigned."""
+        overdue = []
+        for uid, since in self._unstarted_since.items():
+            group = self._reader.state.groups.get(uid)
+            if group is not None and now >= since + self._timeout:
+                overdue.append(group)
+
         # The lowest priority goes first, and then the youngest.
-        late.sort(key=lambda group: (group.priority, -group.arrival, group.uid))
-        least_important = next(filter(self._unstarted_members, late), None)
-        if least_important is not None:
-            self._not_before = inf
-            self._dispatcher.tasks.start(self._unassign_group(least_important), f"unassign {least_important.title}")
+        overdue.sort(key=lambda group: (group.priority, -group.arrival, group.uid))
+        for group in overdue:
+            if self._unstarted_members(group):
+                return group
+        return None
 
     def _rank(self, uid: str) -> Rank:
         """Return a tree's rank in the queue. Any rank but FRESH means that it has members bound, but too few."""
@@ -89,33 +108,45 @@ class PartialGroups:
         return Rank.FRESH if group is None else rank_of(self._reader.state, self._reader.kinds, group)
 
     async def _unassign_group(self, group: Group) -> None:
-        """Unassign the members that have not started, in batches. Stop if the group is no longer partly bound."""
+        """Unassign a group, and then give the other partly bound groups their turn."""
         try:
-            remaining = sorted(self._unstarted_members(group), key=lambda item: (-item.arrival, item.name))
-            message = f"{group.title} was below its minimum for {self._timeout:.0f} s"
-            unassigned = 0
-            while remaining and self._rank(group.uid) is Rank.PARTLY_BOUND:
-                batch = remaining[:AT_ONCE]
-                remaining = remaining[AT_ONCE:]
-                unassigned += sum(await asyncio.gather(*(self._unassign(item, message) for item in batch)))
+            unassigned = await self._unassign_members(group)
             if unassigned:
-                note = f"unassigned {unassigned} members that had not started"
-                self._telemetry.recorder.record(ref_of(group), REASON, note)
-                self._telemetry.log.warning(
-                    "a group was partly bound for too long", group=group.title, members=unassigned
-                )
+                self._report_unassigned(group, unassigned)
                 # Retry the others now, because a large group's backoff can be longer than TURN_SECONDS.
-                for uid in sorted(self._unstarted_since.keys() - {group.uid}):
+                other_uids = self._unstarted_since.keys() - {group.uid}
+                for uid in sorted(other_uids):
                     self._groups.retry_now(uid)
         finally:
-            self._not_before = self._reader.clock.monotonic() + TURN_SECONDS
+            self._next_turn_at = self._reader.clock.monotonic() + TURN_SECONDS
+
+    async def _unassign_members(self, group: Group) -> int:
+        """Unassign the unstarted members in batches, for as long as the group is partly bound. Return how many."""
+        remaining = sorted(self._unstarted_members(group), key=lambda item: (-item.arrival, item.name))
+        message = f"{group.title} was below its minimum for {self._timeout:.0f} s"
+        unassigned = 0
+        while remaining and self._rank(group.uid) is Rank.PARTLY_BOUND:
+            batch = remaining[:AT_ONCE]
+            remaining = remaining[AT_ONCE:]
+            results = await asyncio.gather(*(self._unassign(item, message) for item in batch))
+            unassigned += results.count(True)
+        return unassigned
+
+    def _report_unassigned(self, group: Group, count: int) -> None:
+        self._telemetry.recorder.record(ref_of(group), REASON, f"unassigned {count} members that had not started")
+        self._telemetry.log.warning("a group was partly bound for too long", group=group.title, members=count)
 
     def _unstarted_members(self, group: Group) -> list[Item]:
         """Return the assigned members that have not started and whose kind supports unassigning."""
-        kinds = {kind.name for kind in self._reader.kinds if kind.writes.can_unassign}
-        members = (self._reader.state.items[uid] for uid in members_below(self._reader.state, group))
-        assigned = (item for item in members if item.kind in kinds and item.holds_capacity)
-        return [item for item in assigned if self._reader.kind(item).eligibility.is_unstarted(item)]
+        unassignable_kinds = {kind.name for kind in self._reader.kinds if kind.writes.can_unassign}
+        unstarted = []
+        for uid in members_below(self._reader.state, group):
+            item = self._reader.state.items[uid]
+            if item.kind not in unassignable_kinds or not item.holds_capacity:
+                continue
+            if self._reader.kind(item).eligibility.is_unstarted(item):
+                unstarted.append(item)
+        return unstarted
 
     async def _unassign(self, item: Item, message: str) -> bool:
         """Unassign one item, and return whether that succeeded. The write fails if the item has started meanwhile."""

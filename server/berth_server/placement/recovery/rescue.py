@@ -31,23 +31,30 @@ def lost(reader: Reader) -> Iterator[Item]:
 
     The cost grows with the number of candidates, not of items.
     """
+    yield from _lost_on_deleted_candidates(reader)
+    yield from _lost_on_unknown_names(reader)
+
+
+def _lost_on_deleted_candidates(reader: Reader) -> Iterator[Item]:
+    """Look in the ledger, which keeps the use of a candidate that is gone."""
     state = reader.state
-    # The ledger keeps the use of a candidate that is gone.
-    for candidate in state.occupancy.ledger.candidates():
-        if candidate in state.candidates:
+    for candidate_uid in state.occupancy.ledger.candidates():
+        if candidate_uid in state.candidates:
             continue
-        for uid in state.occupancy.ledger.items_on(candidate):
+        for uid in state.occupancy.ledger.items_on(candidate_uid):
             item = state.items.get(uid)
-            if item is not None and item.assigned_uid == candidate and reader.kind(item).eligibility.is_unstarted(item):
+            if item is None or item.assigned_uid != candidate_uid:
+                continue
+            if reader.kind(item).eligibility.is_unstarted(item):
                 yield item
-    # An item that names its candidate without a UID is not in the ledger while that candidate is unknown.
-    for uid in state.occupancy.unresolved():
-        item = state.items[uid]
-        if (
-            item.assigned_name
-            and reader.kind(item).eligibility.is_unstarted(item)
-            and reader.kind(item).writes.can_unassign
-        ):
+
+
+def _lost_on_unknown_names(reader: Reader) -> Iterator[Item]:
+    """Look at the items that name an unknown candidate without a UID, because those are not in the ledger."""
+    for uid in reader.state.occupancy.unresolved():
+        item = reader.state.items[uid]
+        kind = reader.kind(item)
+        if item.assigned_name and kind.eligibility.is_unstarted(item) and kind.writes.can_unassign:
             yield item
 
 
@@ -58,19 +65,19 @@ class Rescuer:
         self._reader = reader
         self._reconciler = reconciler
         self._telemetry = telemetry
-        self._since: dict[str, float] = {}
+        self._lost_since: dict[str, float] = {}
         """When each item was first seen to be lost, in monotonic seconds, by UID."""
 
     def check(self) -> None:
         """Unassign the items that have been lost for at least PATIENCE_SECONDS."""
         now = self._reader.clock.monotonic()
         lost_items = list(lost(self._reader))
-        self._since = {item.uid: self._since.get(item.uid, now) for item in lost_items}
+        self._lost_since = {item.uid: self._lost_since.get(item.uid, now) for item in lost_items}
         if not self._reader.replica.leader:
             return
         watches_current_at = now - self._reader.view_age()
         for item in lost_items:
-            since = self._since[item.uid]
+            since = self._lost_since[item.uid]
             # The watches must also have been up to date at some time since the item was found. During an API server
             # outage, a candidate may seem missing only because it is new.
             if now >= since + PATIENCE_SECONDS and watches_current_at >= since:
@@ -79,7 +86,7 @@ class Rescuer:
     def _desired(self, item: Item) -> WriteRequest[int] | None:
         """Return the write that unassigns a lost item, or None if it is not needed now. The reconciler calls this."""
         # If the item has changed and is still lost, the next check finds it again.
-        if self._reader.state.items.get(item.uid) is not item or item.uid not in self._since:
+        if self._reader.state.items.get(item.uid) is not item or item.uid not in self._lost_since:
             return None
         message = f"{item.assigned_name} disappeared before the {item.kind} started"
         write = self._reader.kind(item).writes.unassigned(REASON, message)

@@ -32,30 +32,40 @@ class Sweeper:
         self._reader = reader
         self._queue = queue
         self._telemetry = telemetry
-        self._keys = keys
-        self._left: list[str] = []
+        self._batch_size = keys
+        self._unchecked_uids: list[str] = []
         """The UIDs that the current pass has yet to check. When the list is empty, the next pass begins."""
 
     async def sweep(self) -> int:
         """Check the next batch of keys, activate those that would fit, and return their number."""
-        if not self._left:
-            self._left = self._queue.unschedulable()
-        batch = self._left[: self._keys]
-        self._left = self._left[self._keys :]
-        rescued = 0
+        activated = 0
+        batch = self._take_next_batch()
         async for uid in ShortSteps(self._reader.clock).each(batch):
-            item = self._reader.state.items.get(uid)
-            # The warm-up builds the indexes that the filters need, and returns True if it has paused for that.
-            if item is not None and await self._reader.warm_up(item, indexes_only=True):
-                item = self._reader.state.items.get(uid)  # the warm-up has paused, so the item may have changed
+            item = await self._item_after_warm_up(uid)
             if item is not None and self._queue.waits_for_event(uid) and self._fits(item):
-                rescued += 1
-                self._queue.activate(item.uid, self._reader.clock.monotonic())
-                self._telemetry.metrics.queue_activations["sweep"].inc()
-                self._telemetry.log.warning(
-                    "a wake-up was lost", item=item.title, run_uid=item.uid, namespace=item.namespace
-                )
-        return rescued
+                self._activate(item)
+                activated += 1
+        return activated
+
+    def _take_next_batch(self) -> list[str]:
+        if not self._unchecked_uids:
+            self._unchecked_uids = self._queue.unschedulable()
+        batch = self._unchecked_uids[: self._batch_size]
+        self._unchecked_uids = self._unchecked_uids[self._batch_size :]
+        return batch
+
+    async def _item_after_warm_up(self, uid: str) -> Item | None:
+        """Build the indexes that the filters need for an item, and return the item as it is afterwards."""
+        item = self._reader.state.items.get(uid)
+        if item is None:
+            return None
+        has_paused = await self._reader.warm_up(item, indexes_only=True)
+        return self._reader.state.items.get(uid) if has_paused else item
+
+    def _activate(self, item: Item) -> None:
+        self._queue.activate(item.uid, self._reader.clock.monotonic())
+        self._telemetry.metrics.queue_activations["sweep"].inc()
+        self._telemetry.log.warning("a wake-up was lost", item=item.title, run_uid=item.uid, namespace=item.namespace)
 
     def _fits(self, item: Item) -> bool:
         """Whether a driver's attempt would place the item now. Nothing is reserved."""

@@ -1,0 +1,150 @@
+"""Checks cheaply whether a tree of groups is incomplete, so that its key can wait without an attempt.
+
+A tree is incomplete if a parent group is missing, or if it has too few members, such as a gang with 3 of its 4 Pods.
+It also counts as incomplete for a few seconds while its members change one at a time, because they should be decided
+together. There are two such cases:
+
+- Scheduling gates are removed from one Pod at a time.
+- An *operator*, which is any controller of Pods other than a Job, creates and deletes one Pod at a time.
+"""
+
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from berth_server.groups.model.absent import is_operated
+from berth_server.groups.model.assembly import (
+    Count,
+    IncompleteReason,
+    InvalidTree,
+    UpperBound,
+    fault_of,
+    members_below,
+    missing,
+    root_of,
+)
+from berth_server.groups.model.headcount import next_wave
+from berth_server.groups.model.wave import most_done
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item, Stage, is_waiting
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.timers import Timers
+from berth_server.placement.queueing.tree_walks import leaves_below
+from berth_server.placement.queueing.waiting_members import PodGroupName, WaitingMembers
+
+RELEASE_SECONDS: Final = 2.0
+"""After a member's scheduling gates are removed, its tree waits this long for the other gated members to follow."""
+ARRIVAL_SECONDS: Final = 3.0
+"""A wave that may be incomplete waits until its members have not changed for this long. See `Wave.may_grow`."""
+
+
+class WhyIncomplete(NamedTuple):
+    """What the queue and the members' status say about an incomplete tree."""
+
+    reason: str
+    message: str
+
+
+class TreeCompleteness:
+    """Says why a tree is incomplete, and times the two short waits. A tree is identified by its topmost group."""
+
+    def __init__(
+        self,
+        reader: Reader,
+        timers: Timers,
+        waiting: WaitingMembers,
+        *,
+        on_gate_wait_end: Callable[[str], None],
+        on_arrival_wait_end: Callable[[PodGroupName], None],
+    ) -> None:
+        self._state = reader.state
+        self._clock = reader.clock
+        self._waiting = waiting
+        self._gate_waits = timers.deadlines(on_gate_wait_end)
+        """For each tree whose gates are being removed, when it stops waiting for the rest."""
+        self._arrival_waits = timers.deadlines(on_arrival_wait_end)
+        """For each PodGroup whose operator is creating or deleting Pods, when it is taken to have finished."""
+
+    # --- the short waits --------------------------------------------------------------------------------------------
+
+    def start_gate_wait(self, top_uid: str) -> None:
+        """Make a tree wait up to RELEASE_SECONDS for the gates of its other members to be removed."""
+        self._gate_waits.set(top_uid, self._clock.monotonic() + RELEASE_SECONDS)
+
+    def cancel_gate_wait(self, top_uid: str) -> None:
+        """Stop waiting for the gates of a tree's members."""
+        self._gate_waits.cancel(top_uid)
+
+    def note_member_change(self, before: Item | None, after: Item | None) -> None:
+        """If an operator's Pod has joined or left a PodGroup, note that more may follow within ARRIVAL_SECONDS."""
+        if _group_if_live(before) == _group_if_live(after):
+            return
+        for item in (before, after):
+            if item is None or not item.group or not is_operated(item):
+                continue
+            name = (item.namespace, item.group)
+            # Only a waiting member extends the wait. Running members that keep ending must not extend it forever.
+            if is_waiting(item) or name not in self._arrival_waits:
+                self._arrival_waits.set(name, self._clock.monotonic() + ARRIVAL_SECONDS)
+
+    # --- the check --------------------------------------------------------------------------------------------------
+
+    def why_incomplete(self, top: Group) -> WhyIncomplete | None:
+        """Return why the tree is incomplete, or None if it is worth an attempt."""
+        root = root_of(self._state, top)
+        if not isinstance(root, (Group, InvalidTree)):  # a parent is missing
+            return WhyIncomplete(root.why.value, root.message)
+
+        if top.uid in self._gate_waits:
+            gated = self._first_gated_member(top)
+            if gated is not None:
+                message = f"{gated.title} has scheduling gates, which may be removed next"
+                return WhyIncomplete(IncompleteReason.GATED.value, message)
+            self.cancel_gate_wait(top.uid)
+
+        if root is not top or fault_of(self._state, top):
+            return None  # the tree is invalid, which its attempt reports
+        lack_of_members = missing(self._state, top, self._most_members) or self._why_more_may_arrive(top)
+        if lack_of_members:
+            return WhyIncomplete(IncompleteReason.WAITING_FOR_MEMBERS.value, lack_of_members)
+        return None
+
+    def _first_gated_member(self, top: Group) -> Item | None:
+        for uid in members_below(self._state, top):
+            member = self._state.items[uid]
+            if member.gates:
+                return member
+        return None
+
+    def _most_members(self, leaf: Group) -> Count:
+        """Return an upper bound on the members that count toward a PodGroup's minimum (`Wave.size`).
+
+        Most groups need no pass over their members for it.
+        """
+        # Members that have succeeded may count toward the minimum even after their deletion.
+        most = self._state.groups.size(leaf) + most_done(self._state, leaf)
+        if most < leaf.minimum and self._may_be_started_run_of_operator(leaf):
+            return next_wave(self._state, leaf)  # count exactly, because a run that has started may do without some
+        return UpperBound(most)
+
+    def _may_be_started_run_of_operator(self, leaf: Group) -> bool:
+        """Whether some of a PodGroup's members wait, but not all, and those that wait belong to an operator."""
+        waiting_uids = self._waiting.uids_in(leaf)
+        waits_in_part = 0 < len(waiting_uids) < self._state.groups.size(leaf)
+        return waits_in_part and all(is_operated(self._state.items[uid]) for uid in waiting_uids)
+
+    def _why_more_may_arrive(self, top: Group) -> str:
+        """Return a message if a part of a wave could start while the rest is being created, or else ""."""
+        for leaf in leaves_below(self._state, top):
+            has_just_changed = (leaf.namespace, leaf.name) in self._arrival_waits
+            if not leaf.gang or not has_just_changed or not self._waiting.uids_in(leaf):
+                continue
+            if next_wave(self._state, leaf).may_grow(leaf.minimum):
+                return f"the members of {leaf.title} have just changed, so it waits {ARRIVAL_SECONDS:.0f} s for more"
+        return ""
+
+
+def _group_if_live(item: Item | None) -> str | None:
+    """Return the PodGroup of a member that has not ended and is not being deleted."""
+    if item is None or item.stage is Stage.TERMINAL or item.terminating:
+        return None
+    return item.group

@@ -1,0 +1,95 @@
+"""Computes the signature of a tree of groups: the values that determine whether the tree fits.
+
+Trees with equal signatures get the same verdict, so the queue tries one on behalf of all. For example, a hundred equal
+training Jobs wait for GPUs, and a freed GPU causes one attempt instead of a hundred. A tree without a signature is
+tried separately.
+"""
+
+from collections.abc import Hashable, Sequence
+from typing import Final
+
+from berth_server.groups.model.wave import most_done
+from berth_server.objects.group import POD_GROUP, Group
+from berth_server.objects.item import Item
+from berth_server.placement.context.reader import Reader
+from berth_server.queue.unschedulable import Signature
+
+MOST_MEMBERS: Final = 256
+"""Larger trees get no signature. They are rare, so each is tried separately."""
+
+_SubtreeSignature = tuple[Hashable, ...]
+_MEMBERS_DIFFER: Final[_SubtreeSignature] = (None,)
+"""Stands for a subtree in which the members of a PodGroup are not alike, so that their order affects the result."""
+
+
+def signature_of_tree(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
+    """Return the signature of the tree below `top`, or None if it must be tried separately. Raises PluginError."""
+    if not _can_share_verdict(reader, top, waiting):
+        return None
+    # An item's signature omits labels that no placed item selects. But a member may select the labels of other members,
+    # and then all labels must be compared.
+    with_labels = any(_may_select_labels(reader, item) for item in waiting)
+    if any(item.spec != waiting[0].spec for item in waiting):
+        return None  # the tree's message names one of its members, so other trees cannot share it
+
+    subtree = _subtree_signature(reader, top, with_labels=with_labels)
+    if _is_unusable(subtree):
+        return None
+    return (top.priority, *subtree)
+
+
+def _can_share_verdict(reader: Reader, top: Group, waiting: Sequence[Item]) -> bool:
+    """Whether the tree is small, and its verdict depends on nothing but its rules and its waiting members."""
+    if not 0 < len(waiting) <= MOST_MEMBERS:
+        return False
+    if any(reader.state.holds.is_nominee(item.uid) for item in waiting):
+        return False  # capacity is held for this tree, which an equal tree could not use
+    if len(waiting) < _member_count(reader, top):
+        return False  # some members are placed or have finished
+    return not top.tasks  # equal members may differ in their task
+
+
+def _member_count(reader: Reader, group: Group) -> int:
+    """Return the number of members in a subtree, including an upper bound on deleted members that count as done."""
+    if group.kind == POD_GROUP:
+        return reader.state.groups.size(group) + most_done(reader.state, group)
+    return sum(_member_count(reader, child) for child in reader.state.groups.children(group))
+
+
+def _may_select_labels(reader: Reader, item: Item) -> bool:
+    return bool(item.terms) or not reader.kind(item).eligibility.is_independent(item)
+
+
+def _subtree_signature(reader: Reader, group: Group, *, with_labels: bool) -> _SubtreeSignature:
+    """Return the group's minimum and topology key, followed by the signatures of its members or children."""
+    if group.kind == POD_GROUP:
+        return _pod_group_signature(reader, group, with_labels=with_labels)
+    children = reader.state.groups.children(group)
+    child_signatures = [_subtree_signature(reader, child, with_labels=with_labels) for child in children]
+    if any(_is_unusable(signature) for signature in child_signatures):
+        return _MEMBERS_DIFFER
+    return (group.minimum, group.key, *child_signatures)
+
+
+def _pod_group_signature(reader: Reader, group: Group, *, with_labels: bool) -> _SubtreeSignature:
+    members = [reader.state.items[uid] for uid in reader.state.groups.members(group)]
+    distinct_signatures: set[Hashable] = set()
+    for item in members:
+        # A copy of the first member has its signature too, so that is not computed again.
+        if item is members[0] or not _is_copy(item, members[0]):
+            labels = frozenset(item.labels.items()) if with_labels else None
+            distinct_signatures.add((item.pool, reader.signature(item), labels))
+
+    if len(distinct_signatures) > 1:
+        return _MEMBERS_DIFFER
+    return (group.minimum, group.key, len(members), *distinct_signatures)
+
+
+def _is_copy(item: Item, other: Item) -> bool:
+    # Replicas usually share one spec object, and identity is quick to check.
+    has_same_spec = item.spec is other.spec or item.spec == other.spec
+    return has_same_spec and item.labels == other.labels
+
+
+def _is_unusable(signature: _SubtreeSignature) -> bool:
+    return None in signature
