@@ -159,8 +159,8 @@ def check_nothing_left(harness: Harness) -> None:
         "slots of the writer": harness.writer._slots,
         "messages": [
             *service.writes.reconciler._work,
-            *service.status.reporter._wanted,
-            *service.status.reporter._noted_at,
+            *service.status.reporter._writes.wanted,
+            *service.status.reporter._writes._last_sent_at,
             *service.writes.dispatcher.tasks,
         ],
     }

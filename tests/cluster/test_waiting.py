@@ -10,7 +10,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import BindRequest, ExistingItem, PlanRequest
 from berth_server.kube.client.connection import MERGE_PATCH
 from berth_server.objects.candidate import CandidateRef
-from berth_server.placement.status import reporter
+from berth_server.placement.status import item_writes
 from testkit.cluster.api import JSON, path_of
 from testkit.cluster.berth import PATIENCE, Berth, serving, until
 from testkit.cluster.faults import answering, failing, landing, resetting
@@ -190,7 +190,7 @@ async def test_a_message_is_owed_until_it_is_written(
     shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch, fault: Callable[[WriteWorld], Fault]
 ) -> None:
     """The first write of the status message fails, and the Run gets its message without any further event."""
-    monkeypatch.setattr(reporter, "NOTE_PAUSE_SECONDS", 1.0)
+    monkeypatch.setattr(item_writes, "NOTE_PAUSE_SECONDS", 1.0)
     async with write_world(shared_cluster) as here:
         await here.create("a")
         async with serving(here.cluster.kubeconfig(server=here.proxy.url)) as berth:

@@ -36,7 +36,7 @@ from berth_server.placement.binding.scope_records import ScopeRecord, ScopeRecor
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Timers
-from berth_server.placement.status.reporter import NOTE_PAUSE_SECONDS
+from berth_server.placement.status.item_writes import NOTE_PAUSE_SECONDS
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservations import Reservation

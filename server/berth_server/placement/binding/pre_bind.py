@@ -30,7 +30,8 @@ from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.cycle_result import CycleResult
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.status.reporter import WAITING_FOR_CLAIMS, Reporter
+from berth_server.placement.status.item_writes import WAITING_FOR_CLAIMS
+from berth_server.placement.status.reporter import Reporter
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservations import End, Reservation, Reservations, State
 

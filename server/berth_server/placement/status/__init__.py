@@ -3,6 +3,9 @@
 For items:
 
 - `reporter`: the message and the nomination of a pending item.
+- `wanted_status`: whether a new status is worth a write, and whether that write is urgent.
+- `item_writes`: keeps each status until it is written, and paces the writes.
+- `terminations`: whether terminating items are still freeing a nominated candidate.
 - `victim_note`: the end of a message that records the highest priority evicted for a caller's item.
 
 For groups:

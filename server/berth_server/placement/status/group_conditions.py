@@ -3,8 +3,8 @@
 `group_reporter` computes the conditions, and *offers* them here. This module must not interpret them. It compares them
 with the stored conditions:
 
-- A new status or reason is written at once. Such conditions are called `news`.
-- A change of only the message waits until TEXT_PAUSE_SECONDS after the last write. Those are called `texts`.
+- A new status or reason is written at once.
+- A change of only the message waits until TEXT_PAUSE_SECONDS after the last write.
 - If nothing differs, nothing is written.
 """
 
@@ -17,26 +17,26 @@ from typing import Final
 from berth_server.groups.model.succeeded import MEMBERS_SUCCEEDED
 from berth_server.groups.status.conditions import EVENTS, INVALID
 from berth_server.objects.conditions import SCHEDULER_ERROR, TRUE, OwnCondition, read_conditions
-from berth_server.objects.frozen import Mutable
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.group import Group
 from berth_server.objects.timestamps import instant
 from berth_server.objects.writes import StatusPatch
 from berth_server.placement.context.declared_groups import DeclaredGroups
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.status.reporter import same_reasons
+from berth_server.placement.status.wanted_status import same_reasons
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import WriteRequest, note_group, ref_of
 
 TEXT_PAUSE_SECONDS: Final = 60.0
 """A write that changes only messages waits until this long after the group's previous write."""
-_WHAT: Final = "a group's status"
+_GROUP_STATUS: Final = "a group's status"
 """With a group's UID, the key of its write in the reconciler."""
 INVALID_SINCE: Final = 38
 """The first minor version of Kubernetes that has a dedicated reason for an invalid group."""
 
-Again = Callable[[str, float], None]
+ReconcileLater = Callable[[str, float], None]
 """Schedules another reconcile of the group with this UID, after the given number of seconds."""
 
 
@@ -49,6 +49,18 @@ class _Sent(Mutable):
     """The version that the write produced."""
 
 
+class _ConditionChanges(Frozen):
+    """The offered conditions that differ from the stored ones."""
+
+    urgent: list[OwnCondition]
+    """Those that are written at once, mostly because they have a new status or reason."""
+    message_only: list[OwnCondition]
+
+    @property
+    def conditions(self) -> list[OwnCondition]:
+        return [*self.urgent, *self.message_only]
+
+
 @dataclass(eq=False)
 class GroupConditions:
     """Writes the conditions that were last offered for each group.
@@ -59,40 +71,48 @@ class GroupConditions:
     _reader: Reader
     _reconciler: Reconciler
     _telemetry: Telemetry
-    _again: Again
+    _reconcile_later: ReconcileLater
     _declared: DeclaredGroups
     _sent: dict[str, _Sent] = field(default_factory=dict)
     """The last write of each group, by UID."""
 
     def offer(self, group: Group, conditions: Sequence[OwnCondition]) -> None:
         """Write these conditions if they differ from the stored ones. They replace those that were offered before."""
-        news, texts = _changes(group, conditions)
-        pause = self._sent.get(group.uid, _Sent()).at + TEXT_PAUSE_SECONDS - self._reader.clock.monotonic()
-        are_texts_due = bool(texts) and pause <= 0
-        if not news and not are_texts_due:
-            self._reconciler.forget((_WHAT, group.uid))
-            if texts:
-                self._again(group.uid, pause)
-        elif group.source:
-            # A derived group has no object, so its conditions exist only in the state.
-            self._declared.keep_conditions(group.uid, [*news, *texts], instant(self._reader.clock.wall()))
-            self._written(group, news, version=None)
-        else:
-            self._reconciler.reconcile((_WHAT, group.uid), partial(self._desired, group, news, texts), Lane.URGENT)
+        changes = _find_changes(group, conditions)
+        pause_ends = self._last_write(group.uid).at + TEXT_PAUSE_SECONDS
+        seconds_of_pause_left = pause_ends - self._reader.clock.monotonic()
+        are_messages_due = bool(changes.message_only) and seconds_of_pause_left <= 0
+        if changes.urgent or are_messages_due:
+            self._write(group, changes)
+            return
+
+        self._reconciler.forget((_GROUP_STATUS, group.uid))
+        if changes.message_only:
+            self._reconcile_later(group.uid, seconds_of_pause_left)
 
     def forget(self, uid: str) -> None:
         """Forget a deleted group."""
         self._sent.pop(uid, None)
-        self._reconciler.forget((_WHAT, uid))
+        self._reconciler.forget((_GROUP_STATUS, uid))
 
     def rewound(self) -> None:
         """Forget the versions of earlier writes, because the store was restored from a backup."""
         for sent in self._sent.values():
             sent.version = 0
 
-    def _desired(
-        self, group: Group, news: Sequence[OwnCondition], texts: Sequence[OwnCondition]
-    ) -> WriteRequest[int | None] | None:
+    def _last_write(self, uid: str) -> _Sent:
+        return self._sent.get(uid, _Sent())
+
+    def _write(self, group: Group, changes: _ConditionChanges) -> None:
+        if group.source:
+            # A group that is derived from a declaration has no object, so its conditions exist only in the state.
+            self._declared.keep_conditions(group.uid, changes.conditions, instant(self._reader.clock.wall()))
+            self._written(group, changes.urgent, version=None)
+        else:
+            needed_write = partial(self._needed_write, group, changes)
+            self._reconciler.reconcile((_GROUP_STATUS, group.uid), needed_write, Lane.URGENT)
+
+    def _needed_write(self, group: Group, changes: _ConditionChanges) -> WriteRequest[int | None] | None:
         """Return the write of these conditions, or None if the group has changed since the offer.
 
         The reconciler calls this before each try.
@@ -100,46 +120,53 @@ class GroupConditions:
         current = self._reader.state.groups.get(group.uid)
         if current is None:
             return None
-        newest_version = max(current.version, self._sent.get(group.uid, _Sent()).version)
+        newest_version = max(current.version, self._last_write(group.uid).version)
         if newest_version > group.version:
             return None  # the watch event of the newer version leads to another offer
-        changed = [*news, *texts]
-        # Before INVALID_SINCE, an invalid group gets the general reason SchedulerError.
-        for_older_kubernetes = [
-            replace(condition, reason=SCHEDULER_ERROR) if condition.reason in INVALID.values() else condition
-            for condition in changed
-        ]
-        request = note_group(group, StatusPatch({}, changed), StatusPatch({}, for_older_kubernetes), INVALID_SINCE)
-        return request.then(partial(self._written, group, news))
 
-    def _written(self, group: Group, news: Sequence[OwnCondition], version: int | None) -> None:
+        patch = StatusPatch({}, changes.conditions)
+        older_patch = StatusPatch({}, [_for_older_kubernetes(condition) for condition in changes.conditions])
+        request = note_group(group, patch, older_patch, INVALID_SINCE)
+        return request.then(partial(self._written, group, changes.urgent))
+
+    def _written(self, group: Group, new_conditions: Sequence[OwnCondition], version: int | None) -> None:
         """Remember a successful write, and record an Event for each new condition that has one."""
         if self._reader.state.groups.get(group.uid) is not None:
             self._sent[group.uid] = _Sent(self._reader.clock.monotonic(), version or 0)
-        for condition in news:
+        for condition in new_conditions:
             if condition.reason in EVENTS:
                 reason, note = EVENTS[condition.reason]
                 self._telemetry.recorder.record(ref_of(group), reason, condition.message or note)
 
 
-def _changes(group: Group, conditions: Sequence[OwnCondition]) -> tuple[list[OwnCondition], list[OwnCondition]]:
-    """Return the conditions whose status or reason changes, and those where only the message changes."""
+def _find_changes(group: Group, conditions: Sequence[OwnCondition]) -> _ConditionChanges:
     stored = read_conditions(group.conditions)
-    news: list[OwnCondition] = []
-    texts: list[OwnCondition] = []
+    changes = _ConditionChanges(urgent=[], message_only=[])
     for condition in conditions:
         before = stored.get(condition.type)
-        if before is not None and condition.final and before.status == TRUE:
+        if before is None:
+            changes.urgent.append(condition)
+        elif condition.final and before.status == TRUE:
             continue
-        if before is None or before.status != condition.status or not _same_reason(before.reason, condition.reason):
-            news.append(condition)
+        elif _is_urgent_change(before, condition):
+            changes.urgent.append(condition)
         elif not _same_text(before, condition):
-            # The record of succeeded members affects decisions, so it must not wait.
-            if condition.type == MEMBERS_SUCCEEDED:
-                news.append(condition)
-            else:
-                texts.append(condition)
-    return news, texts
+            changes.message_only.append(condition)
+    return changes
+
+
+def _is_urgent_change(before: OwnCondition, now: OwnCondition) -> bool:
+    if before.status != now.status or not _same_reason(before.reason, now.reason):
+        return True
+    # This message is the record of succeeded members. It affects decisions, so it must not wait.
+    return now.type == MEMBERS_SUCCEEDED and not _same_text(before, now)
+
+
+def _for_older_kubernetes(condition: OwnCondition) -> OwnCondition:
+    """Return the condition for Kubernetes before INVALID_SINCE, where an invalid group has a general reason."""
+    if condition.reason in INVALID.values():
+        return replace(condition, reason=SCHEDULER_ERROR)
+    return condition
 
 
 def _same_reason(before: str, now: str) -> bool:

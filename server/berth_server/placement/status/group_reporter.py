@@ -28,11 +28,11 @@ from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import ref_of
 
-_WHAT: Final = "the status of a tree"
+_TREE_STATUS: Final = "the status of a tree"
 """With a group's UID, the key of its reconcile in the reconciler."""
 GATHER_SECONDS: Final = 0.5
 """Members arrive and are bound one at a time, so changes within this period are handled together."""
-ELSEWHERE_SECONDS: Final = 5.0
+STANDBY_SECONDS: Final = 5.0
 """How often a standby replica checks whether it has become the leader."""
 
 
@@ -46,11 +46,11 @@ class GroupReporter:
         self._conditions = GroupConditions(reader, reconciler, telemetry, self._reconcile_later, ingest.declared)
         self._failures: dict[str, GroupFailure] = {}
         """The failure of each group's last attempt, by UID."""
-        self._succeeded: dict[str, set[str]] = {}
+        self._deleted_succeeded: dict[str, set[str]] = {}
         """By PodGroup UID, the names of succeeded members that were deleted before they were recorded."""
         followed = self._reader.kinds.followed.get(POD_GROUP)
         is_v1alpha2 = followed is not None and followed.api.version == "v1alpha2"
-        self._words = SCHEDULED_IN_V1ALPHA2 if is_v1alpha2 else INITIALLY_SCHEDULED
+        self._condition_names = SCHEDULED_IN_V1ALPHA2 if is_v1alpha2 else INITIALLY_SCHEDULED
         """The names that the conditions have in the version of the API that Berth watches."""
         ingest.subscribe(self._changed)
         ingest.subscribe_rewound(self._conditions.rewound)
@@ -75,21 +75,25 @@ class GroupReporter:
 
     def _changed(self, change: Update) -> None:
         """Schedule a reconcile of each tree that an update of the state affects."""
-        groups = self._reader.state.groups
         if change.group:
-            group = groups.get(change.group)
-            if group is None:
-                self._forget(change.group)
-            else:
-                self._reconcile_tree_of(group)
+            self._group_changed(change.group)
         for item in (change.before, change.after):
             if item is not None and item.group:
-                self._reconcile_tree_of(groups.named(POD_GROUP, item.namespace, item.group))
+                self._reconcile_tree_of(self._reader.state.groups.named(POD_GROUP, item.namespace, item.group))
+
         before = change.before
-        after = change.after
-        is_being_deleted = after is None or after.terminating
-        if before is not None and before.group and has_succeeded(before) and is_being_deleted:
+        if before is None or not before.group:
+            return
+        is_being_deleted = change.after is None or change.after.terminating
+        if has_succeeded(before) and is_being_deleted:
             self._remember_succeeded(before)
+
+    def _group_changed(self, uid: str) -> None:
+        group = self._reader.state.groups.get(uid)
+        if group is None:
+            self._forget(uid)
+        else:
+            self._reconcile_tree_of(group)
 
     def _remember_succeeded(self, item: Item) -> None:
         """Keep the name of a succeeded member that is being deleted, and record it in a condition at once.
@@ -100,14 +104,14 @@ class GroupReporter:
         if leaf is None or not self._reader.kind(item).eligibility.is_ours(item):
             return
         if condition_for(leaf, {item.name}):  # None if the group needs no record of this member
-            self._succeeded.setdefault(leaf.uid, set()).add(item.name)
+            self._deleted_succeeded.setdefault(leaf.uid, set()).add(item.name)
             self._reconcile_later(leaf.uid, seconds=0.0)
 
     def _forget(self, uid: str) -> None:
         self._conditions.forget(uid)
         self._failures.pop(uid, None)
-        self._succeeded.pop(uid, None)
-        self._reconciler.forget((_WHAT, uid))
+        self._deleted_succeeded.pop(uid, None)
+        self._reconciler.forget((_TREE_STATUS, uid))
 
     def _reconcile_tree_of(self, group: Group | None) -> None:
         if group is not None:
@@ -115,14 +119,14 @@ class GroupReporter:
 
     def _reconcile_later(self, uid: str, seconds: float = GATHER_SECONDS) -> None:
         """Schedule a reconcile of a group's whole tree in `seconds`, unless one is due earlier."""
-        self._reconciler.reconcile((_WHAT, uid), partial(self._offer_all, uid), Lane.URGENT, seconds)
+        self._reconciler.reconcile((_TREE_STATUS, uid), partial(self._reconcile_tree, uid), Lane.URGENT, seconds)
 
-    def _offer_all(self, uid: str) -> None:
+    def _reconcile_tree(self, uid: str) -> None:
         """Reconcile the tree of the group with this UID: compute all its conditions, and offer each group its own."""
-        group = self._reader.state.groups.get(uid)
         if not self._reader.replica.leader:
-            self._reconcile_later(uid, ELSEWHERE_SECONDS)
+            self._reconcile_later(uid, STANDBY_SECONDS)
             return
+        group = self._reader.state.groups.get(uid)
         if group is None:
             return
         top = top_of(self._reader.state, group)
@@ -130,12 +134,12 @@ class GroupReporter:
             # The delayed messages of a hundred children become due together, and then share one pass over the tree.
             self._reconcile_later(top.uid, 0.0)
         elif self._is_ours(top):
-            for subject, conditions in list(self._wanted(top)):
+            for subject, conditions in list(self._wanted_conditions(top)):
                 self._conditions.offer(subject, [*conditions, *self._succeeded_condition(subject)])
 
     # --- desired conditions ---------------------------------------------------------------------------------------
 
-    def _wanted(self, top: Group) -> Iterable[tuple[Group, list[OwnCondition]]]:
+    def _wanted_conditions(self, top: Group) -> Iterable[tuple[Group, list[OwnCondition]]]:
         """Return each group of a tree with the conditions that it should have.
 
         Return nothing while a parent is missing.
@@ -145,34 +149,36 @@ class GroupReporter:
         if isinstance(root, IncompleteTree):
             return ()
         if isinstance(root, InvalidTree):
-            return invalid(all_below(state, top), root.message, self._words)
-        if fault := fault_of(state, root) or self._mixed_schedulers(root):
-            return invalid(all_below(state, root), fault, self._words)
-        return wanted(state, root, self._failures, self._words)
+            return invalid(all_below(state, top), root.message, self._condition_names)
+        fault = fault_of(state, root) or self._fault_of_mixed_schedulers(root)
+        if fault:
+            return invalid(all_below(state, root), fault, self._condition_names)
+        return wanted(state, root, self._failures, self._condition_names)
 
     def _succeeded_condition(self, group: Group) -> list[OwnCondition]:
         """Return the condition that records a PodGroup's succeeded members, if it needs an update."""
         members = self._members(group) if group.kind == POD_GROUP else ()
-        names = {item.name for item in members if has_succeeded(item)} | self._succeeded.get(group.uid, set())
+        existing_names = {item.name for item in members if has_succeeded(item)}
+        names = existing_names | self._deleted_succeeded.get(group.uid, set())
         condition = condition_for(group, names) if names else None
         if condition is None:
-            self._succeeded.pop(group.uid, None)
-        return [] if condition is None else [condition]
+            self._deleted_succeeded.pop(group.uid, None)  # the group's status lacks none of these names
+            return []
+        return [condition]
 
     def _is_ours(self, group: Group) -> bool:
         """Whether the tree has a member that Berth schedules, or a deleted one that has yet to be recorded."""
-        if any(subgroup.uid in self._succeeded for subgroup in all_below(self._reader.state, group)):
+        if any(subgroup.uid in self._deleted_succeeded for subgroup in all_below(self._reader.state, group)):
             return True
         return any(self._reader.kind(item).eligibility.is_ours(item) for item in self._members(group))
 
-    def _mixed_schedulers(self, root: Group) -> str:
+    def _fault_of_mixed_schedulers(self, root: Group) -> str:
         """Return a message if pending members name different schedulers, because then no scheduler places the tree."""
-        is_ours_values = {
-            self._reader.kind(item).eligibility.is_ours(item)
-            for item in self._members(root)
-            if item.stage is Stage.PENDING
-        }
-        return f"{root.title}: its members must all name the same scheduler" if len(is_ours_values) > 1 else ""
+        pending = [item for item in self._members(root) if item.stage is Stage.PENDING]
+        ours = [item for item in pending if self._reader.kind(item).eligibility.is_ours(item)]
+        if 0 < len(ours) < len(pending):
+            return f"{root.title}: its members must all name the same scheduler"
+        return ""
 
     def _members(self, group: Group) -> Iterator[Item]:
         state = self._reader.state

@@ -9,9 +9,9 @@ would bypass Volcano's queues. So the rules are:
   only after UNCLAIMED_SECONDS, and only if no object shows a trace of Volcano's work.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import chain
 from typing import Final
 
 from berth.manifests.gangs import VOLCANO
@@ -39,54 +39,70 @@ class VolcanoPhases:
     _reader: Reader
     _ingest: Ingest
     _reconciler: Reconciler
-    _since: dict[str, float] = field(default_factory=dict)
+    _pending_since: dict[str, float] = field(default_factory=dict)
     """When each pending PodGroup was first seen, by UID."""
     _decided: set[str] = field(default_factory=set)
     """The UIDs of pending PodGroups to leave alone. Each is written once, so that Berth never fights with Volcano."""
     _due: dict[str, Related] = field(default_factory=dict)
     """The PodGroups to admit, as of the last check."""
-    _scheduler: str = ""
+    _scheduler_pod_uid: str = ""
     """The UID of the last Pod of Volcano's scheduler. It saves a pass over all Pods."""
 
     def check(self) -> None:
         """Start the writes that are due."""
         followed = self._reader.kinds.followed.get(VolcanoGroup.kind)
-        now = self._reader.clock.monotonic()
         if followed is None or not followed.writes:
             return  # Berth does not watch Volcano's PodGroups, or does not write to them
         if not self._reader.replica.leader:
             return
-        related = self._reader.state.related
-        names = self._ingest.views[followed.kind].held  # the (namespace, name) of each PodGroup that exists
-        groups = [group for name in names if (group := stored_group(related, VOLCANO, *name))]
+
+        now = self._reader.clock.monotonic()
+        groups = self._stored_groups(self._ingest.views[followed.kind].held)
         pending = [group for group in groups if group.value.phase in ("", "Pending")]
-        self._since = {group.uid: self._since.get(group.uid, now) for group in pending}
-        self._decided &= {group.uid for group in groups}
+        self._pending_since = {group.uid: self._pending_since.get(group.uid, now) for group in pending}
+        self._decided &= {group.uid for group in groups}  # forget the deleted PodGroups
+
         undecided = [group for group in pending if group.uid not in self._decided]
-        if undecided and self._has_scheduler():
-            self._since = {}  # if that scheduler's Pod is deleted, UNCLAIMED_SECONDS start again
-            undecided = []
-        self._due = {group.uid: group for group in self._due_among(undecided, groups, now)}
+        if undecided and self._has_volcano_scheduler():
+            self._pending_since = {}  # if that scheduler's Pod is deleted, UNCLAIMED_SECONDS start again
+            self._due = {}
+            return
+
+        self._due = {group.uid: group for group in self._groups_to_admit(undecided, groups, now)}
         for uid in self._due:
             self._reconciler.reconcile(("the phase of a PodGroup", uid), partial(self._desired, uid), Lane.URGENT)
 
-    def _due_among(self, undecided: list[Related], groups: list[Related], now: float) -> list[Related]:
-        """Return the PodGroups to admit: Berth's own, and those that have had no Pods for UNCLAIMED_SECONDS."""
-        due = [group for group in undecided if self._is_ours(group)]
-        if len(due) < len(undecided) and not self._has_traces(groups):
-            old = [group for group in undecided if now >= self._since[group.uid] + UNCLAIMED_SECONDS]
-            due += self._without_pods([group for group in old if not self._is_ours(group)])
-        return due
+    def _stored_groups(self, names: Iterable[tuple[str, str]]) -> list[Related]:
+        """Return Volcano's PodGroups, given the namespace and the name of each."""
+        groups = []
+        for namespace, name in names:
+            group = stored_group(self._reader.state.related, VOLCANO, namespace, name)
+            if group is not None:
+                groups.append(group)
+        return groups
 
-    def _has_scheduler(self) -> bool:
+    def _groups_to_admit(self, undecided: list[Related], all_groups: list[Related], now: float) -> list[Related]:
+        """Return Berth's own PodGroups, and those that have had no Pods for UNCLAIMED_SECONDS."""
+        ours = [group for group in undecided if self._is_ours(group)]
+        others = [group for group in undecided if not self._is_ours(group)]
+        if not others or self._has_traces_of_volcano(all_groups):
+            return ours
+        unclaimed = [group for group in others if now >= self._pending_since[group.uid] + UNCLAIMED_SECONDS]
+        return ours + self._without_pods(unclaimed)
+
+    def _has_volcano_scheduler(self) -> bool:
         """Whether a Pod runs Volcano's scheduler."""
         items = self._reader.state.items
-        last = [items[self._scheduler]] if self._scheduler in items else []
-        pods = (item for item in chain(last, items.values()) if runs_program(item, VOLCANO_SCHEDULER))
-        self._scheduler = next((pod.uid for pod in pods), "")
-        return bool(self._scheduler)
+        last_known = items.get(self._scheduler_pod_uid)
+        if last_known is not None and runs_program(last_known, VOLCANO_SCHEDULER):
+            return True
+        for item in items.values():
+            if runs_program(item, VOLCANO_SCHEDULER):
+                self._scheduler_pod_uid = item.uid
+                return True
+        return False
 
-    def _has_traces(self, groups: list[Related]) -> bool:
+    def _has_traces_of_volcano(self, groups: list[Related]) -> bool:
         """Whether a PodGroup has a status that only Volcano writes, or a Pod runs that Volcano has placed."""
         if any(group.value.has_conditions or group.value.phase == "Running" for group in groups):
             return True
@@ -101,9 +117,13 @@ class VolcanoPhases:
 
     def _without_pods(self, groups: list[Related]) -> list[Related]:
         """Return the groups that no Pod names. The others belong to another scheduler, and are marked as decided."""
-        items = self._reader.state.items.values() if groups else ()
-        named = {(item.namespace, item.declaration.name) for item in items if item.declaration is not None}
-        self._decided.update(group.uid for group in groups if (group.namespace, group.name) in named)
+        if not groups:
+            return []
+        items = self._reader.state.items.values()
+        named_by_pods = {(item.namespace, item.declaration.name) for item in items if item.declaration is not None}
+        for group in groups:
+            if (group.namespace, group.name) in named_by_pods:
+                self._decided.add(group.uid)
         return [group for group in groups if group.uid not in self._decided]
 
     def _desired(self, uid: str) -> WriteRequest[Identity] | None:

@@ -44,6 +44,11 @@ class Lane(IntEnum):
     STATUS = auto()
     """A new text of an item's message, and any status write that keeps failing."""
 
+    @property
+    def is_for_status(self) -> bool:
+        """Whether this is one of the three lanes for status, which share the rate. The others bind and evict."""
+        return self >= Lane.URGENT
+
 
 AT_ONCE: Final = 32
 """How many writes one gang or preemption sends at a time. That leaves half of the lane's slots to others."""
@@ -62,11 +67,10 @@ class Dispatcher:
         self._writer = writer
         self._state = ingest.state
         self._log = log
-        # The lanes before URGENT are those of binds and evictions.
-        self._slots = {lane: WriteSlots(2 * AT_ONCE if lane < Lane.URGENT else STATUS_SLOTS, clock) for lane in Lane}
+        self._slots = {lane: WriteSlots(STATUS_SLOTS if lane.is_for_status else 2 * AT_ONCE, clock) for lane in Lane}
         self.tasks = Tasks(self._log_bug)
         """The tasks that a shutdown waits for. None of them may sleep: work that must be retried later sets a timer."""
-        ingest.subscribe(self._seen)
+        ingest.subscribe(self._note_watched_version)
         ingest.subscribe_rewound(writer.rewound)  # called after etcd was restored from a backup
 
     async def send(self, request: WriteRequest[T], lane: Lane, stalled: Callable[[], None] = lambda: None) -> T:
@@ -90,10 +94,11 @@ class Dispatcher:
         async with self._slots[lane].take(_tenant(request)):
             # The wait for a slot may have been long.
             request = desired()
-            if request is not None:
-                starting(request.ref)
-                await self._call(request)
-        return request is not None
+            if request is None:
+                return False
+            starting(request.ref)
+            await self._call(request)
+        return True
 
     async def read(self, ref: ObjectRef) -> Resource:
         """Read an object, to find out whether a write was applied. Raises a KubeError."""
@@ -114,7 +119,7 @@ class Dispatcher:
             request.succeeded(result)
         return result
 
-    def _seen(self, change: Update) -> None:
+    def _note_watched_version(self, change: Update) -> None:
         """Tell the writer which version the watch has shown, so that it can forget its writes up to there."""
         if change.after is not None:
             self._writer.seen(change.after.uid, change.after.version)
@@ -145,10 +150,15 @@ async def for_each(values: Iterable[T], write: Callable[[T], Awaitable[bool]]) -
     remaining = iter(all_values)
 
     async def worker() -> bool:
-        # The workers share one iterator. The list makes a worker go on after a call that has returned False.
-        return False not in [await write(value) for value in remaining]
+        """Take values from the iterator that all workers share, and go on after a call that has returned False."""
+        have_all_succeeded = True
+        for value in remaining:
+            if not await write(value):
+                have_all_succeeded = False
+        return have_all_succeeded
 
     if len(all_values) <= 1:
         return await worker()
-    workers = (worker() for _ in range(min(len(all_values), AT_ONCE)))
-    return all(await asyncio.gather(*workers))
+    worker_count = min(len(all_values), AT_ONCE)
+    results = await asyncio.gather(*(worker() for _ in range(worker_count)))
+    return all(results)

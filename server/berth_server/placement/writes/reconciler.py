@@ -25,18 +25,16 @@ from berth_server.objects.steps import STEP_SECONDS, ShortSteps
 from berth_server.observability.logging import Log
 from berth_server.placement.context.timers import Timed
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
+from berth_server.placement.writes.rate import StatusRate
 from berth_server.placement.writes.requests import WriteRequest
 from berth_server.queue.backoff import BASE, backoff
 
-MESSAGES_A_SECOND: Final = 50
-"""The rate of the three lanes for status together.
-
-It is kube-scheduler's default for all its writes. An API server handles a few hundred, and binds need them most.
-"""
 RETRY_LIMIT: Final = 60.0
 """The longest backoff, in seconds."""
 _URGENT_RETRIES: Final = 2
 """Later retries use the last lane, so that a namespace whose writes all fail cannot use up the rate."""
+_NOT_SCHEDULED: Final = inf
+"""The due time of a key for which no further try has been asked."""
 
 Key = tuple[str, str]
 """(what is written, the object's UID). The first part appears in the log, for example "a status message"."""
@@ -48,14 +46,26 @@ class _Work(Mutable):
 
     desired: Desired
     lane: Lane
-    due: float = inf
-    """When to try next. Infinity if no further try has been asked for."""
+    due: float = _NOT_SCHEDULED
+    """When to try next."""
     failures: int = 0
     backoff_until: float = -inf
     sending: asyncio.Task[bool] | None = None
     """The task of the current try, if one has started."""
     awaits_slot: bool = False
     """Whether `sending` has sent nothing yet, because other status writes have all slots of its lane."""
+
+    @property
+    def is_scheduled(self) -> bool:
+        """Whether a further try has been asked for."""
+        return self.due != _NOT_SCHEDULED
+
+    @property
+    def lane_of_next_try(self) -> Lane:
+        """The key's own lane, or the last lane for a status write that keeps failing."""
+        if self.failures > _URGENT_RETRIES and self.lane.is_for_status:
+            return Lane.STATUS
+        return self.lane
 
     def needed(self) -> WriteRequest[Any] | None:
         """Ask the latest `desired`, which may have been replaced during a wait."""
@@ -77,10 +87,7 @@ class Reconciler(Timed):
         self._lines: dict[Lane, LazyHeap[Key, tuple[float, int]]] = {lane: LazyHeap() for lane in Lane}
         """For each lane: its waiting keys, ordered by (due time, serial number)."""
         self._serials = count()
-        self._second_ends = -inf
-        """When the current second of the rate limit ends."""
-        self._messages = 0
-        """How many status writes have started in the second that lasts until `_second_ends`."""
+        self._status_rate = StatusRate()
         self._rests_until = -inf
         """No write starts before this time. A long `pass_time` sets it, so that other tasks get to run."""
 
@@ -89,88 +96,112 @@ class Reconciler(Timed):
         work = self._work.setdefault(key, _Work(desired, lane))
         work.desired = desired
         due = self._clock.monotonic() + max(delay, 0.0)
-        if due < work.due or lane < work.lane:
-            # Without a scheduled try, the old lane no longer counts. A lower lane is more urgent.
-            work.lane = lane if work.due == inf else min(lane, work.lane)
-            work.due = min(due, work.due)
-            self._line_up(key, work)
+        is_earlier = due < work.due
+        is_more_urgent = lane < work.lane
+        if not is_earlier and not is_more_urgent:
+            return
+
+        if is_more_urgent or not work.is_scheduled:  # without a scheduled try, the old lane no longer counts
+            work.lane = lane
+        work.due = min(due, work.due)
+        self._line_up(key, work)
 
     async def confirm(self, key: Key, desired: Desired) -> bool:
         """Try a key's write at once, in the lane of evictions, and wait for the answer. Return False if it fails.
 
         For example, a preemptor's nomination must be written before its victims are evicted.
         """
-        # Do not wait for a try that is stuck behind other status writes. Replace it.
-        if key in self._work and self._work[key].awaits_slot:
-            self._work.pop(key).desired = _nothing  # its task will find nothing to do
-        # A key has at most one write in flight, so wait for the current one.
-        while (work := self._work.setdefault(key, _Work(desired, Lane.EVICT))).sending is not None:
-            await asyncio.wait([work.sending])
+        self._abandon_if_awaiting_slot(key)
+        work = await self._wait_until_not_sending(key, desired)
+
         work.desired = desired
-        work.due = inf
+        work.due = _NOT_SCHEDULED
         self._leave_line(key)
         work.sending = self._start(key, work, Lane.EVICT)
         return await work.sending
 
+    def _abandon_if_awaiting_slot(self, key: Key) -> None:
+        """Give up a try that is stuck behind other status writes. Its task will find nothing to do."""
+        work = self._work.get(key)
+        if work is not None and work.awaits_slot:
+            work.desired = _nothing
+            del self._work[key]
+
+    async def _wait_until_not_sending(self, key: Key, desired: Desired) -> _Work:
+        """Wait until the key has no write in flight, and return its record. A key without a record gets a new one."""
+        while True:
+            work = self._work.setdefault(key, _Work(desired, Lane.EVICT))
+            if work.sending is None:
+                return work
+            await asyncio.wait([work.sending])
+
     def is_scheduled(self, key: Key) -> bool:
         """Whether the key will be reconciled again."""
-        return key in self._work and self._work[key].due < inf
+        return key in self._work and self._work[key].is_scheduled
 
     def forget(self, key: Key) -> None:
         """Stop reconciling a key. A write in flight goes on."""
-        if work := self._work.get(key):
+        work = self._work.get(key)
+        if work is not None:
             work.desired = _nothing
-            work.due = inf
+            work.due = _NOT_SCHEDULED
             self._line_up(key, work)
 
     def stop(self) -> None:
         """Start no further write except for `confirm`, because the process ends. The next leader sends the rest."""
         self._rests_until = inf
-        for key in [key for key, work in self._work.items() if _is_for_status(work.lane)]:
+        status_keys = [key for key, work in self._work.items() if work.lane.is_for_status]
+        for key in status_keys:
             self.forget(key)
 
     @override
     def next_due(self) -> float:
-        return min(map(self._due, self._lines)) if self._work else inf
+        if not self._work:
+            return inf
+        return min(self._next_start_in(lane) for lane in self._lines)
 
     @override
     def pass_time(self, now: float) -> None:
         step = ShortSteps(self._clock)
-        while self._work and (lane := self._first_ready()):
-            key = self._lines[lane].pop()
-            assert key is not None
-            work = self._work[key]
-            work.due = inf
-            if work.desired() is None:
-                self._line_up(key, work)  # nothing is needed or due, so this forgets the key
-            else:
-                self._count_message(lane)
-                work.sending = self._start(key, work, lane)
+        while self._work:
+            lane = self._most_urgent_ready_lane()
+            if lane is None:
+                return
+            self._try_first_key(lane)
             if step.is_used_up():
                 self._rests_until = self._clock.monotonic() + STEP_SECONDS
 
-    def _first_ready(self) -> Lane | None:
+    def _most_urgent_ready_lane(self) -> Lane | None:
         """Return the most urgent lane that may start a write now, or None."""
         now = self._clock.monotonic()
-        return next((lane for lane in self._lines if self._due(lane) <= now), None)
+        for lane in self._lines:
+            if self._next_start_in(lane) <= now:
+                return lane
+        return None
 
-    def _due(self, lane: Lane) -> float:
+    def _next_start_in(self, lane: Lane) -> float:
         """Return when the first key of a lane may be written, given the rate limit. Infinity if no key waits."""
         head = self._lines[lane].head()
         if head is None:
             return inf
         (due, _serial), _key = head
-        is_limited = self._messages >= MESSAGES_A_SECOND and _is_for_status(lane)
-        return max(due, self._rests_until, self._second_ends if is_limited else -inf)
+        start = max(due, self._rests_until)
+        if lane.is_for_status:
+            return max(start, self._status_rate.allowed_from())
+        return start
 
-    def _count_message(self, lane: Lane) -> None:
-        if not _is_for_status(lane):
+    def _try_first_key(self, lane: Lane) -> None:
+        """Take the first key out of a line, and start its write if that is still needed."""
+        key = self._lines[lane].pop()
+        assert key is not None
+        work = self._work[key]
+        work.due = _NOT_SCHEDULED
+        if work.desired() is None:
+            self._line_up(key, work)  # this forgets the key, unless `desired` has scheduled it again
             return
-        now = self._clock.monotonic()
-        if now >= self._second_ends:
-            self._second_ends = now + 1
-            self._messages = 0
-        self._messages += 1
+        if lane.is_for_status:
+            self._status_rate.count_write(self._clock.monotonic())
+        work.sending = self._start(key, work, lane)
 
     def _line_up(self, key: Key, work: _Work) -> None:
         """Put a key into its line, unless its write is in flight. Forget the key if no further try is due."""
@@ -179,19 +210,21 @@ class Reconciler(Timed):
         self._leave_line(key)
         if work.sending is not None:
             return
-        if work.due == inf:
+        if not work.is_scheduled:
             del self._work[key]
             return
-        lane = Lane.STATUS if work.failures > _URGENT_RETRIES and _is_for_status(work.lane) else work.lane
-        self._lines[lane].push(key, (max(work.due, work.backoff_until), next(self._serials)))
-        self._schedule_wakeup(self._due(lane))
+
+        lane = work.lane_of_next_try
+        earliest_try = max(work.due, work.backoff_until)
+        self._lines[lane].push(key, (earliest_try, next(self._serials)))
+        self._schedule_wakeup(self._next_start_in(lane))
 
     def _leave_line(self, key: Key) -> None:
         for line in self._lines.values():
             line.discard(key)
 
     def _start(self, key: Key, work: _Work, lane: Lane) -> asyncio.Task[bool]:
-        work.awaits_slot = _is_for_status(lane)
+        work.awaits_slot = lane.is_for_status
         # With an empty Context, the task inherits nothing, such as a trace span, from the call that happens to start
         # it.
         task = asyncio.create_task(self._send(key, work, lane), name=" of ".join(key), context=Context())
@@ -204,7 +237,7 @@ class Reconciler(Timed):
         def starting(ref: ObjectRef) -> None:
             nonlocal title
             work.awaits_slot = False
-            title = f"{ref.kind} {ref.namespace}/{ref.name}" if ref.namespace else f"{ref.kind} {ref.name}"
+            title = _title_of(ref)
 
         try:
             await self._dispatcher.send_if_needed(work.needed, lane, starting)
@@ -236,9 +269,10 @@ class Reconciler(Timed):
             work.due = min(work.due, work.backoff_until)
 
 
-def _is_for_status(lane: Lane) -> bool:
-    """Whether this is one of the three lanes for status, which share the rate. The others bind and evict."""
-    return lane >= Lane.URGENT
+def _title_of(ref: ObjectRef) -> str:
+    if ref.namespace:
+        return f"{ref.kind} {ref.namespace}/{ref.name}"
+    return f"{ref.kind} {ref.name}"
 
 
 def _nothing() -> None:

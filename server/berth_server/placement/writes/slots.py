@@ -13,6 +13,7 @@ For example, `size` is 64 and a webhook hangs for namespace A. Then 128 writes o
 import asyncio
 from collections.abc import AsyncIterator, Callable, Hashable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Final
 
 from berth_server.api.ports import STALL_SECONDS
@@ -27,6 +28,11 @@ class _Tenant(Mutable):
     slots: asyncio.Semaphore
     writes: int = 0
     """The number of writes that are in flight or waiting."""
+
+
+class _WriteInFlight(Mutable):
+    on_stall: Callable[[], None]
+    has_shared_slot: bool = True
 
 
 class WriteSlots:
@@ -47,33 +53,44 @@ class WriteSlots:
     @asynccontextmanager
     async def take(self, tenant: Hashable, stalled: Callable[[], None] = lambda: None) -> AsyncIterator[None]:
         """Hold a slot during one write. `stalled` is called if the write takes longer than STALL_SECONDS."""
-        if tenant not in self._tenants:
-            self._tenants[tenant] = _Tenant(asyncio.Semaphore(self._max_per_tenant))
-        of_tenant = self._tenants[tenant]
-        has_shared_slot = True
-
-        def stall() -> None:
-            nonlocal has_shared_slot
-            if self._stalled < STALLED_TENANTS * self._max_per_tenant:
-                self._stalled += 1
-                has_shared_slot = False
-                self._shared.release()
-            stalled()
-
-        of_tenant.writes += 1
+        of_tenant = self._join_tenant(tenant)
         try:
             async with of_tenant.slots:
                 await self._shared.acquire()
-                timer = self._clock.call_at(self._clock.monotonic() + STALL_SECONDS, stall)
+                write = _WriteInFlight(stalled)
+                timer = self._clock.call_at(self._clock.monotonic() + STALL_SECONDS, partial(self._stall, write))
                 try:
                     yield
                 finally:
                     timer.cancel()
-                    if has_shared_slot:
-                        self._shared.release()
-                    else:
-                        self._stalled -= 1
+                    self._finish(write)
         finally:
-            of_tenant.writes -= 1
-            if not of_tenant.writes:
-                del self._tenants[tenant]
+            self._leave_tenant(tenant)
+
+    def _stall(self, write: _WriteInFlight) -> None:
+        """Give the shared slot of a slow write to the next one, unless too many writes have done so already."""
+        if self._stalled < STALLED_TENANTS * self._max_per_tenant:
+            self._stalled += 1
+            write.has_shared_slot = False
+            self._shared.release()
+        write.on_stall()
+
+    def _finish(self, write: _WriteInFlight) -> None:
+        if write.has_shared_slot:
+            self._shared.release()
+        else:
+            self._stalled -= 1
+
+    def _join_tenant(self, tenant: Hashable) -> _Tenant:
+        """Count one more write of the tenant. A tenant has a record only while it has writes."""
+        if tenant not in self._tenants:
+            self._tenants[tenant] = _Tenant(asyncio.Semaphore(self._max_per_tenant))
+        of_tenant = self._tenants[tenant]
+        of_tenant.writes += 1
+        return of_tenant
+
+    def _leave_tenant(self, tenant: Hashable) -> None:
+        of_tenant = self._tenants[tenant]
+        of_tenant.writes -= 1
+        if not of_tenant.writes:
+            del self._tenants[tenant]

@@ -1,0 +1,119 @@
+"""Compares the status that a pending item should show with the one that it has, and decides how soon to write it.
+
+Autoscalers and other components act on the condition's reason and generation, and on the nomination. So an item's first
+message, and a change of those three, are *urgent*. Any other message is written only if more than its numbers has
+changed. For example, "0/3 nodes: 3 InsufficientCPU" is not replaced by "0/4 nodes: 4 InsufficientCPU".
+"""
+
+from typing import Final
+
+from berth_server.groups.model.assembly import IncompleteReason
+from berth_server.kinds.pod.devices.reasons import WORDS, DeviceReason
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.writes import shows_reason
+from berth_server.objects.conditions import NO_CALLER, without_counts
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.item import Item
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.groups.trees import Trees
+from berth_server.placement.status.victim_note import note_in, without_note
+
+_, _CLAIM_NOT_FOUND, _ = WORDS[DeviceReason.NOT_FOUND]
+"""The words with which a message says that a ResourceClaim was not found."""
+_REASONS_OF_INCOMPLETE_TREE: Final = frozenset(
+    reason.value
+    for reason in (IncompleteReason.GROUP_NOT_FOUND, IncompleteReason.WAITING_FOR_MEMBERS, IncompleteReason.GATED)
+)
+
+
+class WantedStatus(Frozen):
+    """Why an item waits."""
+
+    message: str
+    reason: str = ""
+    """Empty if the filters rejected the item, so that more capacity may help."""
+    decision_id: str = ""
+    tree_awaits_termination: bool = False
+    """For a group member: whether items are terminating on a candidate to which a member of its tree is nominated."""
+    owes_nomination: bool = False
+    """Whether the nomination has changed, and must be written. The view cannot show whether the status has it."""
+
+    @property
+    def waits_for_group(self) -> bool:
+        """Whether the item waits only because its tree is incomplete."""
+        return self.reason in _REASONS_OF_INCOMPLETE_TREE
+
+    @property
+    def rules_out_nomination(self) -> bool:
+        """Whether the item waits for something other than capacity or its group, so that a nomination is useless."""
+        return bool(self.reason) and not self.waits_for_group
+
+
+class StatusComparer:
+    """Says what text a wanted status has, and whether it is worth a write."""
+
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+        self._trees = Trees(reader)
+
+    def needs_write(self, item: Item, wanted: WantedStatus) -> bool:
+        """Whether the wanted status differs enough from the item's status to be written."""
+        has_new_words = not same_reasons(item.message, self.full_message(item, wanted))
+        return has_new_words or self.is_urgent(item, wanted)
+
+    def is_urgent(self, item: Item, wanted: WantedStatus) -> bool:
+        """Whether the change matters to other components, so that it must not wait as a mere change of text does."""
+        is_first_message = bool(wanted.message) and not item.message
+        if is_first_message or not shows_reason(item, wanted.reason):
+            return True
+
+        ends_nomination = bool(item.nominated) and wanted.rules_out_nomination
+        if wanted.owes_nomination or ends_nomination:
+            return True
+
+        # A claim from a template follows its Pod within moments. "Not found" must not then stay for a minute.
+        if _CLAIM_NOT_FOUND in item.message and _CLAIM_NOT_FOUND not in wanted.message:
+            return True
+
+        # The ending NO_CALLER tells a new leader that no caller waits in line for the item.
+        shows_no_caller = item.message.endswith(NO_CALLER)
+        will_show_no_caller = self.full_message(item, wanted).endswith(NO_CALLER)
+        return shows_no_caller != will_show_no_caller
+
+    def full_message(self, item: Item, wanted: WantedStatus) -> str:
+        """Return the message for the item's status.
+
+        The rejection of an item that is left to a caller gets an ending, which a new leader reads. That is NO_CALLER if
+        no caller waits in line, and otherwise the note about its victims, if there is one: see `victim_note`.
+        """
+        if not _will_show_rejection(item, wanted):
+            return wanted.message
+        if self.lacks_caller(item):
+            return without_note(wanted.message) + NO_CALLER
+        if item.uid not in self._reader.waiters:
+            return wanted.message
+
+        victim_note = note_in(wanted.message) or note_in(item.message)
+        if victim_note is None:
+            return wanted.message
+        return without_note(wanted.message) + str(victim_note)
+
+    def lacks_caller(self, item: Item) -> bool:
+        """Whether a label leaves the item to a caller, and no caller has a turn in line for it."""
+        if not self._trees.is_labelled(item):
+            return False
+        root = self._trees.root_of_member(item) if item.group else None
+        key_uid = item.uid if root is None else root.uid
+        return key_uid not in self._reader.waiters
+
+
+def _will_show_rejection(item: Item, wanted: WantedStatus) -> bool:
+    """A Pod's status shows a rejection only with an empty reason. For a Run, any message counts as one."""
+    if not wanted.message:
+        return False
+    return item.kind != POD or not wanted.reason
+
+
+def same_reasons(written: str, message: str) -> bool:
+    """Whether two messages are equal apart from their numbers."""
+    return without_counts(written) == without_counts(message)
