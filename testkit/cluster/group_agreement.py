@@ -12,8 +12,8 @@ from typing import Final
 import pytest
 
 from berth_server.framework.cycle import Ranked
-from berth_server.groups.algorithm import evaluation
-from berth_server.groups.model import assembly
+from berth_server.groups.algorithm import best_place, greedy
+from berth_server.groups.model import faults
 from berth_server.groups.status.conditions import INITIALLY_SCHEDULED
 from berth_server.kinds.pod.eligibility import Ownership
 from testkit.cluster.api import JSON
@@ -98,7 +98,7 @@ class Comparison:
         if not any(said.endswith("GroupError") for said in self.ours.conditions.values()):
             return False
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(assembly, "_mismatch", lambda *_: "")
+            patch.setattr(faults, "_mismatch", lambda *_: "")
             return await served(self._objects) == await served(self._objects, driven=False)
 
     async def _with_ties(self, script: list[int]) -> Result:
@@ -117,7 +117,7 @@ class Comparison:
             return int(ranked.rows[best(ranked.total.tolist())]) if len(ranked.rows) else -1
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(evaluation, "shapes_of", no_shapes)
-            patch.setattr(evaluation, "best_of", best)
+            patch.setattr(greedy, "shapes_of", no_shapes)
+            patch.setattr(best_place, "best_of", best)
             patch.setattr(Ranked, "best", best_row)
             return await served(self._objects)

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from berth_server.groups.algorithm import evaluation, search
+from berth_server.groups.algorithm import greedy, search
 from berth_server.groups.algorithm.bounds import possible
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.outcome import OutcomeCode, SearchEnd
@@ -77,9 +77,9 @@ def gang(rule, size=3):
 @pytest.mark.parametrize("rule", RULES)
 @pytest.mark.parametrize(("sizes", "placed"), [((2, 2, 3, 3, 2), 3), ((2,) * 5, 0)], ids=["fits", "hopeless"])
 async def test_the_driver_places_members_in_one_rack_only(rule, sizes, placed, monkeypatch):
-    filled, fill = set(), evaluation.fill_sharing
-    monkeypatch.setattr(evaluation, "shapes_of", no_shapes)
-    monkeypatch.setattr(evaluation, "fill_sharing", lambda *given: filled.add(given[2]) or fill(*given))
+    filled, fill = set(), greedy.fill_sharing
+    monkeypatch.setattr(greedy, "shapes_of", no_shapes)
+    monkeypatch.setattr(greedy, "fill_sharing", lambda *given: filled.add(given[2]) or fill(*given))
     harness = await stage(*racks(*sizes), *gang(rule))
     await harness.drive()
     assert (len(Pods().placed(harness)), len(filled)) == (placed, 1)

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from berth_server.groups.algorithm import batch_placer, evaluation
+from berth_server.groups.algorithm import batch_placer, greedy
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.algorithm.recheck import still_fit
 from berth_server.groups.algorithm.shapes import Shapes
@@ -81,7 +81,7 @@ async def test_counting_equals_one_by_one(chunk, monkeypatch):
         with monkeypatch.context() as patch:
             patch.setattr(batch_placer, "MIN_MERGED", rng.choice((2, 8)))
             got = await evaluate(pods_context(state), tree, explain, search=False)
-            patch.setattr(evaluation, "shapes_of", no_shapes)
+            patch.setattr(greedy, "shapes_of", no_shapes)
             want = await evaluate(pods_context(state), tree, explain, search=False)
         assert first_refusals(got) == first_refusals(want), f"world {number}"
         members = next(iter(leaves(tree))).pending

@@ -8,8 +8,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from berth_server.api.group_results import GroupState, GroupSummary
-from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, fault_of, missing, root_of
+from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, root_of
+from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import headcount
+from berth_server.groups.model.readiness import missing
 from berth_server.groups.status.conditions import INITIALLY_SCHEDULED, MIN_COUNT_SATISFIED, SCHEDULED_IN_V1ALPHA2
 from berth_server.objects.clock import SECOND
 from berth_server.objects.conditions import FALSE, TRUE, OwnCondition, read_conditions, transition_time

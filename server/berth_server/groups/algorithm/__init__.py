@@ -2,16 +2,19 @@
 
 The plain algorithm, which defines the result:
 
-- `evaluation`: walks the tree, and tries each group in each topology domain.
+- `evaluation`: runs the greedy pass, then the search and steering if they are needed.
+- `greedy`: walks the tree, and tries each group in each topology domain.
 - `context`: gives the other files the candidates of each domain, the trial, and pauses.
+- `members`: small steps that the other files share, such as listing a member's feasible candidates.
 - `filling`: places the members of one PodGroup in one domain, one at a time.
 - `feasibility`: whether a group can still reach its minimum. `shortfall` builds the outcome if it cannot.
-- `scores`: chooses among the domains in which a group fits.
+- `best_place`: chooses among the domains in which a group fits, by the `scores` of these domains.
 
 Further tries after that greedy pass has failed:
 
 - `sharing`: other devices or volumes for a claim that members share.
 - `search`: other orders and candidates, for the minimum only. `surplus` then adds the other members.
+- `layouts`, `backtracking`: the search's choice of domains, and its choice of candidates within them.
 
 Shortcuts for large gangs, which give the same result:
 

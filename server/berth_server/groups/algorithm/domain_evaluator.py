@@ -1,13 +1,11 @@
-"""Evaluates a PodGroup in all its topology domains at once. The result equals that of the `filling` module.
+"""Evaluates a PodGroup (a *leaf*) in all its topology domains (*places*) at once, with arrays.
 
-A leaf is a PodGroup, and a row is one candidate. A *place* is a topology domain in which the leaf may go, such as one
-rack, and its type is `Region`. A shape is a set of members that no plugin can distinguish.
+Placing 1,000 members one by one in each of 100 racks would be too slow. So an evaluator first only counts the members
+that fit in each place (`outcomes`). The caller chooses a place, and gets the list of placements for that place alone
+(`completed`). The result equals that of placing the members one by one.
 
-This module has the interface `DomainEvaluator`, and its implementation for groups with several shapes, such as a
-launcher and its workers. `counting` has the implementation for a single shape.
-
-`evaluation` first calls `outcomes`, which counts the members that fit in each place. It then chooses a place, and
-calls `completed` to get the full list of placements for that place alone.
+A *shape* is a set of members that no plugin can distinguish. This module has the evaluator for several shapes, such as
+a launcher and its workers. `counting` has the evaluator for a single shape.
 """
 
 from collections.abc import Iterator, Sequence
@@ -15,6 +13,7 @@ from dataclasses import replace
 from typing import Any, Final, Protocol
 
 import numpy as np
+from numpy.typing import NDArray
 from typing_extensions import override
 
 from berth_server.groups.algorithm.batch_placer import NO_ROW, BatchPlacer
@@ -72,18 +71,21 @@ class Subject(Frozen):
         `rows` holds the row of each member that was tried, or NO_ROW. `explanations` says, by shape index, why members
         of that shape were refused. The outcome already has its first refusal.
         """
-        uids = self.shapes.view.columns.uids
-        members = self.leaf.pending
-        shapes = self.shapes.of_member
+        candidate_uids = self.shapes.view.columns.uids
+        group_fits = outcome.fits
         placed: list[Placed] = []
         refused: list[Refused] = []
         for chunk in chunks(range(len(rows))):
             await self.context.pause()
-            refused += [
-                Refused(members[index], explanations[shapes[index]]) for index in chunk if rows[index] == NO_ROW
-            ]
-            if outcome.fits:
-                placed += [Placed(members[index], uids[rows[index]]) for index in chunk if rows[index] != NO_ROW]
+            for index in chunk:
+                member = self.leaf.pending[index]
+                row = rows[index]
+                if row == NO_ROW:
+                    shape = self.shapes.of_member[index]
+                    refused.append(Refused(member, explanations[shape]))
+                elif group_fits:
+                    placed.append(Placed(member, candidate_uids[row]))
+
         later_refusals = refused[1:]
         return replace(outcome, placed=tuple(placed), refused=(*outcome.refused, *later_refusals))
 
@@ -98,68 +100,69 @@ class MixedEvaluator(DomainEvaluator):
         self._subject = subject
         self._shape_of_member = np.array(subject.shapes.of_member)
         """The shape index of each member."""
-        self._chosen: dict[Region, Rows] = {}
+        self._member_rows: dict[Region, Rows] = {}
         """For each place, the row of each member, or NO_ROW if the member does not fit."""
         self._explanations: dict[Region, dict[int, Any]] = {place: {} for place in subject.places}
         """For each place: the index of a shape -> why its members were refused there."""
 
     @override
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
-        for places in self._grids():
-            await self._fill(places)
+        for places in self._split_places_into_grids():
+            await self._place_members(places)
+
         results = []
         for place in self._subject.places:
             await self._subject.context.pause()
-            results.append(self._outcome(place))
+            member_fits = self._rows_of_tried_members(place) != NO_ROW
+            results.append((self._outcome_of(place, member_fits), self._load_of(member_fits)))
         return results
 
     @override
     async def completed(self, outcome: Outcome) -> Outcome:
         place = outcome.region
-        return await self._subject.with_members(outcome, self._tried(place).tolist(), self._explanations[place])
+        rows = self._rows_of_tried_members(place).tolist()
+        return await self._subject.with_members(outcome, rows, self._explanations[place])
 
-    def _grids(self) -> Iterator[list[Region]]:
+    def _split_places_into_grids(self) -> Iterator[list[Region]]:
         """Split the places into lists, each for the grid of one BatchPlacer.
 
         The grid of a BatchPlacer is as wide as its largest place, so places of similar size go together.
         """
-        rows = self._subject.places
-        largest_first = sorted(rows, key=lambda place: -len(rows[place]))
+        rows_by_place = self._subject.places
+        largest_first = sorted(rows_by_place, key=lambda place: -len(rows_by_place[place]))
         while largest_first:
-            most_rows = len(rows[largest_first[0]])
+            most_rows = len(rows_by_place[largest_first[0]])
             cells_per_place = max(most_rows, len(self._shape_of_member))
             places_per_grid = max(_MAX_CELLS // cells_per_place, 1)
             yield sorted(largest_first[:places_per_grid])
             largest_first = largest_first[places_per_grid:]
 
-    async def _fill(self, places: Sequence[Region]) -> None:
+    async def _place_members(self, places: Sequence[Region]) -> None:
         """Place the members in these places, and record their rows. Stop once no place can reach the minimum."""
         subject = self._subject
-        shapes = self._subject.shapes
-        grid = BatchPlacer(subject.context, [subject.places[place] for place in places])
-        # A batch is some consecutive members of one shape. `chosen` gets one array [places, members] for each batch.
-        # The empty first one lets `concatenate` work without a batch.
-        chosen = [np.zeros((len(places), 0), np.intp)]
-        refused_so_far = np.zeros(len(places), np.int64)
-        unexplained = np.ones((len(shapes.distinct), len(places)), np.bool_)
-        for batch in grid.batches(shapes.of_member):
-            shape = shapes.of_member[batch.start]
-            rows_of_batch = await grid.place(shapes.distinct[shape], batch.stop - batch.start)
-            chosen.append(rows_of_batch)
-            if rows_of_batch.min() > NO_ROW:  # NO_ROW is smaller than every row
-                continue  # the whole batch fits in every place
-            refused_in_batch = (rows_of_batch == NO_ROW).sum(axis=1)  # a count for each place
-            # Explain a shape's first refusal in a place, unless that place had already failed.
-            needs_explanation = (refused_in_batch > 0) & (refused_so_far <= subject.slack) & unexplained[shape]
-            for place_index in np.flatnonzero(needs_explanation).tolist():
-                unexplained[shape, place_index] = False
-                await self._explain(places[place_index], shape)
-            refused_so_far += refused_in_batch
-            if refused_so_far.min() > subject.slack:
-                break
-        self._chosen.update(zip(places, np.concatenate(chosen, axis=1), strict=True))
+        shapes = subject.shapes
+        placer = BatchPlacer(subject.context, [subject.places[place] for place in places])
+        # A batch is some consecutive members of one shape. Its rows are an array [places, members of the batch].
+        no_members = np.zeros((len(places), 0), np.intp)  # lets `concatenate` work even without a batch
+        rows_of_batches = [no_members]
+        refusals = _RefusalCounts(len(places), len(shapes.distinct), allowed=subject.slack)
 
-    async def _explain(self, place: Region, shape: int) -> None:
+        for batch in placer.batches(shapes.of_member):
+            shape = shapes.of_member[batch.start]
+            rows = await placer.place(shapes.distinct[shape], batch.stop - batch.start)
+            rows_of_batches.append(rows)
+            fits_everywhere = rows.min() > NO_ROW  # NO_ROW is smaller than every row
+            if fits_everywhere:
+                continue
+            for place_index in refusals.add_batch(shape, rows):
+                await self._explain_refusal(places[place_index], shape)
+            if refusals.have_all_places_failed():
+                break
+
+        rows_of_all_members = np.concatenate(rows_of_batches, axis=1)
+        self._member_rows.update(zip(places, rows_of_all_members, strict=True))
+
+    async def _explain_refusal(self, place: Region, shape: int) -> None:
         subject = self._subject
         explanations = self._explanations[place]
         await subject.context.pause()
@@ -168,31 +171,61 @@ class MixedEvaluator(DomainEvaluator):
         is_first_refusal = not explanations
         explanations[shape] = subject.explain(cycle, rows, cycle.filter(rows), is_first_refusal)
 
-    def _tried(self, place: Region) -> Rows:
+    def _rows_of_tried_members(self, place: Region) -> Rows:
         """Return the row of each member, up to the refusal that makes the minimum unreachable."""
-        rows = self._chosen[place]
-        slack = self._subject.slack
-        refused = np.flatnonzero(rows == NO_ROW)
-        if len(refused) <= slack:
+        rows = self._member_rows[place]
+        allowed_refusals = self._subject.slack
+        refused_members = np.flatnonzero(rows == NO_ROW)
+        if len(refused_members) <= allowed_refusals:
             return rows
-        fatal_refusal = refused[slack]
+        fatal_refusal = refused_members[allowed_refusals]
         return rows[: fatal_refusal + 1]
 
-    def _outcome(self, place: Region) -> tuple[Outcome, Load]:
-        """Return the outcome of one place without its placements, and the load that the members add to it."""
-        subject = self._subject
+    def _outcome_of(self, place: Region, member_fits: NDArray[np.bool_]) -> Outcome:
+        """Return the outcome of a place without its placements. `member_fits` has an entry for each tried member."""
         leaf = self._subject.leaf
-        fits = self._tried(place) != NO_ROW
-        refused = np.flatnonzero(~fits)
-        first_refusal = tuple(  # empty if every member fits
-            Refused(leaf.pending[index], self._explanations[place][self._shape_of_member[index]])
-            for index in refused[:1].tolist()
-        )
+        refused_members = np.flatnonzero(~member_fits)
+        found = len(member_fits) - len(refused_members)
+        if len(refused_members) == 0:
+            return leaf_outcome(leaf, place, found, unschedulable=0)
+
+        first_refused = int(refused_members[0])
+        explanation = self._explanations[place][self._shape_of_member[first_refused]]
+        first_refusal = Refused(leaf.pending[first_refused], explanation)
+        return leaf_outcome(leaf, place, found, unschedulable=len(refused_members), refused=(first_refusal,))
+
+    def _load_of(self, member_fits: NDArray[np.bool_]) -> Load:
+        """Return the resource usage of the members that fit."""
+        subject = self._subject
+        shapes_of_tried = self._shape_of_member[: len(member_fits)]
+        fitting_by_shape = np.bincount(shapes_of_tried[member_fits]).tolist()
         load = Load()
-        shapes_of_tried = self._shape_of_member[: len(fits)]  # `fits` ends at the last member that was tried
-        shapes_of_fitting = shapes_of_tried[fits]
-        for shape, count in enumerate(np.bincount(shapes_of_fitting).tolist()):
+        for shape, count in enumerate(fitting_by_shape):
             if count:
                 load.add(subject.context, subject.shapes.distinct[shape].cycle.item, count)
-        found = len(fits) - len(refused)
-        return leaf_outcome(leaf, place, found, unschedulable=len(refused), refused=first_refusal), load
+        return load
+
+
+class _RefusalCounts:
+    """Counts the members that each place has refused. A place has failed once it has refused more than `allowed`."""
+
+    def __init__(self, place_count: int, shape_count: int, allowed: int) -> None:
+        self._allowed = allowed
+        self._refused = np.zeros(place_count, np.int64)
+        self._is_unexplained = np.ones((shape_count, place_count), np.bool_)
+
+    def add_batch(self, shape: int, rows: Rows) -> list[int]:
+        """Count the refusals in a batch, and return the indexes of the places that need an explanation now.
+
+        These are the places that refuse this shape for the first time, and that had not failed before.
+        """
+        refused_in_batch = (rows == NO_ROW).sum(axis=1)
+        had_not_failed = self._refused <= self._allowed
+        needs_explanation = (refused_in_batch > 0) & had_not_failed & self._is_unexplained[shape]
+        self._is_unexplained[shape, needs_explanation] = False
+        self._refused += refused_in_batch
+        place_indexes: list[int] = np.flatnonzero(needs_explanation).tolist()
+        return place_indexes
+
+    def have_all_places_failed(self) -> bool:
+        return bool(self._refused.min() > self._allowed)

@@ -24,7 +24,9 @@ def prospect(minimum: int, scheduled: int, remaining: int) -> Prospect:
     """Return the prospect of a group with `scheduled` members or children placed and `remaining` not yet tried."""
     if scheduled + remaining < minimum:
         return Prospect.HOPELESS
-    return Prospect.OPEN if scheduled < minimum else Prospect.ENOUGH
+    if scheduled < minimum:
+        return Prospect.OPEN
+    return Prospect.ENOUGH
 
 
 def is_finished(group: Tree) -> bool:
@@ -46,5 +48,5 @@ def is_unresolvable(tree: Tree) -> bool:
     """Whether a group has too few members or children to reach its minimum, regardless of capacity."""
     if isinstance(tree, Leaf):
         return len(tree.pending) < tree.needed
-    viable_children = sum(not is_unresolvable(child) for child in tree.children)
-    return viable_children < tree.minimum
+    viable_children = [child for child in tree.children if not is_unresolvable(child)]
+    return len(viable_children) < tree.minimum

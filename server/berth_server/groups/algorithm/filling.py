@@ -8,20 +8,20 @@ placement if the members differ. It continues past the minimum and places as man
 """
 
 from collections.abc import Callable
-from dataclasses import replace
-from typing import Any
-
-import msgspec
+from typing import Any, Final
 
 from berth_server.framework.choice import chosen
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.feasibility import Prospect, prospect
+from berth_server.groups.algorithm.feasibility import Prospect
 from berth_server.groups.model.outcome import Placed, Refused, Region
 from berth_server.groups.model.tree import Leaf
 from berth_server.objects.frozen import Mutable
+from berth_server.objects.item import Item
 from berth_server.state.view import Rows
+
+_NO_ROW: Final = -1
 
 Explain = Callable[[Cycle, Rows, Codes, bool], Any]
 """Explains why a cycle's item fits none of the rows (candidates), given their filter codes.
@@ -39,55 +39,62 @@ class Filled(Mutable):
 
     prospect: Prospect
     """ENOUGH if the group has reached its minimum, and otherwise HOPELESS."""
-    placed: list[Placed] = msgspec.field(default_factory=list)
+    placed: list[Placed]
     """The members that fit. They are placed in the trial."""
-    refused: list[Refused] = msgspec.field(default_factory=list)
-    left: int = 0
-    """The number of members that were not tried."""
+    refused: list[Refused]
 
 
 async def fill(
-    context: PlacementContext, leaf: Leaf, region: Region, explain: Explain = unexplained, start: str = ""
+    context: PlacementContext, leaf: Leaf, region: Region, explain: Explain = unexplained, first_candidate: str = ""
 ) -> Filled:
     """Place the pending members in order, pausing between them. Stop once the minimum is out of reach.
 
-    The placements stay in the trial even if the group fails, and some may stay after a PluginError. `start` is the UID
-    of the only candidate to try for the first member; `sharing` uses it to force another choice of devices.
+    The placements stay in the trial even if the group fails, and some may stay after a PluginError. If the UID of a
+    `first_candidate` is given, the first member may only go there. That forces another choice of its devices.
     """
-    scheduled = leaf.minimum - leaf.needed  # the part of the minimum that needs no pending member
-    remaining = len(leaf.pending)
-    filled = Filled(prospect(leaf.minimum, scheduled, remaining), left=remaining)
+    placed: list[Placed] = []
+    refused: list[Refused] = []
+    spare_members = len(leaf.pending) - leaf.needed  # so many may be refused without missing the minimum
     for item in leaf.pending:
-        if filled.prospect is Prospect.HOPELESS:
+        if len(refused) > spare_members:
             break
         await context.pause()
         cycle = context.cycle(item)
         rows = context.rows(cycle.view, region)
-        if start and item is leaf.pending[0]:
-            start_row = cycle.view.columns.row_of_uid.get(start, -1)  # -1 matches no row, if the candidate is gone
-            rows = rows[rows == start_row]
+        if first_candidate and item is leaf.pending[0]:
+            rows = _limit_to_candidate(cycle, rows, first_candidate)
         codes = cycle.filter(rows)
-        row = _choose(cycle, rows, codes)
-        if row >= 0:
-            candidate = cycle.view.columns.uids[row]
-            assumed = cycle.reserve(row)  # chooses the member's volumes and devices
-            context.trial.place(item, candidate, assumed)
-            filled.placed.append(Placed(item, candidate, assumed))
-        else:
-            is_first_refusal = not filled.refused
-            filled.refused.append(Refused(item, explain(cycle, rows, codes, is_first_refusal)))
-            if item.uid in leaf.required:  # no other member can replace it, as with the master among workers
-                return replace(filled, prospect=Prospect.HOPELESS, left=filled.left - 1)
-        filled.left -= 1
-        filled.prospect = prospect(leaf.minimum, scheduled + len(filled.placed), filled.left)
-    if filled.prospect is Prospect.OPEN:  # no member is left to try
-        filled.prospect = Prospect.HOPELESS
-    return filled
+        row = _choose_row(cycle, rows, codes)
+        if row != _NO_ROW:
+            placed.append(_place_member(context, item, cycle, row))
+            continue
+
+        is_first_refusal = not refused
+        refused.append(Refused(item, explain(cycle, rows, codes, is_first_refusal)))
+        if item.uid in leaf.required:  # no other member can replace it, as with the master among workers
+            return Filled(Prospect.HOPELESS, placed, refused)
+
+    has_minimum = len(placed) >= leaf.needed
+    return Filled(Prospect.ENOUGH if has_minimum else Prospect.HOPELESS, placed, refused)
 
 
-def _choose(cycle: Cycle, rows: Rows, codes: Codes) -> int:
-    """Return the row among `rows` that the item goes to, or -1 if none is feasible."""
+def _limit_to_candidate(cycle: Cycle, rows: Rows, candidate: str) -> Rows:
+    """Return only the row of this candidate, or no row if the candidate is gone or is not among `rows`."""
+    row = cycle.view.columns.row_of_uid.get(candidate, _NO_ROW)
+    only_row: Rows = rows[rows == row]
+    return only_row
+
+
+def _choose_row(cycle: Cycle, rows: Rows, codes: Codes) -> int:
+    """Return the row among `rows` that the item goes to, or _NO_ROW if none is feasible."""
     feasible = rows[codes == 0]
     is_whole_pool = len(rows) == len(cycle.view.columns)  # `choose` has shortcuts, but needs a code for every row
-    best = cycle.choose(codes) if is_whole_pool else cycle.score(feasible).best()
-    return chosen(cycle, best, feasible)  # a nomination, steering or an earlier refusal can override the scores
+    top_scoring = cycle.choose(codes) if is_whole_pool else cycle.score(feasible).best()
+    return chosen(cycle, top_scoring, feasible)  # a nomination, steering or an earlier refusal can override the scores
+
+
+def _place_member(context: PlacementContext, item: Item, cycle: Cycle, row: int) -> Placed:
+    candidate = cycle.view.columns.uids[row]
+    assumed = cycle.reserve(row)  # chooses the member's volumes and devices
+    context.trial.place(item, candidate, assumed)
+    return Placed(item, candidate, assumed)

@@ -4,28 +4,35 @@ Only the decision's preconditions are checked: each member must still fit its ch
 the same structure. A heartbeat or an unrelated placement must not invalidate the decision; otherwise a large group
 would never be placed.
 
-`placement.groups.commit` calls `tree_holds` for the groups, and `is_same` and `still_fit` for the members. A member's
-*seat* is the candidate on which it is assigned or reserved, and a *region* is the topology domain of its group.
+A member's *seat* is the candidate on which it is assigned or reserved. A *region* is the topology domain of its group.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from typing import Final
 
 import numpy as np
 
+from berth_server.framework.cycle import Cycle
 from berth_server.framework.recheck import recheck, unjudged
-from berth_server.groups.algorithm.context import PlacementContext, chunks
+from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.counting import filter_after
+from berth_server.groups.algorithm.members import place_all
 from berth_server.groups.algorithm.shapes import Shapes
-from berth_server.groups.model.assembly import counted_seat
 from berth_server.groups.model.headcount import headcount
-from berth_server.groups.model.outcome import Outcome, Placed, Region
+from berth_server.groups.model.outcome import EVERYWHERE, Outcome, Placed, Region
+from berth_server.groups.model.seats import counted_seat
 from berth_server.groups.model.tree import Leaf, leaves
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 from berth_server.state.domains import topology_value
+
+_NO_LONGER_FITS: Final = 0
+"""The result of `still_fit` if a member has lost its place."""
+_ROW_OF_GONE_CANDIDATE: Final = -1
+"""A row that is in no region."""
 
 
 def placed_leaves(outcome: Outcome) -> Iterator[Outcome]:
@@ -35,6 +42,9 @@ def placed_leaves(outcome: Outcome) -> Iterator[Outcome]:
     for child in outcome.children:
         if child.fits:
             yield from placed_leaves(child)
+
+
+# --- the groups -------------------------------------------------------------------------------------------------------
 
 
 def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outcome) -> bool:
@@ -50,21 +60,23 @@ def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outco
     """
     if not all(_is_unchanged(state, group, objects) for group in objects.values()):
         return False
+
     newly_placed = {member.item.uid for member in outcome.placed}
-    # For each PodGroup in the decision: how much of its minimum must come from members other than the newly placed.
-    needed = {leaf.group.uid: leaf.group.minimum - len(leaf.placed) for leaf in placed_leaves(outcome)}
-    regions = {leaf.group.uid: leaf.region for leaf in placed_leaves(outcome)}
+    decision_by_leaf = {decision.group.uid: decision for decision in placed_leaves(outcome)}
     for leaf in leaves(outcome.group):
-        other_members = state.groups.linked(objects[leaf.uid]) - newly_placed
-        seats = Counter(counted_seat(state, state.items[uid]) for uid in other_members)
-        del seats[None]  # members that are not scheduled, or are leaving
-        succeeded = headcount(state, objects[leaf.uid]).succeeded if leaf.succeeded else 0
-        has_too_few = seats.total() + succeeded < needed.get(leaf.uid, 0)
-        new_seats = seats.keys() - set(leaf.seats)
-        if has_too_few or new_seats:
+        group = objects[leaf.uid]
+        seats = _count_seats(state, state.groups.linked(group) - newly_placed)
+        has_new_seat = not seats.keys() <= set(leaf.seats)
+        if has_new_seat:
             return False
-        # No seat is None by now; `or ""` is for the type checker. The empty region contains every candidate.
-        if not all(_is_within(state, seat or "", regions.get(leaf.uid, ())) for seat in seats):
+
+        decision = decision_by_leaf.get(leaf.uid)
+        if decision is None:
+            continue  # the decision leaves this PodGroup out
+        succeeded = headcount(state, group).succeeded if leaf.succeeded else 0
+        if seats.total() + succeeded + len(decision.placed) < decision.group.minimum:
+            return False
+        if not all(_is_within(state, seat, decision.region) for seat in seats):
             return False
     return True
 
@@ -78,19 +90,31 @@ def _is_unchanged(state: ClusterState, group: Group, evaluated: Mapping[str, Gro
     return all(child.uid in evaluated for child in state.groups.children(group))
 
 
-def _is_within(state: ClusterState, uid: str, region: Region) -> bool:
-    candidate = state.candidates.get(uid)
-    return all(
-        candidate is not None and topology_value(candidate, key, state.related) == value for key, value in region
-    )
+def _count_seats(state: ClusterState, member_uids: Iterable[str]) -> Counter[str]:
+    """Count the members on each candidate, without those that are unscheduled or are being deleted."""
+    seats = (counted_seat(state, state.items[uid]) for uid in member_uids)
+    return Counter(seat for seat in seats if seat is not None)
+
+
+def _is_within(state: ClusterState, candidate_uid: str, region: Region) -> bool:
+    if region == EVERYWHERE:
+        return True
+    candidate = state.candidates.get(candidate_uid)
+    if candidate is None:
+        return False
+    return all(topology_value(candidate, key, state.related) == value for key, value in region)
+
+
+# --- the members that the decision places -----------------------------------------------------------------------------
 
 
 def is_same(now: Item, then: Item) -> bool:
     """Whether a member is unchanged in every field that the decision used. Berth's own status message is ignored."""
-    return now is then or (
-        (now.spec, now.labels, now.requests, now.pool, now.attempt, now.group)
-        == (then.spec, then.labels, then.requests, then.pool, then.attempt, then.group)
-    )
+    return now is then or _deciding_fields(now) == _deciding_fields(then)
+
+
+def _deciding_fields(item: Item) -> tuple[object, ...]:
+    return item.spec, item.labels, item.requests, item.pool, item.attempt, item.group
 
 
 def still_fit(
@@ -103,21 +127,35 @@ def still_fit(
     # Usually the plugins treat all members alike, and all are in one region. One pass then checks them together.
     region, first = members[0]
     shapes = Shapes(context, first.item)  # a shape is a set of members that the plugins treat alike
-    alike = list[Placed]()
+    alike = _collect_alike(shapes, region, members, must_pause)
+    if alike is None:
+        return _check_one_by_one(context, members, must_pause)
+    return len(alike) if _all_fit(context, shapes, region, alike) else _NO_LONGER_FITS
+
+
+def _collect_alike(
+    shapes: Shapes, region: Region, members: Sequence[tuple[Region, Placed]], must_pause: Callable[[], bool]
+) -> list[Placed] | None:
+    """Add members to `shapes` until `must_pause()`, and return them. Return None if they differ or interact."""
+    alike = []
     for own_region, member in members:
         if own_region != region:
-            break
+            return None
         has_shape = shapes.add(member.item)  # False for a member that must be tried by itself
         if not has_shape or len(shapes.distinct) > 1:
-            break
+            return None
         alike.append(member)
-        if len(alike) == len(members) or must_pause():
-            return len(alike) if _all_fit(context, shapes, region, alike) else 0
+        if len(alike) < len(members) and must_pause():
+            break
+    return alike
 
-    # The members differ or affect each other, so place them again one by one.
+
+def _check_one_by_one(
+    context: PlacementContext, members: Sequence[tuple[Region, Placed]], must_pause: Callable[[], bool]
+) -> int:
     for checked, (region, member) in enumerate(members, 1):
         if not place_again(context, region, member):
-            return 0
+            return _NO_LONGER_FITS
         if must_pause():
             return checked
     return len(members)
@@ -129,14 +167,18 @@ def _all_fit(context: PlacementContext, shapes: Shapes, region: Region, alike: S
     view = context.trial.view(alike[0].item)
     if any(unjudged(kind, member.item, view, context.profile_of(member.item)) for member in alike):
         return False  # a member has a constraint that Berth cannot evaluate
-    # The members by row. A candidate that is gone gets the row -1, which is in no region.
-    counts = Counter(shapes.view.columns.row_of_uid.get(member.candidate, -1) for member in alike)
-    if not counts.keys() <= set(context.rows(shapes.view, region).tolist()):
+
+    row_of_uid = shapes.view.columns.row_of_uid
+    members_by_row = Counter(row_of_uid.get(member.candidate, _ROW_OF_GONE_CANDIDATE) for member in alike)
+    rows_of_region = set(context.rows(shapes.view, region).tolist())
+    if not rows_of_region.issuperset(members_by_row):
         return False
+
     # Put all but one of its members on each row, and ask the filters whether the last one fits.
-    rows = np.array(list(counts))
-    all_but_one = np.array(list(counts.values())) - 1
-    return not filter_after(shapes, rows, all_but_one).any()
+    rows = np.array(list(members_by_row))
+    all_but_one = np.array(list(members_by_row.values())) - 1
+    rejections = filter_after(shapes, rows, all_but_one)
+    return not rejections.any()
 
 
 def place_again(context: PlacementContext, region: Region, member: Placed, *, any_claims: bool = False) -> bool:
@@ -158,6 +200,9 @@ def place_again(context: PlacementContext, region: Region, member: Placed, *, an
     return True
 
 
+# --- rejections that may be waived ------------------------------------------------------------------------------------
+
+
 async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -> dict[str, tuple[int, ...]]:
     """Return the rejection codes that each member gets once all other members are placed, by UID.
 
@@ -168,11 +213,10 @@ async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -
     This modifies `context.trial`, so discard the trial afterwards. Raises PluginError.
     """
     dependent = [member for member in placed if not context.is_independent(member.item)]
-    if dependent:
-        for chunk in chunks(placed):
-            await context.pause()
-            for member in chunk:
-                context.trial.place(member.item, member.candidate, member.assumed)
+    if not dependent:
+        return {}
+    await place_all(context, placed)
+
     codes_by_uid = {}
     for member in dependent:
         await context.pause()
@@ -180,14 +224,20 @@ async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -
         cycle = context.cycle(member.item)
         row = cycle.view.columns.row_of_uid.get(member.candidate)
         if row is not None:
-            # Leave out rejections by row-local filters, such as capacity. Later members cannot cause those, so they
-            # show that the cluster has changed since the evaluation and must not be waived.
-            row_local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
-            waivable = []
-            for code in cycle.filter_all(row):
-                plugin_name, _reason = cycle.profile.reasons[code - 1]  # codes start at 1
-                if plugin_name not in row_local:
-                    waivable.append(code)
-            codes_by_uid[member.item.uid] = tuple(waivable)
+            codes_by_uid[member.item.uid] = _waivable_codes(cycle, row)
         context.trial.place(member.item, member.candidate, member.assumed)
     return codes_by_uid
+
+
+def _waivable_codes(cycle: Cycle, row: int) -> tuple[int, ...]:
+    """Return the codes of a row's rejections, without those of row-local filters, such as the one for capacity.
+
+    Later members cannot cause those. They show that the cluster has changed since the evaluation.
+    """
+    row_local_filters = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
+    waivable = []
+    for code in cycle.filter_all(row):
+        plugin_name, _reason = cycle.profile.reasons[code - 1]  # codes start at 1
+        if plugin_name not in row_local_filters:
+            waivable.append(code)
+    return tuple(waivable)

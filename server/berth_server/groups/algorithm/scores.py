@@ -1,16 +1,17 @@
-"""Scores the feasible domains of a group with kube-scheduler's PodGroupPodsCount and NodeResourcesFit.
+"""Scores the places (topology domains) in which a group fits, as kube-scheduler does.
 
-A domain's score is the sum of two scores, which range from 0 to 100 and use integer division:
+A place's score is the sum of two scores, which range from 0 to 100 and use integer division:
 
-- PodGroupPodsCount: the group's members in the domain, relative to the domain with the most.
-- NodeResourcesFit: the domain's utilization with the members in it, averaged over their resources. For domains this
-  always uses MostAllocated: it prefers the fuller domain, so that whole domains stay free for later groups.
+- PodGroupPodsCount: the group's members in the place, relative to the place with the most.
+- NodeResourcesFit: the place's utilization with the members in it, averaged over their resources. For places this
+  always uses MostAllocated: it prefers the fuller place, so that whole places stay free for later groups.
 
 If a gang fits whole into a rack that gets 90 % full and into one that gets 40 % full, the racks score 190 and 140.
 """
 
+from collections import defaultdict
 from collections.abc import Hashable, Mapping, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 import numpy as np
@@ -24,27 +25,40 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 MAX_SCORE: Final = 100
-_SAFE: Final = 2**62
+_SAFE_SUM: Final = 2**62
 """Sums below this bound cannot overflow int64."""
 
 
+class _ScoredResource(NamedTuple):
+    """A resource of one pool of candidates."""
+
+    pool: PoolKey
+    name: str
+    """The name under which the candidates list their capacity."""
+    usage_name: str
+    """The name under which usage is summed up. It can differ: for Pods, cpu has a sum with default requests."""
+
+
+class _PlaceTotals(NamedTuple):
+    """The sums of one resource over the candidates of each place. Both lists have one entry for each place."""
+
+    capacity: list[int]
+    used: list[int]
+
+
 class Load(Mutable):
-    """The resource usage that the placed members add to a topology domain."""
+    """The resource usage that the placed members add to a place."""
 
-    amounts: dict[tuple[PoolKey, str, str], int] = msgspec.field(default_factory=dict)
-    """The amounts by (pool, resource whose capacity counts, resource under which use is recorded).
-
-    The two names can differ. For Pods, the use of cpu is a separate sum, with defaults for missing requests.
-    """
+    amounts: dict[_ScoredResource, int] = msgspec.field(default_factory=dict)
     member_by_pool: dict[PoolKey, Item] = msgspec.field(default_factory=dict)
     """One member for each pool of candidates. The trial needs a member to return a view of that pool."""
 
     def add(self, context: PlacementContext, item: Item, times: int = 1) -> None:
         """Add the resource usage of `times` members like `item`."""
         self.member_by_pool.setdefault(item.pool, item)
-        for share in context.kinds.of(item).eligibility.shares(item):
-            key = (item.pool, share.resource, share.use)
-            self.amounts[key] = self.amounts.get(key, 0) + share.amount * times
+        for share in context.kinds.of(item).eligibility.shares(item):  # the item's usage of each scored resource
+            resource = _ScoredResource(item.pool, share.resource, share.use)
+            self.amounts[resource] = self.amounts.get(resource, 0) + share.amount * times
 
 
 async def load_of(context: PlacementContext, placed: Sequence[Placed]) -> Load:
@@ -57,30 +71,31 @@ async def load_of(context: PlacementContext, placed: Sequence[Placed]) -> Load:
     return load
 
 
-async def scores(context: PlacementContext, counts: Sequence[int], loads: Mapping[Region, Load]) -> list[int]:
-    """Return the score of each domain. The members that make up `loads` must not be placed in the trial yet.
+async def score_places(
+    context: PlacementContext, member_counts: Sequence[int], loads: Mapping[Region, Load]
+) -> list[int]:
+    """Return the score of each place. The members that make up `loads` must not be placed in the trial yet.
 
-    `counts` holds the number of scheduled and newly placed members in each domain, in the order of `loads`.
+    `member_counts` holds the number of scheduled and newly placed members in each place, in the order of `loads`.
     """
-    most = max(counts, default=0)
-    member_by_pool = {pool: item for load in loads.values() for pool, item in load.member_by_pool.items()}
-    fullness: list[int] = []
-    for chunk in chunks(list(loads.items())):
-        await context.pause()
-        views = {pool: context.trial.view(item) for pool, item in member_by_pool.items()}
-        fullness += _fullness(context, views, chunk)
-    count_scores = [count * MAX_SCORE // most if most else 0 for count in counts]
-    return [count_score + full for count_score, full in zip(count_scores, fullness, strict=True)]
+    count_scores = _score_member_counts(member_counts)
+    utilization_scores = await _score_utilization(context, loads)
+    return [count + utilization for count, utilization in zip(count_scores, utilization_scores, strict=True)]
 
 
-async def best_first(
-    context: PlacementContext, members: Sequence[Item], places: Sequence[Region], *, is_whole: bool
+def best_of(scores: Sequence[int]) -> int:
+    """Return the position of the first highest score."""
+    return int(np.argmax(scores))
+
+
+async def rank_places(
+    context: PlacementContext, members: Sequence[Item], places: Sequence[Region], *, needs_all: bool
 ) -> list[Region] | None:
-    """Sort places (domains) by the score that each gets if it takes all members, best first.
+    """Sort places by the score that each gets if it takes all members, best first.
 
     The caller can then stop at the first place that does take all members, because no later place can beat it.
 
-    `is_whole` says that the group fits only with all its members. If it is False and the members use different
+    `needs_all` says that the group fits only with all its members. If it is False and the members use different
     resources, a place may score more with fewer members. Then no such order exists, and the result is None.
     """
     load = Load()
@@ -89,63 +104,103 @@ async def best_first(
         await context.pause()
         for item in chunk:
             load.add(context, item)
-            shares = context.kinds.of(item).eligibility.shares(item)  # the item's usage of each scored resource
-            resource_sets.add((item.pool, *(share.resource for share in shares)))
-    if len(resource_sets) > 1 and not is_whole:
+            resource_sets.add(_resources_used_by(context, item))
+    if len(resource_sets) > 1 and not needs_all:
         return None
-    equal_counts = [1] * len(places)  # every place is assumed to take all members, so only its utilization differs
-    points = await scores(context, equal_counts, dict.fromkeys(places, load))
-    return [places[index] for index in sorted(range(len(places)), key=lambda index: -points[index])]
+
+    # Every place is assumed to take all members, so only the utilization differs.
+    scores = await _score_utilization(context, dict.fromkeys(places, load))
+    score_by_place = dict(zip(places, scores, strict=True))
+    return sorted(places, key=lambda place: -score_by_place[place])
 
 
-def _fullness(
-    context: PlacementContext, views: Mapping[PoolKey, View], loads: Sequence[tuple[Region, Load]]
-) -> list[int]:
-    """Return the utilization of each domain with its load added, from 0 to 100."""
-    rows = {pool: [context.rows(view, region) for region, _ in loads] for pool, view in views.items()}
-    totals = {
-        (pool, resource, use): _totals(views[pool], rows[pool], resource, use)
-        for pool, resource, use in {key for _, load in loads for key in load.amounts}
+def _resources_used_by(context: PlacementContext, item: Item) -> Hashable:
+    shares = context.kinds.of(item).eligibility.shares(item)
+    return item.pool, tuple(share.resource for share in shares)
+
+
+def _score_member_counts(member_counts: Sequence[int]) -> list[int]:
+    most = max(member_counts, default=0)
+    if most == 0:
+        return [0] * len(member_counts)
+    return [count * MAX_SCORE // most for count in member_counts]
+
+
+async def _score_utilization(context: PlacementContext, loads: Mapping[Region, Load]) -> list[int]:
+    """Return the utilization of each place with its load added, from 0 to 100."""
+    member_by_pool: dict[PoolKey, Item] = {}
+    for load in loads.values():
+        member_by_pool.update(load.member_by_pool)
+
+    scores = []
+    for chunk in chunks(list(loads.items())):
+        await context.pause()
+        views = {pool: context.trial.view(item) for pool, item in member_by_pool.items()}  # a pause outdates views
+        totals = _totals_by_resource(context, views, dict(chunk))
+        for place_index, (_place, load) in enumerate(chunk):
+            scores.append(_mean_utilization(load, totals, place_index))
+    return scores
+
+
+def _totals_by_resource(
+    context: PlacementContext, views: Mapping[PoolKey, View], loads: Mapping[Region, Load]
+) -> dict[_ScoredResource, _PlaceTotals]:
+    """Return the totals of the places, for each resource that one of their loads uses."""
+    rows_by_pool = {}
+    for pool, view in views.items():
+        rows_by_pool[pool] = [context.rows(view, place) for place in loads]
+    resources = {resource for load in loads.values() for resource in load.amounts}
+    return {
+        resource: _sum_up_resource(views[resource.pool], rows_by_pool[resource.pool], resource)
+        for resource in resources
     }
-    results = []
-    for index, (_, load) in enumerate(loads):
-        use_by_resource: dict[tuple[str, str], int] = {}
-        capacity_by_resource: dict[tuple[str, str], int] = {}
-        for (pool, resource, use), amount in load.amounts.items():
-            key = (pool.kind, resource)
-            capacity, used = totals[pool, resource, use]  # each has one entry for each domain
-            use_by_resource[key] = use_by_resource.get(key, 0) + used[index] + amount
-            capacity_by_resource[key] = capacity_by_resource.get(key, 0) + capacity[index]
-        utilizations = [
-            min(use_by_resource[key], total) * MAX_SCORE // total
-            for key, total in capacity_by_resource.items()
-            if total
-        ]
-        results.append(sum(utilizations) // len(utilizations) if utilizations else 0)
-    return results
 
 
-def _totals(view: View, domains: Sequence[Rows], resource: str, use: str) -> tuple[list[int], list[int]]:
-    """Return each domain's capacity of `resource` and usage of `use`. Candidates without `resource` are ignored."""
-    rows = np.concatenate(domains)
-    resources = view.columns.resources
-    edges = np.cumsum([0, *map(len, domains)])  # where each domain begins and ends in `rows`
-    nothing = np.zeros(len(rows), np.int64)
-    capacity = view.columns.capacity[resources[resource]][rows] if resource in resources else nothing
-    used = view.used[resources[use]][rows] if use in resources else nothing
+def _mean_utilization(load: Load, totals: Mapping[_ScoredResource, _PlaceTotals], place_index: int) -> int:
+    """Return the utilization of one place with its load added, averaged over the resources of the load."""
+    # Pools of the same kind, such as those of two Runtimes, count together.
+    used = defaultdict[tuple[str, str], int](int)
+    capacities = defaultdict[tuple[str, str], int](int)
+    for resource, added in load.amounts.items():
+        kind_and_name = (resource.pool.kind, resource.name)
+        used[kind_and_name] += totals[resource].used[place_index] + added
+        capacities[kind_and_name] += totals[resource].capacity[place_index]
+
+    utilizations = []
+    for kind_and_name, capacity in capacities.items():
+        if capacity:
+            utilizations.append(min(used[kind_and_name], capacity) * MAX_SCORE // capacity)
+    if not utilizations:
+        return 0
+    return sum(utilizations) // len(utilizations)
+
+
+def _sum_up_resource(view: View, rows_of_places: Sequence[Rows], resource: _ScoredResource) -> _PlaceTotals:
+    """Return each place's capacity and usage. Candidates without the resource are ignored."""
+    rows = np.concatenate(rows_of_places)
+    edges = np.cumsum([0, *map(len, rows_of_places)])  # where each place begins and ends in `rows`
+    capacity = _read_column(view, view.columns.capacity, resource.name, rows)
+    used = _read_column(view, view.used, resource.usage_name, rows)
+
     # The capacity is negative where a candidate does not list the resource.
-    return _sums(np.maximum(capacity, 0), edges), _sums(np.where(capacity > 0, used, 0), edges)
+    counted_capacity = np.maximum(capacity, 0)
+    counted_usage = np.where(capacity > 0, used, 0)
+    return _PlaceTotals(_sum_between_edges(counted_capacity, edges), _sum_between_edges(counted_usage, edges))
 
 
-def _sums(values: Int64s, edges: Int64s) -> list[int]:
+def _read_column(view: View, table: Int64s, name: str, rows: Rows) -> Int64s:
+    """Return a resource's amount on each row, from a table [resources, rows]. An unknown resource has zeros."""
+    index = view.columns.resources.get(name)
+    if index is None:
+        return np.zeros(len(rows), np.int64)
+    amounts: Int64s = table[index][rows]
+    return amounts
+
+
+def _sum_between_edges(values: Int64s, edges: Int64s) -> list[int]:
     """Return the sum of the values between each pair of adjacent edges, without overflow."""
-    fits_int64 = int(values.max(initial=0)) * len(values) < _SAFE
-    # With the type `object`, numpy adds Python's integers, which have no limit.
-    running = np.concatenate(([0], values)).cumsum(dtype=np.int64 if fits_int64 else object)
-    sums: list[int] = np.diff(running[edges]).tolist()
+    fits_int64 = int(values.max(initial=0)) * len(values) < _SAFE_SUM
+    dtype = np.int64 if fits_int64 else object  # with `object`, numpy adds Python's integers, which have no limit
+    running_sums = np.concatenate(([0], values)).cumsum(dtype=dtype)
+    sums: list[int] = np.diff(running_sums[edges]).tolist()
     return sums
-
-
-def best_of(scored: Sequence[int]) -> int:
-    """Return the position of the first highest score."""
-    return int(np.argmax(scored))

@@ -14,7 +14,8 @@ from typing import Final
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.feasibility import Prospect
 from berth_server.groups.algorithm.filling import Explain, Filled, fill
-from berth_server.groups.model.outcome import Region
+from berth_server.groups.algorithm.members import choose_claims, feasible_among, uids_best_first
+from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Leaf
 from berth_server.objects.assumptions import Assumptions, ClaimKey
 from berth_server.objects.item import Item
@@ -24,69 +25,94 @@ STEPS: Final = 2000
 
 The budget grows with the group: all retries of a group of 100 pending members share STEPS + 2 * 100 steps.
 """
+_NO_CHOICE: Final[Assumptions] = ()
+"""What the chooser gets on a candidate where it no longer fits."""
 
 
 async def fill_sharing(context: PlacementContext, leaf: Leaf, region: Region, explain: Explain) -> Filled:
-    """Like `filling.fill`, with the retries. If all retries fail, the result is that of the first try.
+    """Place a PodGroup's members in a region, with retries. If all retries fail, the result is that of the first try.
 
     If the group reaches its minimum, `context.trial` holds the returned placements. Otherwise it may not: the first
     try is undone as soon as a retry is considered.
     """
-    mark = context.trial.mark()
+    trial_before = context.trial.mark()
     first_try = await fill(context, leaf, region, explain)
-    if first_try.prospect is Prospect.ENOUGH:
-        return first_try  # the group has reached its minimum
-    if not first_try.refused:
-        return first_try  # the group has too few members, which no other choice can change
-    if not any(member.assumed for member in first_try.placed):
-        return first_try  # no member has chosen a volume or a device
-    context.trial.undo(mark)  # from here on, the trial holds nothing of `first_try`
-    # A claim is shared if a member that was refused would use it too. Evaluating that member alone reveals its claims.
-    refused = first_try.refused[0].item
-    candidates_of_refused = _best_first(context, refused, region)
-    if not candidates_of_refused:
-        return first_try  # the refused member fits nowhere even alone
-    shared = {assumption.claim for assumption in _assumed(context, refused, candidates_of_refused[0])}
-    chooser = next((member for member in first_try.placed if _choice(member.assumed, shared)), None)
+    if not _may_gain_from_retry(first_try):
+        return first_try
+    context.trial.undo(trial_before)
+
+    # A claim is shared if a member that was refused would use it too.
+    shared_claims = _claims_of(context, first_try.refused[0].item, region)
+    chooser = _first_user_of(shared_claims, first_try.placed)
     if chooser is None:
-        return first_try  # no placed member shares a claim with the refused one
-    # The chooser goes first, so that its candidate decides the claim. Candidates that give the same choice are skipped.
-    reordered = replace(leaf, pending=(chooser.item, *(item for item in leaf.pending if item is not chooser.item)))
-    tried = {(), _choice(chooser.assumed, shared)}  # () is the choice on a candidate where the chooser no longer fits
+        return first_try
+    retry = await _try_other_choices(context, leaf, region, explain, chooser, shared_claims)
+    return first_try if retry is None else retry
+
+
+def _may_gain_from_retry(first_try: Filled) -> bool:
+    if first_try.prospect is Prospect.ENOUGH:
+        return False  # the group has reached its minimum
+    if not first_try.refused:
+        return False  # the group has too few members, which no other choice can change
+    return any(member.assumed for member in first_try.placed)  # whether a volume or a device was chosen at all
+
+
+def _claims_of(context: PlacementContext, item: Item, region: Region) -> set[ClaimKey]:
+    """Return the claims for which a member chooses if it is placed alone. There are none if it fits nowhere."""
+    candidates = _feasible_candidates(context, item, region)
+    if not candidates:
+        return set()
+    return {assumption.claim for assumption in choose_claims(context, item, candidates[0])}
+
+
+def _first_user_of(claims: AbstractSet[ClaimKey], placed: list[Placed]) -> Placed | None:
+    for member in placed:
+        if _choice_for(claims, member.assumed):
+            return member
+    return None
+
+
+async def _try_other_choices(
+    context: PlacementContext,
+    leaf: Leaf,
+    region: Region,
+    explain: Explain,
+    chooser: Placed,
+    shared_claims: AbstractSet[ClaimKey],
+) -> Filled | None:
+    """Return the first retry that reaches the minimum. Return None, with all retries undone, if none does."""
+    # The chooser goes first, so that its candidate decides the claim.
+    other_members = [item for item in leaf.pending if item is not chooser.item]
+    reordered = replace(leaf, pending=(chooser.item, *other_members))
+    tried_choices = {_NO_CHOICE, _choice_for(shared_claims, chooser.assumed)}
     steps_left = STEPS + 2 * len(leaf.pending)
-    for uid in _best_first(context, chooser.item, region):
+    trial_before = context.trial.mark()
+
+    for candidate in _feasible_candidates(context, chooser.item, region):
         await context.pause()
-        choice = _choice(_assumed(context, chooser.item, uid), shared)
-        if choice in tried:
+        choice = _choice_for(shared_claims, choose_claims(context, chooser.item, candidate))
+        if choice in tried_choices:
             continue
-        tried.add(choice)
-        filled = await fill(context, reordered, region, explain, start=uid)
-        if filled.prospect is Prospect.ENOUGH:
-            return filled
-        context.trial.undo(mark)
-        steps_left -= len(filled.placed) + len(filled.refused)
+        tried_choices.add(choice)
+
+        retry = await fill(context, reordered, region, explain, first_candidate=candidate)
+        if retry.prospect is Prospect.ENOUGH:
+            return retry
+        context.trial.undo(trial_before)
+        steps_left -= len(retry.placed) + len(retry.refused)
         if steps_left < 0:
             break
-    return first_try  # every retry has failed and is undone
+    return None
 
 
-def _best_first(context: PlacementContext, item: Item, region: Region) -> list[str]:
+def _feasible_candidates(context: PlacementContext, item: Item, region: Region) -> list[str]:
     """Return the UIDs of the candidates in the region on which the item fits, best first."""
     cycle = context.cycle(item)
     rows = context.rows(cycle.view, region)
-    feasible = rows[cycle.filter(rows) == 0]
-    return [cycle.view.columns.uids[row] for row in feasible[cycle.score(feasible).order()].tolist()]
+    return uids_best_first(cycle, feasible_among(cycle, rows))
 
 
-def _assumed(context: PlacementContext, item: Item, candidate: str) -> Assumptions:
-    """Return the volumes and devices that the item would get on a candidate, or () if it does not fit there."""
-    cycle = context.cycle(item)
-    row = cycle.view.columns.row_of_uid.get(candidate)
-    if row is None or cycle.filter_one(row) != 0:
-        return ()
-    return cycle.reserve(row)  # this only chooses, and changes no state
-
-
-def _choice(assumed: Assumptions, shared: AbstractSet[ClaimKey]) -> Assumptions:
-    """Return the assumptions that concern the shared claims."""
-    return tuple(assumption for assumption in assumed if assumption.claim in shared)
+def _choice_for(claims: AbstractSet[ClaimKey], assumed: Assumptions) -> Assumptions:
+    """Return the assumptions that concern these claims."""
+    return tuple(assumption for assumption in assumed if assumption.claim in claims)

@@ -29,7 +29,9 @@ from berth_server.state.cluster import ClusterState
 
 def is_operated(item: Item) -> bool:
     """Return True for a Pod whose controller is not a Job, such as a Pod of a StatefulSet or of a RayCluster."""
-    return item.kind == BasePod.kind and bool(item.owners) and not direct_owner(item.owners).startswith(f"{JOB}/")
+    if item.kind != BasePod.kind or not item.owners:
+        return False
+    return not direct_owner(item.owners).startswith(f"{JOB}/")
 
 
 def count_absent(
@@ -46,23 +48,32 @@ def count_absent(
     waiting = [item for item in live if not item.assigned]
     if not all(map(is_operated, waiting)):
         return 0  # a waiting Pod of a Job, or one without a controller, needs the whole minimum
-    # The ended Pods of another workload do not show that this workload has started. `owners[:1]` is the top owner.
-    workloads = {item.owners[:1] for item in waiting}
-    own_ended = [item for item in ended if item.owners[:1] in workloads]
-    if _shows_start(group, live, waiting):
-        retries = 0  # a live member shows the start
-    elif _shows_start(group, own_ended, waiting):
-        retries = _count_retries(group, ended)  # only an ended member shows the start
+
+    if _proves_start(group, live, waiting):
+        expected = _count_expected(state, group, jobs, live)
+    elif _proves_start(group, _of_same_workloads(ended, waiting), waiting):
+        # Only ended members show the start, so their replacements may still be on their way.
+        expected = max(_count_expected(state, group, jobs, live), _count_retries(group, ended))
     else:
         return 0
-    expected = max(_count_expected(state, group, jobs, live), retries)
     return max(group.minimum - expected, 0)
 
 
-def _shows_start(group: Group, members: Iterable[Item], waiting: Sequence[Item]) -> bool:
+def _top_owner(item: Item) -> Sequence[str]:
+    """Return a value that identifies the item's workload. It is empty if the item has no owner."""
+    return item.owners[:1]
+
+
+def _of_same_workloads(ended: Sequence[Item], waiting: Sequence[Item]) -> list[Item]:
+    """Leave out the ended Pods of other workloads. They do not show that the waiting Pods' workloads have started."""
+    workloads = {_top_owner(item) for item in waiting}
+    return [item for item in ended if _top_owner(item) in workloads]
+
+
+def _proves_start(group: Group, members: Iterable[Item], waiting: Sequence[Item]) -> bool:
     """Return True if one of `members` proves that the run has started: it was placed as a part of the whole minimum."""
     controllers_of_waiting = {item.owner_uid for item in waiting}
-    workloads_of_waiting = {item.owners[:1] for item in waiting}
+    workloads_of_waiting = {_top_owner(item) for item in waiting}
     for member in members:
         if not member.assigned:
             continue
@@ -70,12 +81,16 @@ def _shows_start(group: Group, members: Iterable[Item], waiting: Sequence[Item])
             continue  # a gang that is being evicted will need its whole minimum again
         if member.uid in controllers_of_waiting:
             continue  # a Spark driver runs before it creates the executors
-        # A Pod of another workload that declares a lower minimum may have started without the rest of this gang.
-        own_minimum = member.declaration.minimum if member.declaration else 0  # 0 means that it declares none
-        started_with_fewer = 0 < own_minimum < group.minimum
-        if member.owners[:1] in workloads_of_waiting or not started_with_fewer:
-            return True
+        if _top_owner(member) not in workloads_of_waiting and _declares_lower_minimum(member, group):
+            continue  # that other workload may have started without the rest of this gang
+        return True
     return False
+
+
+def _declares_lower_minimum(member: Item, group: Group) -> bool:
+    if member.declaration is None:
+        return False
+    return 0 < member.declaration.minimum < group.minimum  # 0 means that it declares none
 
 
 def _count_retries(group: Group, ended: Sequence[Item]) -> int:
@@ -86,11 +101,11 @@ def _count_retries(group: Group, ended: Sequence[Item]) -> int:
     """
     last_created = max(item.arrival for item in ended)
     failed = [item for item in ended if not item.succeeded and owner_of(item).is_custom]
-    owed = sum(not _may_have_been_replaced(item, last_created) for item in failed)
-    succeeded = sum(item.succeeded for item in ended)
-    if owed + succeeded < group.minimum:
+    awaiting_retry = [item for item in failed if not _may_have_been_replaced(item, last_created)]
+    succeeded = [item for item in ended if item.succeeded]
+    if len(awaiting_retry) + len(succeeded) < group.minimum:
         return 0  # some Pods of the minimum have been deleted, and those may have been the replacements
-    return owed
+    return len(awaiting_retry)
 
 
 def _may_have_been_replaced(failed: Item, last_created: int) -> bool:
@@ -102,14 +117,16 @@ def _may_have_been_replaced(failed: Item, last_created: int) -> bool:
 
 def _count_expected(state: ClusterState, group: Group, jobs: Sequence[JobProgress], live: Sequence[Item]) -> int:
     """Count the members that exist or that a controller has announced, by the table at the top of this file."""
-    members = [state.items[uid] for uid in state.groups.linked(group)]  # all members, in any phase
-    expected = Counter(map(revision_name, live))  # by the `Kind/name` of the direct controller, as `title` is
+    all_members = [state.items[uid] for uid in state.groups.linked(group)]
+    expected_by_controller = Counter(revision_name(item) for item in live)  # the keys have the form `Kind/name`
     # A StatefulSet whose Pods are all being deleted has no live member, but it will replace them.
-    for owner in set(map(owner_of, members)):
-        expected[owner.title] = max(expected[owner.title], owner.replicas(state.related, group.namespace))
+    for owner in {owner_of(item) for item in all_members}:
+        replicas = owner.replicas(state.related, group.namespace)
+        expected_by_controller[owner.title] = max(expected_by_controller[owner.title], replicas)
     for job in jobs:
-        expected[job.owner.title] = max(expected[job.owner.title], job.owed)
+        expected_by_controller[job.owner.title] = max(expected_by_controller[job.owner.title], job.owed)
+
     # A gated member exists, although the caller may not count it as live.
-    gated = {item.uid for item in members if item.gates and not item.terminating}
-    existing = gated.union(item.uid for item in live)
-    return max(expected.total(), len(existing))
+    gated_uids = {item.uid for item in all_members if item.gates and not item.terminating}
+    live_uids = {item.uid for item in live}
+    return max(expected_by_controller.total(), len(gated_uids | live_uids))

@@ -6,12 +6,14 @@ members into runs by the usual rules (`runs`), and builds the group (`declared`)
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from berth_server.groups.model.assembly import seat_of
-from berth_server.groups.model.declared import declared_group, membership_of, stored_key, stored_minimum
-from berth_server.groups.model.runs import GangRun, Membership, runs_of
+from berth_server.groups.model.declared import declared_group, membership_of
+from berth_server.groups.model.foreign_groups import stored_key, stored_minimum
+from berth_server.groups.model.gang_run import GangRun, Membership
+from berth_server.groups.model.runs import runs_of
+from berth_server.groups.model.seats import seat_of
 from berth_server.objects.declarations import Declaration
 from berth_server.objects.gang_owners import GangOwner, JobProgress
 from berth_server.objects.group import Group
@@ -33,70 +35,63 @@ def drafted_group(
     `new` are the Pods of the manifests, and `stored` are the gang's members in the cluster. `pod_group` is another
     project's PodGroup from the manifests, if they have one.
     """
-    replaced = {item.name for item in new}
+    new_names = {item.name for item in new}
     # A manifest replaces the stored member of the same name, unless that member is assigned or reserved.
-    kept = [item for item in stored if item.name not in replaced or seat_of(state, item) is not None]
+    kept = [item for item in stored if item.name not in new_names or seat_of(state, item) is not None]
     added = _memberships_of_manifests(new, stored)
-    members = {*added, *filter(None, map(membership_of, kept))}
+    members = {*added, *_memberships_of(kept)}
     if not members and pod_group is None:
         return None
 
+    gang = next(iter(members)).declaration.name if members else name
+    terms = pod_group or _stored_terms(state, namespace, gang, members)
     new_pods_by_owner = Counter(member.owner for member in added)
-    jobs = _drafted_jobs(added)
-    gang = next((member.declaration.name for member in members), name)
-    # The terms of the gang's PodGroup: from the manifests, or else from the PodGroup in the cluster.
-    terms = pod_group or Declaration(
-        minimum=stored_minimum(state.related, namespace, gang, members),
-        key=stored_key(state.related, namespace, gang, members),
-    )
-    live_pods = new_pods_by_owner + _count_live(stored, replaced)
     runs = runs_of(
-        state, namespace, gang, members, terms.minimum, jobs, live_pods=live_pods, placed=_placed(kept), key=terms.key
+        state,
+        namespace,
+        gang,
+        members,
+        terms.minimum,
+        given=_drafted_jobs(added),
+        live_pods=new_pods_by_owner + _count_live_pods(stored, except_names=new_names),
+        placed=_placed_uids_by_owner(kept),
+        key=terms.key,
     )
-    # Merge the runs that have a controller of the manifests. If the manifests have no Pod, merge all runs.
-    drafted_run = GangRun()
-    for run in runs:
-        if not added or not run.owners.isdisjoint(new_pods_by_owner):
-            drafted_run.absorb(run)
-    owners = drafted_run.owners
-    # The `Kind/name` of the controllers of the other runs. Their ended Pods must not count for this run.
-    other_controllers = frozenset(
-        revision_name(item) for item in kept if item.declaration and owner_of(item) not in owners
-    )
+
+    run = _merge_runs_of(new_pods_by_owner.keys(), runs)
+    other_controllers = _controllers_outside(run, kept)
     # The manifests' templates give the terms, even if a controller of the same name is stored with other terms.
-    drafted_run.members = [
-        _detached(member) if member.owner in new_pods_by_owner else member for member in drafted_run.members
-    ]
-    return replace(declared_group(state.related, namespace, name, drafted_run, pod_group), past_runs=other_controllers)
+    run.members = [_hide_stored_template(each) if each.owner in new_pods_by_owner else each for each in run.members]
+    group = declared_group(state.related, namespace, name, run, pod_group)
+    return replace(group, past_runs=other_controllers)
 
 
-def _count_live(stored: Sequence[Item], replaced: set[str]) -> Counter[GangOwner]:
-    """Count the live Pods of each controller, except the Pods whose names are `replaced` by manifests."""
-    members = (membership_of(item) for item in stored if item.name not in replaced)
-    return Counter(member.owner for member in members if member and member.is_live)
-
-
-def _placed(stored: Sequence[Item]) -> dict[GangOwner, list[str]]:
-    """Return the UIDs of the live Pods that have a Node, by controller."""
-    placed = defaultdict(list)
-    for item in stored:
-        member = membership_of(item)
-        if member and member.is_placed:
-            placed[member.owner].append(item.uid)
-    return placed
+def _memberships_of(items: Sequence[Item]) -> list[Membership]:
+    """Describe those of the items that have joined a declared gang."""
+    memberships = [membership_of(item) for item in items]
+    return [member for member in memberships if member is not None]
 
 
 def _memberships_of_manifests(new: Sequence[Item], stored: Sequence[Item]) -> list[Membership]:
-    """Return the facts about the new members that affect their gang.
+    """Describe the new members.
 
     The controller in a manifest has no UID, so it is matched by its name. If a controller of that name has live
     members, the manifest counts as an update of that controller.
     """
-    existing = {member.owner.title: member.owner for member in map(membership_of, stored) if member and member.is_live}
-    return [
-        member._replace(owner=existing.get(member.owner.title, member.owner))
-        for member in filter(None, map(membership_of, new))
-    ]
+    stored_owner_by_title = {member.owner.title: member.owner for member in _memberships_of(stored) if member.is_live}
+    memberships = []
+    for member in _memberships_of(new):
+        owner = stored_owner_by_title.get(member.owner.title, member.owner)
+        memberships.append(member._replace(owner=owner))
+    return memberships
+
+
+def _stored_terms(state: ClusterState, namespace: str, gang: str, members: Collection[Membership]) -> Declaration:
+    """Return the minimum and the topology key of the gang's PodGroup in the cluster."""
+    return Declaration(
+        minimum=stored_minimum(state.related, namespace, gang, members),
+        key=stored_key(state.related, namespace, gang, members),
+    )
 
 
 def _drafted_jobs(added: Sequence[Membership]) -> dict[GangOwner, JobProgress]:
@@ -110,6 +105,37 @@ def _drafted_jobs(added: Sequence[Membership]) -> dict[GangOwner, JobProgress]:
     }
 
 
-def _detached(member: Membership) -> Membership:
-    """Give a member's controller a UID that no object has, so that `declared` finds no stored template for it."""
+def _count_live_pods(stored: Sequence[Item], except_names: set[str]) -> Counter[GangOwner]:
+    counted = [item for item in stored if item.name not in except_names]
+    return Counter(member.owner for member in _memberships_of(counted) if member.is_live)
+
+
+def _placed_uids_by_owner(stored: Sequence[Item]) -> dict[GangOwner, list[str]]:
+    """Return the UIDs of the live Pods that have a Node, by controller."""
+    placed = defaultdict(list)
+    for item in stored:
+        member = membership_of(item)
+        if member and member.is_placed:
+            placed[member.owner].append(item.uid)
+    return placed
+
+
+def _merge_runs_of(new_owners: Collection[GangOwner], runs: Sequence[GangRun]) -> GangRun:
+    """Merge the runs that have a controller of the manifests. If the manifests have no Pod, merge all runs."""
+    merged = GangRun()
+    for run in runs:
+        if not new_owners or not run.owners.isdisjoint(new_owners):
+            merged.absorb(run)
+    return merged
+
+
+def _controllers_outside(run: GangRun, stored: Sequence[Item]) -> frozenset[str]:
+    """Return the `Kind/name` of the controllers of the other runs. Their ended Pods must not count for this run."""
+    own_controllers = run.owners
+    others = [item for item in stored if item.declaration and owner_of(item) not in own_controllers]
+    return frozenset(revision_name(item) for item in others)
+
+
+def _hide_stored_template(member: Membership) -> Membership:
+    """Give a member's controller a UID that no object has, so that no stored template is found for it."""
     return member._replace(owner=member.owner._replace(uid="draft"))

@@ -7,8 +7,9 @@ A member that has succeeded counts as scheduled, as far as `wave` allows. A memb
 does one that is *leaving*: terminating, cancelled, or on a candidate that is gone.
 """
 
-from berth_server.groups.model.assembly import is_leaving
-from berth_server.groups.model.wave import Wave, short_tasks, waves_of
+from berth_server.groups.model.find_waves import waves_of
+from berth_server.groups.model.seats import is_leaving
+from berth_server.groups.model.wave import Wave, short_tasks
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Stage
@@ -61,29 +62,41 @@ class Headcount(Frozen):
 
 def headcount(state: ClusterState, group: Group) -> Headcount:
     """Return the Headcount of a group in a valid tree."""
-    if group.kind != POD_GROUP:
-        children = state.groups.children(group)
-        return _of_children(group, [headcount(state, child) for child in children])
+    if group.kind == POD_GROUP:
+        return _count_members(state, group)
+    children = [headcount(state, child) for child in state.groups.children(group)]
+    return _count_children(group, children)
+
+
+def _count_members(state: ClusterState, group: Group) -> Headcount:
     wave = next_wave(state, group)  # `wave.live` has the members that are neither finished nor leaving
-    assigned_or_reserved = [item for item in wave.live if item.holds_capacity or item.uid in state.reserved]
-    active = sum(item.holds_capacity for item in assigned_or_reserved)
-    # A Job takes a moment to replace a Pod that has succeeded, and the group must not look degraded meanwhile. So all
-    # successes (`done`) count while every live member is assigned. Otherwise a success counts (`excused`) only if it
-    # does not stand in for a Pod that a Job will still run.
-    succeeded = wave.done if active == len(wave.live) else wave.excused
+    scheduled = [item for item in wave.live if item.holds_capacity or item.uid in state.reserved]
+    assigned = sum(1 for item in scheduled if item.holds_capacity)
+    succeeded = _count_succeeded(wave, assigned)
+
     # With Volcano's minTaskMember, spare workers do not make up for a missing master. So raise the minimum by what the
     # tasks lack.
-    lacking_by_task = short_tasks(group, assigned_or_reserved) - wave.excused_by_task
-    lacking = lacking_by_task.total()
-    minimum = max(group.minimum, len(assigned_or_reserved) + succeeded + lacking) if lacking else group.minimum
+    minimum = group.minimum
+    lacking_by_task = short_tasks(group, scheduled) - wave.excused_by_task
+    if lacking_by_task:
+        minimum = max(minimum, len(scheduled) + succeeded + lacking_by_task.total())
+
     return Headcount(
         minimum=minimum,
-        there=active + succeeded,
-        coming=len(assigned_or_reserved) - active,
-        active=active,
-        waiting=len(wave.live) - len(assigned_or_reserved),
+        there=assigned + succeeded,
+        coming=len(scheduled) - assigned,
+        active=assigned,
+        waiting=len(wave.live) - len(scheduled),
         absent=wave.absent,
     )
+
+
+def _count_succeeded(wave: Wave, assigned: int) -> int:
+    """Return how many succeeded members count as scheduled."""
+    if assigned == len(wave.live):
+        # A Job takes a moment to replace a Pod that has succeeded, and the group must not look degraded meanwhile.
+        return wave.done
+    return wave.excused  # only the successes that do not stand in for a Pod that a Job will still run
 
 
 def next_wave(state: ClusterState, group: Group) -> Wave:
@@ -95,16 +108,17 @@ def next_wave(state: ClusterState, group: Group) -> Wave:
     return first_wave
 
 
-def _of_children(group: Group, children: list[Headcount]) -> Headcount:
+def _count_children(group: Group, children: list[Headcount]) -> Headcount:
     """Return the Headcount of a composite from those of its children."""
-    there = sum(child.enough for child in children)
+    complete = [child for child in children if child.enough]
+    complete_soon = [child for child in children if child.enough_soon]
     # A child that reaches its minimum only with its absent members counts as absent itself.
-    shrunk = sum(child.may_bind and not child.enough_soon for child in children)
+    shrunk = [child for child in children if child.may_bind and not child.enough_soon]
     return Headcount(
         minimum=group.minimum,
-        there=there,
-        coming=sum(child.enough_soon for child in children) - there,
+        there=len(complete),
+        coming=len(complete_soon) - len(complete),
         active=sum(child.active for child in children),
         waiting=sum(child.waiting for child in children),
-        absent=shrunk,
+        absent=len(shrunk),
     )

@@ -5,7 +5,7 @@ the API server would reject still decodes: the error is stored in `Group.fault` 
 group is not placed.
 """
 
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, NamedTuple
 
 import msgspec
 from typing_extensions import override
@@ -89,57 +89,77 @@ def group_of(resource: GroupResource) -> Group:
     metadata = resource.metadata
     spec = resource.spec or GroupSpec()
     minimum_field = "minCount" if isinstance(resource, PodGroup) else "minGroupCount"
-    is_gang, minimum, policy_error = _policy(spec.scheduling_policy or {}, minimum_field)
-    key, key_error = _key(spec.scheduling_constraints or {})
-    reference = spec.workload_ref or (spec.pod_group_template_ref or {}).get("workload")
-    workload = (reference or {}).get("workloadName")
-    if not isinstance(workload, str):
-        workload = ""
+    policy = _parse_policy(spec.scheduling_policy or {}, minimum_field)
+    key, key_error = _parse_topology_key(spec.scheduling_constraints or {})
     parent = spec.parent_composite_pod_group_name or ""
     arrival = micros(metadata.creation_timestamp) or 0
     labels = metadata.labels or {}
-    claims = tuple(filter(None, map(ClaimEntry.of, spec.resource_claims or ())))
     return Group(
         uid=metadata.uid,
         kind=resource.kind,
         namespace=metadata.namespace,
         name=metadata.name,
         version=metadata.version,
-        minimum=minimum,
-        gang=is_gang,
+        minimum=policy.minimum,
+        gang=policy.is_gang,
         key=key,
         parent=parent,
-        workload=workload,
+        workload=_workload_name(spec),
         priority=spec.priority or 0,
         has_priority=spec.priority is not None,
-        all_together=_is_all(spec.disruption_mode),
+        all_together=_is_evicted_together(spec.disruption_mode),
         preemption_policy=spec.preemption_policy or "",
         arrival=arrival,
-        fault=policy_error or key_error,
+        fault=policy.error or key_error,
         conditions=resource.raw_conditions(),
         labels=labels,
-        claims=claims,
+        claims=_parse_claims(spec),
     )
 
 
-def _is_all(mode: Any) -> bool:
-    """Return True if `disruptionMode` says that the members are evicted together. v1alpha2 writes "PodGroup" for it."""
-    return mode == "PodGroup" or (isinstance(mode, dict) and mode.get("all") is not None)
+def _workload_name(spec: GroupSpec) -> str:
+    """Return the name of the Workload that the group belongs to, or "" if it names none."""
+    reference = spec.workload_ref
+    if not reference and spec.pod_group_template_ref:
+        reference = spec.pod_group_template_ref.get("workload")
+    name = reference.get("workloadName") if reference else None
+    return name if isinstance(name, str) else ""
 
 
-def _policy(policy: dict[str, Any], minimum_field: str) -> tuple[bool, int, str]:
-    """Parse `schedulingPolicy`. Return whether the policy is gang, its minimum, and a validation error or ""."""
+def _parse_claims(spec: GroupSpec) -> tuple[ClaimEntry, ...]:
+    entries = [ClaimEntry.of(claim) for claim in spec.resource_claims or ()]
+    return tuple(entry for entry in entries if entry)
+
+
+def _is_evicted_together(disruption_mode: Any) -> bool:
+    if isinstance(disruption_mode, dict):
+        return disruption_mode.get("all") is not None
+    return bool(disruption_mode == "PodGroup")  # the spelling of v1alpha2
+
+
+class _ParsedPolicy(NamedTuple):
+    """The content of `schedulingPolicy`. `error` says why it is invalid, if it is."""
+
+    is_gang: bool
+    minimum: int = 1
+    error: str = ""
+
+
+def _parse_policy(policy: dict[str, Any], minimum_field: str) -> _ParsedPolicy:
     gang = policy.get("gang")
+    if gang is None and policy.get("basic") is None:
+        return _ParsedPolicy(is_gang=False, error="spec.schedulingPolicy: must be basic or gang")
     if gang is None:
-        error = "" if policy.get("basic") is not None else "spec.schedulingPolicy: must be basic or gang"
-        return False, 1, error
+        return _ParsedPolicy(is_gang=False)
+
     minimum = gang.get(minimum_field) if isinstance(gang, dict) else None
     if not isinstance(minimum, int) or isinstance(minimum, bool) or minimum < 1:  # Python's bool is an int
-        return True, 1, f"spec.schedulingPolicy.gang.{minimum_field}: must be an integer of at least 1"
-    return True, minimum, ""
+        error = f"spec.schedulingPolicy.gang.{minimum_field}: must be an integer of at least 1"
+        return _ParsedPolicy(is_gang=True, error=error)
+    return _ParsedPolicy(is_gang=True, minimum=minimum)
 
 
-def _key(constraints: dict[str, Any]) -> tuple[str, str]:
+def _parse_topology_key(constraints: dict[str, Any]) -> tuple[str, str]:
     """Return the topology key, and a validation error or ""."""
     topology = constraints.get("topology") or []
     if not isinstance(topology, list) or len(topology) > MAX_KEYS:

@@ -21,6 +21,8 @@ Region = tuple[tuple[str, str], ...]
 
 Each level of a tree that has a topology key adds a pair, as in (("zone", "b"), ("rack", "b1")).
 """
+EVERYWHERE: Final[Region] = ()
+"""The region of all candidates."""
 
 
 class OutcomeCode(Enum):
@@ -86,7 +88,7 @@ class Outcome:
 
     group: Tree
     verdict: OutcomeCode
-    region: Region = ()
+    region: Region = EVERYWHERE
     """The chosen region, or the first one tried if none is feasible."""
     message: str = ""
     found: int = 0

@@ -5,8 +5,10 @@ before other work. This module runs no plugins.
 """
 
 from berth_server.framework.kinds import Kinds
-from berth_server.groups.model.assembly import counted_seat, fault_of, members_below
+from berth_server.groups.model.assembly import members_below
+from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import headcount
+from berth_server.groups.model.seats import counted_seat
 from berth_server.objects.group import Group
 from berth_server.queue.key import Rank
 from berth_server.state.cluster import ClusterState

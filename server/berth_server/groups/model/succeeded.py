@@ -8,7 +8,6 @@ make the record idempotent: a member that still exists is not counted twice.
 import re
 from collections.abc import Set as AbstractSet
 from functools import lru_cache
-from itertools import accumulate
 from typing import Final
 
 from berth_server.objects.conditions import TRUE, OwnCondition, read_conditions
@@ -40,7 +39,9 @@ def has_succeeded(item: Item) -> bool:
 def record_of(group: Group) -> SucceededMembers:
     """Return the record that is stored on a PodGroup."""
     # `group.conditions` is raw JSON. Most groups have no record, and a search in the bytes spares the parsing.
-    return _parsed(group.conditions) if MEMBERS_SUCCEEDED.encode() in group.conditions else _EMPTY
+    if MEMBERS_SUCCEEDED.encode() not in group.conditions:
+        return _EMPTY
+    return _parse_record(group.conditions)
 
 
 def count_succeeded(group: Group, succeeded: AbstractSet[str], unfinished: AbstractSet[str]) -> int:
@@ -63,24 +64,35 @@ def condition_for(group: Group, succeeded: AbstractSet[str]) -> OwnCondition | N
         return None  # there is no PodGroup of the Workload API that could store the record
     if group.minimum == 1 and not group.parent:
         return None  # any later member reaches this minimum alone, and no parent group counts on this group
+
     record = record_of(group)
     new_names = succeeded - record.names
-    # The record only serves to reach the minimum, so it stops growing there.
-    names = [*sorted(record.names), *sorted(new_names)][: group.minimum]
+    all_names = sorted(record.names) + sorted(new_names)
+    names = all_names[: group.minimum]  # the record only serves to reach the minimum, so it stops growing there
     if len(names) <= record.count:
         return None  # the record would not grow
-    # List the names that fit into the message. `ends` has the length of the list after each name and its comma.
-    ends = accumulate(len(name) + len(",") for name in names)
-    listed = ",".join(name for name, end in zip(names, ends, strict=True) if end <= MAX_NAMES_LENGTH)
-    return OwnCondition(MEMBERS_SUCCEEDED, TRUE, reason="Succeeded", message=f"{len(names)} succeeded: {listed}")
+    message = f"{len(names)} succeeded: {_join_names_that_fit(names)}"
+    return OwnCondition(MEMBERS_SUCCEEDED, TRUE, reason="Succeeded", message=message)
+
+
+def _join_names_that_fit(names: list[str]) -> str:
+    fitting = []
+    length = 0
+    for name in names:
+        length += len(name) + len(",")
+        if length > MAX_NAMES_LENGTH:
+            break
+        fitting.append(name)
+    return ",".join(fitting)
 
 
 @lru_cache(maxsize=256)
-def _parsed(conditions: bytes) -> SucceededMembers:
+def _parse_record(conditions: bytes) -> SucceededMembers:
     """Read the record from a group's conditions in JSON. A missing or malformed message gives an empty record."""
     stored = read_conditions(conditions).get(MEMBERS_SUCCEEDED)
     match = None if stored is None else _MESSAGE.fullmatch(stored.message)
     if match is None:
         return _EMPTY
-    count, names = match.groups()
-    return SucceededMembers(int(count), frozenset(filter(None, names.split(","))))
+    count, listed = match.groups()
+    names = frozenset(name for name in listed.split(",") if name)
+    return SucceededMembers(int(count), names)

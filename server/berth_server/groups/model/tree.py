@@ -33,10 +33,10 @@ class Leaf(Frozen):
     @property
     def needed(self) -> int:
         """The number of pending members that must be placed. It is negative if the group exceeds its minimum."""
-        short = self.minimum - len(self.seats) - self.succeeded
+        lacking = self.minimum - len(self.seats) - self.succeeded
         if not self.required:
-            return short
-        return max(short, len(self.required))  # required members must be placed even beyond the minimum
+            return lacking
+        return max(lacking, len(self.required))  # required members must be placed even beyond the minimum
 
 
 class Composite(Frozen):
@@ -67,3 +67,8 @@ def leaves(tree: Tree) -> Iterator[Leaf]:
 def seats(tree: Tree) -> list[str]:
     """Return the candidate UID of every assigned or reserved member of a tree."""
     return [seat for leaf in leaves(tree) for seat in leaf.seats]
+
+
+def pending_members(tree: Tree) -> list[Item]:
+    """Return the members of a tree that are to be placed, in order."""
+    return [item for leaf in leaves(tree) for item in leaf.pending]

@@ -63,36 +63,44 @@ def wanted(
     `failures` holds the failures of the last scheduling attempt, by group UID. `condition_types` maps PodGroup and
     CompositePodGroup to the type name of their InitiallyScheduled condition.
     """
-    return _wanted(state, root, failures, condition_types, ancestors_ok=True)
+    return _conditions_of_subtree(state, root, failures, condition_types, are_ancestors_scheduled=True)
 
 
-def _wanted(
+def _conditions_of_subtree(
     state: ClusterState,
     group: Group,
     failures: Mapping[str, GroupFailure],
     condition_types: Mapping[str, str],
     *,
-    ancestors_ok: bool,
+    are_ancestors_scheduled: bool,
 ) -> Wanted:
-    """Yield the conditions of a subtree. `ancestors_ok` is True if all ancestors have reached their minimums."""
+    """Yield the conditions of a group and its descendants. A scheduled ancestor is one that has its minimum."""
     count = headcount(state, group)
-    is_scheduled = ancestors_ok and count.enough  # the group has reached its minimum too
     stored = read_conditions(group.conditions)
     condition_type = condition_types[group.kind]
+    is_scheduled = are_ancestors_scheduled and count.enough
     was_scheduled = condition_type in stored and stored[condition_type].status == TRUE
+
     conditions = []
     failure = failures.get(group.uid)
     if is_scheduled:
         conditions.append(OwnCondition(condition_type, TRUE, SCHEDULED, final=True))
     elif failure is not None and not was_scheduled:
         conditions.append(OwnCondition(condition_type, FALSE, failure.reason, failure.message, final=True))
-    satisfied = _satisfied(group, count, was_scheduled=was_scheduled, has_condition=MIN_COUNT_SATISFIED in stored)
-    yield group, conditions if satisfied is None else [*conditions, satisfied]
+
+    has_condition = MIN_COUNT_SATISFIED in stored
+    min_count = _min_count_condition(group, count, was_scheduled=was_scheduled, has_condition=has_condition)
+    if min_count is not None:
+        conditions.append(min_count)
+    yield group, conditions
+
     for child in state.groups.children(group):
-        yield from _wanted(state, child, failures, condition_types, ancestors_ok=is_scheduled)
+        yield from _conditions_of_subtree(state, child, failures, condition_types, are_ancestors_scheduled=is_scheduled)
 
 
-def _satisfied(group: Group, count: Headcount, *, was_scheduled: bool, has_condition: bool) -> OwnCondition | None:
+def _min_count_condition(
+    group: Group, count: Headcount, *, was_scheduled: bool, has_condition: bool
+) -> OwnCondition | None:
     """Return the MinCountSatisfied condition, or None to leave the stored condition unchanged.
 
     `has_condition` is True if the group already has this condition.
@@ -108,4 +116,5 @@ def _satisfied(group: Group, count: Headcount, *, was_scheduled: bool, has_condi
     what = "members" if group.kind == POD_GROUP else "groups"
     scheduled = count.there  # succeeded members count too
     message = f"{scheduled} of {count.minimum} required {what} are scheduled"
-    return OwnCondition(MIN_COUNT_SATISFIED, FALSE, BELOW_MIN_COUNT if was_scheduled else PARTIALLY_BOUND, message)
+    reason = BELOW_MIN_COUNT if was_scheduled else PARTIALLY_BOUND
+    return OwnCondition(MIN_COUNT_SATISFIED, FALSE, reason, message)

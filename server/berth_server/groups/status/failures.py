@@ -48,11 +48,14 @@ def failures(outcome: Outcome, suffix: str = "") -> dict[str, GroupFailure]:
 
     `suffix` says what preemption has found. A tree preempts as a whole, so every message ends with the suffix.
     """
-    found = _failures(outcome.group, outcome, ancestor=None)
-    return {uid: replace(failure, message=(failure.message + suffix)[:_MAX_MESSAGE]) for uid, failure in found}
+    failure_by_uid = {}
+    for uid, failure in _failures_of_subtree(outcome.group, outcome, ancestor=None):
+        message = failure.message + suffix
+        failure_by_uid[uid] = replace(failure, message=message[:_MAX_MESSAGE])
+    return failure_by_uid
 
 
-def _failures(
+def _failures_of_subtree(
     tree: Tree, outcome: Outcome | None, ancestor: _FailedAncestor | None
 ) -> Iterator[tuple[str, GroupFailure]]:
     """Yield the UID and the failure of each group in a subtree.
@@ -60,20 +63,24 @@ def _failures(
     `outcome` is None if the evaluation did not reach the subtree. `ancestor` is the nearest ancestor that failed. A
     group reports that ancestor's failure unless it has a failure of its own that is at least as severe.
     """
-    own = None if outcome is None or outcome.fits else _own(outcome)
-    if ancestor is not None and _reports_ancestor(own, ancestor):
+    own_failure = _own_failure(outcome)
+    nearest_failed = ancestor
+    if ancestor is not None and _reports_ancestor(own_failure, ancestor):
         yield tree.uid, ancestor.inherited()
-    elif own is not None:
-        yield tree.uid, own
-        ancestor = _FailedAncestor(tree.name, error=_is_error(own))  # for the groups below, this is now the nearest
+    elif own_failure is not None:
+        yield tree.uid, own_failure
+        nearest_failed = _FailedAncestor(tree.name, error=_is_error(own_failure))
+
     if isinstance(tree, Composite):
-        tried = () if outcome is None else outcome.children
-        for child, child_outcome in zip_longest(tree.children, tried):  # None for a child that was not tried
-            yield from _failures(child, child_outcome, ancestor)
+        child_outcomes = () if outcome is None else outcome.children
+        for child, child_outcome in zip_longest(tree.children, child_outcomes):  # None for a child that was not tried
+            yield from _failures_of_subtree(child, child_outcome, nearest_failed)
 
 
-def _own(outcome: Outcome) -> GroupFailure:
-    """Return the failure of a group from its own outcome."""
+def _own_failure(outcome: Outcome | None) -> GroupFailure | None:
+    """Return the failure of a group from its own outcome, or None if the group fits or was not tried."""
+    if outcome is None or outcome.fits:
+        return None
     reason = SCHEDULER_ERROR if outcome.verdict is OutcomeCode.ERROR else UNSCHEDULABLE
     return GroupFailure(reason, outcome.message)
 

@@ -21,8 +21,8 @@ from berth_server.api.verdict import FITS, Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
-from berth_server.groups.model.assembly import seat_of
 from berth_server.groups.model.outcome import Placed
+from berth_server.groups.model.seats import seat_of
 from berth_server.inspection.hints import hints
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.limits import LimitReachedError, SimulationLimits, limit_reached

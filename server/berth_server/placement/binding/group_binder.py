@@ -16,7 +16,7 @@ from berth_server.api.errors import KEPT, PlacementError, Reason
 from berth_server.api.group_results import BindGroupResult, MemberBound
 from berth_server.api.requests import BindGroupRequest
 from berth_server.api.results import BindOutcome, BindResult, Failure
-from berth_server.groups.model.assembly import fault_of
+from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import headcount
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.group import Group

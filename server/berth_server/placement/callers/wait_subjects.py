@@ -11,7 +11,8 @@ from typing import Final
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ExistingItem, ReadOptions, WaitRequest, WaitScope
 from berth_server.framework.eligibility import Ineligible, IneligibleReason, Member
-from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, fault_of, root_of
+from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, root_of
+from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import headcount
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting

@@ -17,10 +17,8 @@ from datetime import datetime
 import msgspec
 
 from berth_server.framework.kinds import Kinds
-from berth_server.groups.model.declared import (
-    RUN_INFIX,
-    membership_of,
-)
+from berth_server.groups.model.declared import membership_of
+from berth_server.groups.model.run_names import RUN_INFIX
 from berth_server.objects.conditions import OwnCondition, with_own
 from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.gang_owners import JOB, WATCHED_KINDS, progress_of

@@ -11,7 +11,7 @@ from collections import Counter
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from berth_server.groups.model.runs import GangRun, Membership
+from berth_server.groups.model.gang_run import GangRun, Membership
 
 if TYPE_CHECKING:
     from berth_server.objects.gang_owners import GangOwner, WorkloadStart

@@ -12,15 +12,11 @@ Each run is a group of its own, which exists while it has a member:
 from collections.abc import Mapping
 from dataclasses import replace
 
-from berth_server.groups.model.declared import (
-    declared_group,
-    earlier_run_name,
-    run_uid,
-    stored_key,
-    stored_minimum,
-    uid_of,
-)
-from berth_server.groups.model.runs import GangRun, by_founder, runs_of
+from berth_server.groups.model.declared import declared_group
+from berth_server.groups.model.foreign_groups import stored_key, stored_minimum
+from berth_server.groups.model.gang_run import GangRun
+from berth_server.groups.model.run_names import earlier_run_name, run_uid, uid_of
+from berth_server.groups.model.runs import by_founder, runs_of
 from berth_server.objects.gang_owners import WorkloadStart
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.placement.context.gang_members import GangMembers

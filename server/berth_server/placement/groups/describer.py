@@ -19,8 +19,9 @@ from berth_server.api.group_results import (
     NearestMiss,
 )
 from berth_server.api.results import Diagnosis
-from berth_server.groups.model.assembly import ReadyTree, counted_seat, is_leaving
+from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import NOBODY, Outcome, OutcomeCode, Tried
+from berth_server.groups.model.seats import counted_seat, is_leaving
 from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
 from berth_server.objects.candidate import CandidateRef, PoolKey
 from berth_server.objects.item import Item

@@ -9,7 +9,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from berth_server.api.errors import invalid_field
-from berth_server.groups.model.assembly import IncompleteReason, IncompleteTree, InvalidTree, root_of, seat_of
+from berth_server.groups.model.assembly import IncompleteReason, IncompleteTree, InvalidTree, root_of
+from berth_server.groups.model.seats import seat_of
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.workload import revision_name

@@ -3,8 +3,8 @@
 Such a group may have the disruption mode `all`, and evicting one member would then split it.
 """
 
-from berth_server.groups.model.assembly import MAX_DEPTH
-from berth_server.groups.model.declared import is_unreadable
+from berth_server.groups.model.faults import MAX_DEPTH
+from berth_server.groups.model.foreign_groups import is_unreadable
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.placement.context.ingest import Ingest

@@ -18,8 +18,9 @@ from berth_server.framework.contracts import PluginError
 from berth_server.framework.eligibility import Ineligible
 from berth_server.framework.recheck import recheck
 from berth_server.groups.algorithm.context import Pause, chunks
-from berth_server.groups.model.assembly import ReadyTree, seat_of
+from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Placed
+from berth_server.groups.model.seats import seat_of
 from berth_server.groups.model.tree import leaves
 from berth_server.kinds.pod.preemption import is_doomed, released_soon
 from berth_server.objects.frozen import Frozen

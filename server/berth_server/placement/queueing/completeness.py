@@ -12,17 +12,10 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from berth_server.groups.model.absent import is_operated
-from berth_server.groups.model.assembly import (
-    Count,
-    IncompleteReason,
-    InvalidTree,
-    UpperBound,
-    fault_of,
-    members_below,
-    missing,
-    root_of,
-)
+from berth_server.groups.model.assembly import IncompleteReason, InvalidTree, members_below, root_of
+from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import next_wave
+from berth_server.groups.model.readiness import Count, UpperBound, missing
 from berth_server.groups.model.wave import most_done
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, Stage, is_waiting

@@ -14,7 +14,8 @@ PodGroup.
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from berth_server.groups.model.assembly import below, fault_of
+from berth_server.groups.model.assembly import below
+from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.rank import rank_of
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind

@@ -6,7 +6,7 @@ and after an update, and leaves the tree alone if they are equal. Only the equal
 
 from dataclasses import replace
 
-from berth_server.groups.model.assembly import seat_of
+from berth_server.groups.model.seats import seat_of
 from berth_server.groups.model.succeeded import has_succeeded, record_of
 from berth_server.objects.group import Group
 from berth_server.objects.item import PLACED_BY, Item, Stage

@@ -3,7 +3,8 @@
 The *top* of a tree is its root, or the topmost existing group while a parent is missing. A *leaf* is a PodGroup.
 """
 
-from berth_server.groups.model.assembly import MAX_DEPTH, below
+from berth_server.groups.model.assembly import below
+from berth_server.groups.model.faults import MAX_DEPTH
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState

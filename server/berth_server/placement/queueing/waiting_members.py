@@ -5,7 +5,7 @@ The index uses the name that the members give, because a member can arrive befor
 
 from collections.abc import Collection, Iterator
 
-from berth_server.groups.model.assembly import is_leaving
+from berth_server.groups.model.seats import is_leaving
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.queueing.tree_walks import leaves_below

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from math import inf
 
-from berth_server.groups.model.assembly import seat_of
 from berth_server.groups.model.outcome import Placed
+from berth_server.groups.model.seats import seat_of
 from berth_server.objects.clock import SECOND
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.standing.outlook import NO_OUTLOOK, Outlook

@@ -11,7 +11,8 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Final
 
-from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree, fault_of, root_of
+from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree, root_of
+from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.relatives import all_below, top_of
 from berth_server.groups.model.succeeded import condition_for, has_succeeded

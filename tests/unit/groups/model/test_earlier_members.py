@@ -6,9 +6,10 @@ from dataclasses import replace
 import pytest
 
 from berth_server.groups.model.absent import count_absent
-from berth_server.groups.model.leftovers import gone_owners, of_finished_runs
+from berth_server.groups.model.find_waves import waves_of
+from berth_server.groups.model.leftovers import gone_owners, uids_of_finished_runs
 from berth_server.groups.model.succeeded import MAX_NAMES_LENGTH, condition_for, count_succeeded, record_of
-from berth_server.groups.model.wave import most_done, waves_of
+from berth_server.groups.model.wave import most_done
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Stage
 from berth_server.objects.related import FORBIDDEN, ParentRef
@@ -62,7 +63,7 @@ FINISHED = {
 
 @pytest.mark.parametrize(("pods", "want"), FINISHED.values(), ids=FINISHED)
 def test_the_pods_of_a_run_that_had_finished_count_for_no_later_one(pods, want):
-    assert of_finished_runs(pods, 2) == set(want)
+    assert uids_of_finished_runs(pods, 2) == set(want)
 
 
 def child(title, kind, uid):

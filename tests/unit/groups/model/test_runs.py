@@ -5,7 +5,8 @@ from collections import Counter
 import msgspec
 import pytest
 
-from berth_server.groups.model.runs import GangRun, Likeness, by_founder, runs_of
+from berth_server.groups.model.gang_run import GangRun, Likeness
+from berth_server.groups.model.runs import by_founder, runs_of
 from berth_server.objects.clock import SECOND
 from berth_server.objects.gang_owners import WorkloadStart
 from testkit.builders import state_of
@@ -137,7 +138,7 @@ def test_a_run_adds_up_its_controllers():
     first = GangRun([1], [1], [WorkloadStart("Job/a", "")], size=1, replicas=2, minimum=4, created=7, last_job_ended=9)
     first.domains = {"rack": "a"}
     first.nodes = {"n1"}
-    first.wants_all = first.is_presumed_whole = first.is_going = True
+    first.wants_all = first.is_presumed_whole = first.is_active = True
     first.is_operated = False
     first.copy_of = "Ray/a"
     second = GangRun([2], [2], [WorkloadStart("Job/b", "")], size=2, replicas=3, minimum=3, created=8, last_job_ended=8)

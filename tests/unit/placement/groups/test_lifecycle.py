@@ -3,8 +3,8 @@
 import pytest
 
 from berth_server.groups.model import succeeded
-from berth_server.groups.model.assembly import counted_seat
 from berth_server.groups.model.objects import group_of
+from berth_server.groups.model.seats import counted_seat
 from berth_server.objects.conditions import with_own
 from berth_server.objects.timestamps import instant
 from berth_server.placement.queueing.completeness import RELEASE_SECONDS

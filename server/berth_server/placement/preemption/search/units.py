@@ -16,7 +16,9 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from berth_server.groups.model.assembly import MAX_DEPTH, members_below, seat_of
+from berth_server.groups.model.assembly import members_below
+from berth_server.groups.model.faults import MAX_DEPTH
+from berth_server.groups.model.seats import seat_of
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item

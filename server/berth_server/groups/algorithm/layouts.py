@@ -1,0 +1,97 @@
+"""Enumerates the ways to lay a tree of groups out over topology domains, for the search.
+
+A *layout* selects the children that make up each composite's minimum, and a topology domain (a *place*) for each
+selected group. For example, a composite needs 2 of its children a, b and c, each within a rack. One layout is "a in
+rack 1 and c in rack 2". The number of layouts can be huge, so they are produced lazily, and each costs a step.
+"""
+
+from collections.abc import Iterator, Sequence
+from itertools import combinations
+
+from berth_server.groups.algorithm.context import PinnedError, PlacementContext
+from berth_server.groups.algorithm.feasibility import is_finished, is_unresolvable
+from berth_server.groups.model.outcome import Region
+from berth_server.groups.model.tree import Leaf, Tree
+from berth_server.objects.frozen import Frozen
+
+
+class OutOfStepsError(Exception):
+    """The search has used up its steps."""
+
+
+class SearchSteps:
+    """The work that a search may still do. It counts steps, not time, so that a replay reaches the same result."""
+
+    def __init__(self, limit: int) -> None:
+        self._left = limit
+
+    def take(self) -> None:
+        """Use one step. Raises OutOfStepsError if none is left."""
+        self._left -= 1
+        if self._left < 0:
+            raise OutOfStepsError
+
+
+class GroupLayout(Frozen):
+    """A group with its chosen place, and the layouts of the children that are chosen for its minimum."""
+
+    group: Tree
+    region: Region
+    children: "tuple[GroupLayout, ...]" = ()
+
+    def leaves(self) -> Iterator[tuple[Leaf, Region]]:
+        """Yield each PodGroup of the layout with its place."""
+        if isinstance(self.group, Leaf):
+            yield self.group, self.region
+        for child in self.children:
+            yield from child.leaves()
+
+
+class LayoutEnumerator:
+    """Produces the layouts for one search."""
+
+    def __init__(self, context: PlacementContext, steps: SearchSteps) -> None:
+        self._context = context
+        self._steps = steps
+
+    def layouts(self, group: Tree, places: Sequence[Region]) -> Iterator[GroupLayout]:
+        """Yield the layouts of a group in the given places, oldest children and first places first."""
+        for place in places:
+            if isinstance(group, Leaf):
+                self._steps.take()
+                yield GroupLayout(group, place)
+                continue
+            # More children than the minimum can only make it harder. The surplus is added after the search.
+            for children in combinations(group.children, group.minimum):
+                self._steps.take()
+                for child_layouts in self._combine_layouts(children, place):
+                    yield GroupLayout(group, place, child_layouts)
+
+    def _combine_layouts(self, groups: Sequence[Tree], region: Region) -> Iterator[tuple[GroupLayout, ...]]:
+        """Yield each combination of one layout for each group, within a region.
+
+        `itertools.product` would first list all layouts, and use up the steps before one is tried. Halving keeps the
+        recursion shallow for a composite with hundreds of children.
+        """
+        if len(groups) == 1:
+            (group,) = groups
+            for layout in self.layouts(group, allowed_places(self._context, group, region)):
+                yield (layout,)
+            return
+
+        middle = len(groups) // 2
+        for first_half in self._combine_layouts(groups[:middle], region):
+            for second_half in self._combine_layouts(groups[middle:], region):
+                yield first_half + second_half
+
+
+def allowed_places(context: PlacementContext, group: Tree, region: Region) -> list[Region]:
+    """Return the places within a region in which a group may go."""
+    if is_unresolvable(group):
+        return []  # it has too few members for its minimum
+    if is_finished(group):
+        return [region]  # all its members have succeeded, so it needs no domain of its own
+    try:
+        return context.placements(group, region)
+    except PinnedError:  # its scheduled members already violate its topology constraint
+        return []

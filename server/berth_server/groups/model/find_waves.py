@@ -1,0 +1,244 @@
+"""Divides the members of a PodGroup into gang runs, and returns the next wave of each run.
+
+One PodGroup can hold the Pods of several runs, such as last night's and tonight's Job of a CronJob. Each run needs the
+minimum by itself. `waves_of` does this:
+
+1. Drop the members that an earlier run has left behind.
+2. If Jobs overlap in the PodGroup, divide the members into runs.
+3. Count each run's wave: its live members, its finished work, and the members that nobody will create.
+4. Sort the waves into the order in which they are tried.
+
+A *live* member has not ended and is not being deleted. The *record* is the PodGroup's list of succeeded members.
+
+The cases are in tests/unit/placement/context: test_gang_runs.py, test_operator_runs.py and test_run_identity.py.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from operator import attrgetter
+from typing import NamedTuple
+
+from berth_server.groups.model.absent import count_absent
+from berth_server.groups.model.gang_run import GangRun, Membership
+from berth_server.groups.model.leftovers import gone_owners, uids_of_finished_runs
+from berth_server.groups.model.runs import jobs_naming, runs_of
+from berth_server.groups.model.succeeded import MEMBERS_SUCCEEDED, has_succeeded, record_of
+from berth_server.groups.model.wave import Wave, count_wave, jobs_of_declared_gang, short_tasks
+from berth_server.objects.conditions import TRUE, transition_time
+from berth_server.objects.gang_owners import JOB, JobProgress
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.objects.related import FORBIDDEN
+from berth_server.objects.resources import BasePod
+from berth_server.objects.workload import owner_of, revision_name
+from berth_server.state.cluster import ClusterState
+
+
+class _MemberPods(NamedTuple):
+    """Some members of a PodGroup."""
+
+    live: Sequence[Item]
+    ended: Sequence[Item]
+
+    def of_controllers(self, memberships: Sequence[Membership]) -> "_MemberPods":
+        """Return only the members that have the controller of one of these memberships."""
+        controllers = {(member.owner.titles, member.owner.uid) for member in memberships}
+        return _MemberPods(
+            live=[item for item in self.live if (item.owners, item.owner_uid) in controllers],
+            ended=[item for item in self.ended if (item.owners, item.owner_uid) in controllers],
+        )
+
+    def without_ended(self, uids: set[str]) -> "_MemberPods":
+        return _MemberPods(self.live, [item for item in self.ended if item.uid not in uids])
+
+
+def waves_of(state: ClusterState, group: Group, live: Sequence[Item], ended: Sequence[Item]) -> list[Wave]:
+    """Return the wave of each run in a PodGroup, in the order in which they are tried. There is at least one.
+
+    `live` must not contain a member that is terminating or cancelled, or whose candidate is gone.
+    """
+    pods = _MemberPods(live, ended)
+    has_controllers = any(item.owners for item in (*live, *ended))
+    if not has_controllers and not _is_named_by_job(state, group):
+        return [_wave_of_bare_members(group, pods)]
+
+    waves = _waves_of_controllers(state, group, pods)
+    if len(waves) > 1:
+        waves.sort(key=lambda wave: _sort_key(state, wave, group.minimum))
+    return waves
+
+
+def _is_named_by_job(state: ClusterState, group: Group) -> bool:
+    """Whether the template of a Job names the group. Such a Job counts even while it has no Pods."""
+    return any(jobs_naming(state, group.namespace, group.name))
+
+
+def _wave_of_bare_members(group: Group, pods: _MemberPods) -> Wave:
+    """Return the wave of a PodGroup whose members have no owners."""
+    past_uids = _uids_of_past_runs(group, pods)
+    succeeded = _succeeded_members(group, pods.without_ended(past_uids))
+    # If an earlier run has finished, the PodGroup's record is about that run.
+    return count_wave(group, jobs=[], live=pods.live, succeeded=succeeded, use_record=not past_uids)
+
+
+def _waves_of_controllers(state: ClusterState, group: Group, all_pods: _MemberPods) -> list[Wave]:
+    """Return the unsorted waves of a PodGroup whose members have owners, or that a Job names."""
+    memberships = _sample_memberships(all_pods)
+    pods = _MemberPods(all_pods.live, [item for item in all_pods.ended if not _is_of_past_run(group, item)])
+
+    # The Pods of a deleted controller stop counting once another controller has a live Pod.
+    gone = gone_owners(state, group.namespace, memberships)
+    is_new_run = bool(gone) and any(member.is_live and member.owner not in gone for member in memberships)
+    if is_new_run:
+        memberships = [member for member in memberships if member.owner not in gone]
+        pods = pods.of_controllers(memberships)
+
+    if not _has_jobs(state, group, memberships):
+        past_uids = _uids_of_past_runs(group, pods)
+        had_earlier_run = is_new_run or bool(past_uids)
+        return [_wave_of_run(state, group, pods.without_ended(past_uids), jobs=[], use_record=not had_earlier_run)]
+    if _is_declared_gang(group):  # such a group is one run already
+        return [_wave_of_run(state, group, pods, jobs_of_declared_gang(state, group), use_record=True)]
+
+    waves = []
+    for run in _current_runs(state, group, memberships):
+        use_record = _is_record_about(state, group, run)
+        waves.append(_wave_of_run(state, group, pods.of_controllers(run.members), run.jobs, use_record=use_record))
+    return waves
+
+
+def _sample_memberships(pods: _MemberPods) -> list[Membership]:
+    """Describe the oldest member for each controller and state. These are enough to tell runs apart."""
+    newest_first = sorted((*pods.ended, *pods.live), key=attrgetter("arrival"), reverse=True)
+    # The oldest member comes last, and so stays in the dict.
+    oldest = {(item.owners, item.owner_uid, item.stage, item.assigned): item for item in newest_first}
+    return [Membership.of(item) for item in oldest.values()]
+
+
+def _has_jobs(state: ClusterState, group: Group, memberships: Sequence[Membership]) -> bool:
+    if any(member.owner.is_job for member in memberships):
+        return True
+    if _is_declared_gang(group):
+        return bool(group.jobs)
+    return _is_named_by_job(state, group)
+
+
+def _is_declared_gang(group: Group) -> bool:
+    """Whether labels or another project's PodGroup declare the group. If not, it is a PodGroup of the Workload API."""
+    return bool(group.source)
+
+
+def _is_of_past_run(group: Group, item: Item) -> bool:
+    """Whether the group lists the member's direct controller as that of another run.
+
+    Only the groups of manifests and of older dumps have such a list.
+    """
+    return revision_name(item) in group.past_runs
+
+
+def _succeeded_members(group: Group, pods: _MemberPods) -> list[Item]:
+    return [item for item in pods.ended if has_succeeded(item) and not _is_of_past_run(group, item)]
+
+
+def _uids_of_past_runs(group: Group, pods: _MemberPods) -> set[str]:
+    """Return the UIDs of the ended Pods that belong to a finished run. No member may belong to a Job."""
+    if not pods.live or not pods.ended:
+        return set()
+    if pods.live[0].kind != BasePod.kind:
+        return set()  # only Pods are divided into runs
+    finished = uids_of_finished_runs([*pods.live, *pods.ended], group.minimum)
+    if _is_declared_gang(group) or not finished:
+        return finished
+
+    # A PodGroup of the Workload API is one run for as long as it and its workload exist, so that a short last wave can
+    # start. So drop only the Pods of other workloads, and the Pods that ended before the PodGroup was created.
+    live_workloads = {owner_of(item).workload for item in pods.live}
+    droppable = set()
+    for item in pods.ended:
+        is_of_other_workload = item.owners and owner_of(item).workload not in live_workloads
+        ended_at = item.ended or item.arrival
+        if is_of_other_workload or ended_at < group.arrival:
+            droppable.add(item.uid)
+    return finished & droppable
+
+
+def _current_runs(state: ClusterState, group: Group, memberships: Sequence[Membership]) -> list[GangRun]:
+    """Return the runs in a PodGroup of the Workload API that each need its minimum. Such a PodGroup can outlive runs.
+
+    Runs stay separate only if they repeat a workload, as two Jobs of a CronJob do, or if a run's Jobs are unseen.
+    """
+    all_runs = runs_of(state, group.namespace, group.name, memberships, group.minimum, live_pods={}, placed={})
+    runs = [run for run in all_runs if run.has_live_member]
+    if not runs:
+        runs = all_runs[-1:]  # the latest run, if there is any
+
+    merged = GangRun()
+    for run in runs:
+        merged.absorb(run)
+    repeats_workload = sum(len(run.workloads) for run in runs) > len(merged.workloads)
+    has_unseen_jobs = any(run.is_unseen for run in runs)
+    if group.gang and (repeats_workload or has_unseen_jobs):
+        return runs
+    return [merged]  # different workloads that name one PodGroup are one gang, as in Kubernetes
+
+
+def _is_record_about(state: ClusterState, group: Group, run: GangRun) -> bool:
+    """Return True if the PodGroup's record of succeeded members is about this run, and not about an earlier run."""
+    if not record_of(group).count:
+        return False
+    if run.jobs:
+        # The record began with the first success. A run that was created after that cannot have written it.
+        first_success = transition_time(group.conditions, MEMBERS_SUCCEEDED, TRUE)
+        return not first_success or run.created < first_success
+
+    cannot_list_jobs = (BasePod.kind, FORBIDDEN, "", JOB) in state.related
+    if cannot_list_jobs:
+        return True  # no Job will ever be seen, so there is none to wait for
+    # A waiting Pod whose Job the watch has not shown yet may begin a new run. A Job without a UID is only a manifest.
+    is_job_awaited = any(member.waits and member.owner.is_job and member.owner.uid for member in run.members)
+    return not is_job_awaited
+
+
+def _wave_of_run(
+    state: ClusterState, group: Group, pods: _MemberPods, jobs: Sequence[JobProgress], *, use_record: bool
+) -> Wave:
+    """Return the wave of one run whose Pods have controllers. `use_record` says that the record is about this run."""
+    wave = count_wave(group, jobs, pods.live, _succeeded_members(group, pods), use_record=use_record)
+    absent = count_absent(state, group, jobs, pods.live, pods.ended)
+    if not absent:
+        return wave
+
+    # The run has lost members for good, so no task waits for its missing members either.
+    excused_by_task = wave.excused_by_task | short_tasks(group, pods.live)  # the larger count of each task
+    absent_beyond_excused = max(absent - wave.excused, 0)  # a member that is done must not count as absent too
+    return replace(wave, excused_by_task=excused_by_task, absent=absent_beyond_excused)
+
+
+class _WaveSortKey(NamedTuple):
+    """Orders the waves of one PodGroup. The first wave is tried first, and the group's status describes it.
+
+    False sorts first. So a wave with unassigned members goes first, then one with reservations, and so on.
+    """
+
+    is_placed: bool
+    """Whether all members are assigned."""
+    is_unreserved: bool
+    is_incomplete: bool
+    is_not_nominated: bool
+    missing: int
+    """How many more members the wave must place to have its minimum, but at least 1."""
+    has_minimum: bool
+    """Whether the assigned members alone reach the minimum."""
+
+
+def _sort_key(state: ClusterState, wave: Wave, minimum: int) -> _WaveSortKey:
+    unassigned = [item.uid for item in wave.live if not item.assigned]
+    spare = max(len(wave.live) - minimum, 0)  # the members beyond the minimum
+    return _WaveSortKey(
+        is_placed=not unassigned,
+        is_unreserved=not any(uid in state.reserved for uid in unassigned),
+        is_incomplete=wave.size < minimum,
+        is_not_nominated=not any(state.holds.is_nominee(uid) for uid in unassigned),
+        missing=max(len(unassigned) - spare, 1),
+        has_minimum=len(unassigned) <= spare,
+    )
