@@ -36,12 +36,13 @@ class RowChain(Struct, frozen=True):
         in the profile.
         """
         for plugin, offset, prepared in self.filters:
-            if 0 < code <= offset:
-                break  # an earlier filter than this one has rejected the row
-            verdict: int = guarded(plugin.NAME, plugin.filter_row, prepared, view, row)
-            # Codes ascend in profile order, so the first rejection has the smallest code.
-            if verdict:
-                return verdict + offset
+            # Codes ascend in profile order, so a code up to this filter's offset comes from an earlier filter.
+            is_rejected_earlier = 0 < code <= offset
+            if is_rejected_earlier:
+                break
+            reason: int = guarded(plugin.NAME, plugin.filter_row, prepared, view, row)
+            if reason:
+                return offset + reason
         return code
 
 

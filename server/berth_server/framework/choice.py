@@ -7,6 +7,8 @@ Among the feasible candidates (the rows of the pool), the order is:
 3. The candidates that have refused this item or a similar one, even if nominated; see `state.refusals`.
 """
 
+from typing import Final
+
 import numpy as np
 
 from berth_server.framework.cycle import Cycle
@@ -14,6 +16,36 @@ from berth_server.framework.steering import ranking, steering_of
 from berth_server.objects.item import Item
 from berth_server.state.refusals import Refusals
 from berth_server.state.view import Rows
+
+_NO_ROW: Final = -1
+_FEASIBLE: Final = 0
+"""The filters' code for a row that no filter rejects."""
+
+
+def chosen(cycle: Cycle, top_scoring_row: int, feasible: Rows | None = None) -> int:
+    """Return the row that the item goes to. Both it and `top_scoring_row` are -1 if no row is feasible.
+
+    Pass the `feasible` rows if only a part of the pool is allowed.
+    """
+    best_row = top_scoring_row
+    # `steers` says that a gang may be waiting for some rows, and `is_steered` that the scores already allow for that.
+    if cycle.view.steers and not cycle.is_steered:
+        best_row = _apply_steering(cycle, top_scoring_row, feasible)
+
+    refused_uids = avoided(cycle.item, cycle.view.index(Refusals))
+    if best_row == _NO_ROW:
+        return _NO_ROW
+    if not cycle.item.nominated and not refused_uids:
+        return best_row  # the usual case: nothing overrides the scores
+
+    columns = cycle.view.columns
+    refused_rows = [columns.row_of_uid[uid] for uid in refused_uids if uid in columns.row_of_uid]
+    nominated_row = columns.row_of_name.get(cycle.item.nominated)
+    if nominated_row is not None and nominated_row not in refused_rows and _is_feasible(cycle, nominated_row, feasible):
+        return nominated_row
+    if best_row not in refused_rows:
+        return best_row
+    return _best_row_avoiding(cycle, refused_rows, feasible)
 
 
 def avoided(item: Item, refusals: Refusals) -> list[str]:
@@ -25,41 +57,33 @@ def avoided(item: Item, refusals: Refusals) -> list[str]:
     return each_once[::-1]
 
 
-def chosen(cycle: Cycle, best: int, feasible: Rows | None = None) -> int:
-    """Return the row that the item goes to, given the top-scoring row `best`. Both are -1 if no row is feasible.
-
-    Pass the `feasible` rows if only a part of the pool is allowed.
-    """
-    columns = cycle.view.columns
-    # `steers` says that a gang may be waiting for some rows, and `is_steered` that `best` already allows for that.
-    if cycle.view.steers and not cycle.is_steered:
-        best = _steered(cycle, best, feasible)
-    nominated_name = cycle.item.nominated
-    refused_uids = avoided(cycle.item, cycle.view.index(Refusals))
-    if best < 0:
-        return best
-    if not nominated_name and not refused_uids:
-        return best  # the usual case: nothing overrides the scores
-    refused = [columns.row_of_uid[uid] for uid in refused_uids if uid in columns.row_of_uid]
-    nominated = columns.row_of_name.get(nominated_name)
-    if nominated is not None and nominated not in refused:
-        fits = cycle.filter_one(nominated) == 0 if feasible is None else nominated in feasible
-        if fits:
-            return nominated
-    if best not in refused:
-        return best
-    rows = np.flatnonzero(cycle.filter() == 0) if feasible is None else feasible
-    others = np.setdiff1d(rows, refused)
-    # If all feasible candidates have refused, the oldest refusal goes first. So they take turns, as any of them may
-    # have recovered.
-    return ranking(cycle, others).best() if len(others) else next(row for row in refused if row in rows)
-
-
-def _steered(cycle: Cycle, best: int, feasible: Rows | None) -> int:
-    """Return the row `best`, unless a waiting gang wants it and steering prefers another feasible row."""
+def _apply_steering(cycle: Cycle, best_row: int, feasible: Rows | None) -> int:
+    """Return `best_row`, unless a waiting gang wants it and steering prefers another feasible row."""
     steering = steering_of(cycle)
-    if steering is None or not steering.concerns(best):
-        return best  # no waiting gang wants this row
-    if steering.costs()[best] == 0:
-        return best  # a gang wants the row, but the item would not be in its way
-    return ranking(cycle, np.flatnonzero(cycle.filter() == 0) if feasible is None else feasible).best()
+    if steering is None or not steering.concerns(best_row):
+        return best_row  # no waiting gang wants this row
+    if steering.costs()[best_row] == 0:
+        return best_row  # a gang wants the row, but the item would not be in its way
+    return ranking(cycle, _feasible_rows(cycle, feasible)).best()
+
+
+def _best_row_avoiding(cycle: Cycle, refused_rows: list[int], feasible: Rows | None) -> int:
+    """Return the best feasible row that has not refused the item. `refused_rows` has the oldest refusal first."""
+    feasible_rows = _feasible_rows(cycle, feasible)
+    other_rows = np.setdiff1d(feasible_rows, refused_rows)
+    if len(other_rows):
+        return ranking(cycle, other_rows).best()
+    # All feasible candidates have refused. Any of them may have recovered, so they take turns.
+    return next(row for row in refused_rows if row in feasible_rows)
+
+
+def _is_feasible(cycle: Cycle, row: int, known_feasible: Rows | None) -> bool:
+    if known_feasible is not None:
+        return row in known_feasible
+    return cycle.filter_one(row) == _FEASIBLE
+
+
+def _feasible_rows(cycle: Cycle, known_feasible: Rows | None) -> Rows:
+    if known_feasible is not None:
+        return known_feasible
+    return np.flatnonzero(cycle.filter() == _FEASIBLE)
