@@ -6,14 +6,17 @@ Why a Pod fits on no Node, in reading order:
 
 - `rejections`: the results of all filters, as sets of Nodes.
 - `obstacles`: picks one cause, and one Node as its example.
-- `wording`: puts that cause into words.
-- `evidence`: adds what is costly to find, such as the Pod that has the host port.
+- `wording`: the sentence templates for each reason.
+- `cause_text`: puts the cause into words, with `rejection_details` and `example_facts`.
+- `evidence`: adds what is costly to find, such as the Pod that has the host port. It uses `pods_in_the_way`
+  and `request_origins`.
 - `volumes`: the sentences about claims and PersistentVolumes.
 
 What may help:
 
-- `proposals`: changes to the cluster, such as more Nodes.
-- `edits`: changes to the Pod, such as a toleration.
+- `proposals`: collects all changes, and proposes to uncordon or repair Nodes.
+- `claim_fixes`, `more_nodes`: the other changes to the cluster.
+- `selector_fixes`, `new_tolerations`, `lower_requests`: changes to the Pod.
 - `node_groups`: what a new Node would be like.
 - `autoscaling`: warns that an autoscaler may not help a group.
 

@@ -33,7 +33,7 @@ def of_topology_key(key: str, members: Iterable[Item], *, fits_without_key: bool
             f"An autoscaler will ask for no further Node: it does not know that the group needs a single {key},"
             " and without that rule the members fit on the existing Nodes."
         )
-    elif all(_shows_key(member, key) for member in members):
+    elif all(_is_tied_to_domain(member, key) for member in members):
         return []
     else:
         finding = f"An autoscaler does not know that the group needs a single {key}, so its Nodes may not help."
@@ -43,10 +43,11 @@ def of_topology_key(key: str, members: Iterable[Item], *, fits_without_key: bool
     ]
 
 
-def _shows_key(member: Item, key: str) -> bool:
+def _is_tied_to_domain(member: Item, key: str) -> bool:
     """Whether the Pod's own spec ties it to a domain, by a node selector or by a required affinity."""
     needs = needs_of(member)
-    keys = {label for label, _ in needs.selector}
-    keys |= {rule.key for term in needs.nodes or () for rule in term.requirements}  # required node affinity
-    keys |= {term.topology_key for term in needs.affinities.required}  # required Pod affinity
+    keys = {label_key for label_key, _value in needs.selector}
+    for node_affinity_term in needs.nodes or ():
+        keys.update(requirement.key for requirement in node_affinity_term.requirements)
+    keys.update(pod_affinity_term.topology_key for pod_affinity_term in needs.affinities.required)
     return key in keys

@@ -42,11 +42,13 @@ def holder_of(pod: Item, state: ClusterState) -> tuple[Item, VolumeUse] | None:
         return None
     for use in exclusive_volumes(pod, state.view(pod)):
         # Of two Pods that both wait, neither is known to have the disk.
-        holders = [user for user in _users(pod, use, state) if not may_wait_for_volume(user)]
+        holders = [user for user in _users_of_volume(pod, use, state) if not may_wait_for_volume(user)]
         # If a holder is on the Pod's own Node, the disk is attached there already.
         if holders and all(holder.assigned_name != pod.assigned_name for holder in holders):
             # Prefer a holder that is not being deleted, because it keeps the disk longest.
-            return min(holders, key=lambda holder: (holder.terminating, holder.name)), use
+            staying_holders = [holder for holder in holders if not holder.terminating]
+            first_holder = min(staying_holders or holders, key=lambda holder: holder.name)
+            return first_holder, use
     return None
 
 
@@ -54,8 +56,8 @@ def cause(pod: Item, holder: Item, use: VolumeUse) -> Cause:
     """Return the cause for a Pod that waits for the volume `use`, which `holder` has."""
     volume = f"the ReadWriteOnce volume of claim {use.name}" if isinstance(use, ClaimUse) else "its disk"
     clause = f"it is on {pod.assigned_name}, and cannot attach {volume}, which is in use on another Node"
-    is_leaving = ", and frees it once it has terminated" if holder.terminating else ""
-    fact = f"{holder.title} uses that volume on {holder.assigned_name}{is_leaving}."
+    outlook = ", and frees it once it has terminated" if holder.terminating else ""
+    fact = f"{holder.title} uses that volume on {holder.assigned_name}{outlook}."
     return Cause(
         VOLUME_IN_USE,
         clause,
@@ -68,11 +70,11 @@ def cause(pod: Item, holder: Item, use: VolumeUse) -> Cause:
     )
 
 
-def _users(pod: Item, use: VolumeUse, state: ClusterState) -> Iterator[Item]:
+def _users_of_volume(pod: Item, use: VolumeUse, state: ClusterState) -> Iterator[Item]:
     """Yield the bound Pods in the namespace of `pod` that use the volume and have not ended."""
     view = state.view(pod)
-    # `having` counts the users of the volume on each Node.
-    for row in np.flatnonzero(view.having(use, pod.namespace)).tolist():
+    users_per_node = view.having(use, pod.namespace)
+    for row in np.flatnonzero(users_per_node).tolist():
         for uid in state.occupancy.ledger.items_on(view.columns.uids[row]):
             other = state.items.get(uid)
             if other is None or other.stage is not Stage.ACTIVE:

@@ -9,15 +9,15 @@ capacity of those two. Likewise, a control-plane taint is the cause only if the 
 """
 
 from collections.abc import Iterator
-from functools import reduce
-from operator import or_
 from typing import NamedTuple
 
 import numpy as np
 
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import NO_ROW, Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.kinds.pod.advice import wording
+from berth_server.kinds.pod.advice.cause_text import build_cause
+from berth_server.kinds.pod.advice.rejection_details import find_nearest_miss
 from berth_server.kinds.pod.advice.rejections import (
     CAPACITY,
     CORDON,
@@ -48,87 +48,122 @@ def obstacle(cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
     `verdicts` has the result of each filter for each Node: the code of a reason, or 0 if the filter accepts the Node.
     """
     rejections = NodeRejections(cycle, verdicts)
-    no_nodes = rejections.nothing
-    left = ~no_nodes
+    remaining_nodes = ~rejections.no_nodes
     earlier: list[wording.RuledOut] = []
     for sieve in _sieves(rejections):
-        if sieve.rules_out is no_nodes:
+        if sieve.rules_out is rejections.no_nodes:
             continue  # a shortcut: most sieves are this one shared, empty mask
-        count = int(np.count_nonzero(left & sieve.rules_out))
+        count = int(np.count_nonzero(remaining_nodes & sieve.rules_out))
         ruled_out = wording.RuledOut(sieve.reason, count, sieve.resource)
-        if count == np.count_nonzero(left):
-            row = _example(rejections, np.flatnonzero(left), sieve)
-            return wording.cause(rejections, ruled_out, row, earlier), row
+
+        rules_out_last_nodes = count == np.count_nonzero(remaining_nodes)
+        if rules_out_last_nodes:
+            row = _choose_example_row(rejections, np.flatnonzero(remaining_nodes), sieve)
+            return build_cause(rejections, ruled_out, row, earlier), row
         if count:
             earlier.append(ruled_out)
-            left &= ~sieve.rules_out
+            remaining_nodes &= ~sieve.rules_out
     raise AssertionError("the Pod fits on a Node")
 
 
 def _sieves(rejections: NodeRejections) -> Iterator[_Sieve]:
     """Yield the sieves in order: from what never changes about a Node, to what changes all the time."""
+    yield from _sieves_of_suitability(rejections)
+    yield from _sieves_of_present_state(rejections)
+
+
+def _sieves_of_suitability(rejections: NodeRejections) -> Iterator[_Sieve]:
+    """Yield the sieves that say which Nodes the Pod is meant for."""
     for reason in OF_CLAIMS:  # such as a claim that does not exist
-        yield _Sieve(reason, rejections.of([reason]))
-    yield _Sieve("OtherNode", _not_named(rejections))
+        yield _Sieve(reason, rejections.rejected_for([reason]))
+    yield _Sieve("OtherNode", _excluded_by_name(rejections))
     for reason in SELECTION:
-        yield _Sieve(reason, rejections.of([reason]))
+        yield _Sieve(reason, rejections.rejected_for([reason]))
     for resource, _ in rejections.checked_requests:
-        yield _Sieve(wording.NO_RESOURCE, rejections.below(resource, 1), resource)  # none of it even when empty
+        yield _Sieve(wording.NO_RESOURCE, rejections.without_resource(resource), resource)
     yield _Sieve(wording.CONTROL_PLANE, rejections.tainted(TaintRole.CONTROL_PLANE))
     yield _Sieve(wording.OTHER_PLATFORM, rejections.other_platform)
     for reason in (*VOLUME_REACH, "NoVolumeToBind", "MissingTopologyLabel", "InvalidNode"):
-        yield _Sieve(reason, rejections.of([reason]))
+        yield _Sieve(reason, rejections.rejected_for([reason]))
     for resource, amount in rejections.checked_requests:
-        yield _Sieve(wording.TOO_SMALL, rejections.below(resource, amount), resource)
+        yield _Sieve(wording.TOO_SMALL, rejections.smaller_than(resource, amount), resource)
     yield _Sieve(TAINT, rejections.tainted(TaintRole.DEDICATED))
+
+
+def _sieves_of_present_state(rejections: NodeRejections) -> Iterator[_Sieve]:
+    """Yield the sieves that say which Nodes can take the Pod now."""
     yield _Sieve(wording.UNHEALTHY, rejections.unhealthy)
-    yield _Sieve(CORDON, rejections.of([CORDON]) | rejections.tainted(TaintRole.CORDON))
+    yield _Sieve(CORDON, rejections.cordoned())
     yield _Sieve(wording.STARTING, rejections.starting)
     yield _Sieve(wording.IN_TRANSITION, rejections.tainted(TaintRole.TRANSITION))
+
     # Capacity comes last. It changes all the time, and more of it helps only where every other rule holds.
-    for code, mask in rejections.by_code.items():
+    for code, mask in rejections.nodes_by_code.items():
         if rejections.reason(code) not in CAPACITY:
             yield _Sieve(rejections.reason(code), mask)
-    yield _Sieve(wording.INSUFFICIENT, rejections.of(CAPACITY))
+    yield _Sieve(wording.INSUFFICIENT, rejections.rejected_for(CAPACITY))
 
 
-def _not_named(rejections: NodeRejections) -> Mask:
+def _excluded_by_name(rejections: NodeRejections) -> Mask:
     """Return the Nodes that the Pod's node affinity excludes by name.
 
     The Pod of a DaemonSet names its Node in its affinity, so what any other Node lacks is of no interest.
     """
     terms = rejections.needs.nodes
-    # `term.names` has the matchFields on the Node's name, as (name, True for In or False for NotIn).
-    every_term_names_node = all(any(is_in for _, is_in in term.names) for term in terms or ())
-    if not terms or not every_term_names_node:
-        return rejections.nothing
-    named = reduce(or_, (term_rows(rejections.view, NodeTerm(names=term.names)) for term in terms))
-    # If no named Node exists, a later sieve gives the node affinity as the cause.
-    return ~named & rejections.of(SELECTION) if named.any() else rejections.nothing
+    if not terms or not all(_names_a_node(term) for term in terms):
+        return rejections.no_nodes
+
+    named_nodes = rejections.no_nodes
+    for term in terms:
+        names_only = NodeTerm(names=term.names)
+        named_nodes = named_nodes | term_rows(rejections.view, names_only)
+    if not named_nodes.any():
+        return rejections.no_nodes  # a later sieve gives the node affinity as the cause
+    return ~named_nodes & rejections.rejected_for(SELECTION)
 
 
-def _example(rejections: NodeRejections, rows: Rows, sieve: _Sieve) -> int:
-    """Choose among `rows` the Node that the facts describe: the fewest filters reject it, and it is the nearest miss.
+def _names_a_node(term: NodeTerm) -> bool:
+    """Whether the term has matchFields on the Node's name with the operator In, as opposed to NotIn."""
+    return any(is_operator_in for _name, is_operator_in in term.names)
 
-    If the Nodes are too small for the Pod, only the largest ones are considered.
-    """
-    cycle = rejections.cycle
-    columns = rejections.view.columns
+
+def _choose_example_row(rejections: NodeRejections, rows: Rows, sieve: _Sieve) -> int:
+    """Choose among `rows` the Node that the facts describe. It is the one that comes nearest to taking the Pod."""
     if sieve.reason == wording.TOO_SMALL:
-        sizes = columns.capacity[columns.resources[sieve.resource], rows]
-        rows = rows[sizes == sizes.max()]
-    rejecting_filters = np.count_nonzero(rejections.verdicts[:, rows], axis=0)
-    # Being on the control plane weighs as much as all filters, so such a Node is an example only if no other is.
+        rows = _keep_largest(rejections, rows, sieve.resource)
+    rows = _keep_least_rejected(rejections, rows)
+    return _row_of_nearest_miss(rejections, rows, sieve.reason)
+
+
+def _keep_largest(rejections: NodeRejections, rows: Rows, resource: str) -> Rows:
+    columns = rejections.view.columns
+    sizes = columns.capacity[columns.resources[resource], rows]
+    largest_rows: Rows = rows[sizes == sizes.max()]
+    return largest_rows
+
+
+def _keep_least_rejected(rejections: NodeRejections, rows: Rows) -> Rows:
+    """Keep the Nodes that the fewest filters reject, and control-plane Nodes only if there is no other."""
+    penalty = np.count_nonzero(rejections.verdicts[:, rows], axis=0)
+    # Being on the control plane weighs as much as all filters together.
     filter_count = len(rejections.verdicts)
-    penalty = rejecting_filters + filter_count * rejections.tainted(TaintRole.CONTROL_PLANE)[rows]
-    # Among the Nodes with the lowest penalty, ask the filter of the cause, or that of capacity, for its nearest miss.
-    rows = rows[penalty == penalty.min()]
-    for code, mask in rejections.by_code.items():
+    is_control_plane = rejections.tainted(TaintRole.CONTROL_PLANE)[rows]
+    penalty[is_control_plane] += filter_count
+    best_rows: Rows = rows[penalty == penalty.min()]
+    return best_rows
+
+
+def _row_of_nearest_miss(rejections: NodeRejections, rows: Rows, cause_reason: str) -> int:
+    """Ask the filter of the cause, or that of capacity, which Node comes nearest. By default, take the first."""
+    for code, rejected_nodes in rejections.nodes_by_code.items():
         reason = rejections.reason(code)
-        if (reason == sieve.reason or reason in CAPACITY) and mask[rows].any():
-            # The filter for capacity compares all resources, so it can rank the rows of its other codes too.
-            ranked = rejections.of(CAPACITY) if reason in CAPACITY else mask
-            nearest = wording.nearest_miss(cycle, rows[ranked[rows]], code)
-            if nearest is not None and nearest.row >= 0:  # -1 means that no Node is nearer than the others
-                return nearest.row
+        is_relevant = reason == cause_reason or reason in CAPACITY
+        if not is_relevant or not rejected_nodes[rows].any():
+            continue
+        # The filter for capacity compares all resources, so it can rank the Nodes of its other codes too.
+        rankable_nodes = rejections.rejected_for(CAPACITY) if reason in CAPACITY else rejected_nodes
+        rankable_rows = rows[rankable_nodes[rows]]
+        miss = find_nearest_miss(rejections, rankable_rows, code)
+        if miss is not None and miss.row != NO_ROW:
+            return miss.row
     return int(rows[0])

@@ -7,19 +7,21 @@ For example, a Pod names a scheduler that does not run, or a ResourceQuota keeps
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+import numpy as np
+
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
 from berth_server.kinds.pod.devices.reasons import WORDS, DeviceRefusal
 from berth_server.kinds.pod.devices.stored import ResourceClaim
 from berth_server.kinds.pod.model.controllers import SUSPENDED
 from berth_server.kinds.pod.model.disks import DRIVER_OF_PLUGIN
 from berth_server.kinds.pod.model.pod import routing_of
-from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
+from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, ClaimUse, needs_of
 from berth_server.kinds.pod.plugins.culprits import listed, term_text
 from berth_server.kinds.pod.plugins.nodes import selected, tolerated
 from berth_server.kinds.pod.simulation.admission.policies import JSON, Policies, ResourceQuota
 from berth_server.kinds.pod.simulation.changes import daemon_candidates
 from berth_server.kinds.pod.volumes.claims import refusal, waiting_class
-from berth_server.kinds.pod.volumes.facts import claim_of
+from berth_server.kinds.pod.volumes.facts import ClaimFacts, claim_of
 from berth_server.objects.advice import REFUSED, Cause
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
@@ -52,23 +54,68 @@ def without_candidates(item: Item, view: View) -> Cause:
     message of the Pod's scheduler.
     """
     scheduler = routing_of(item).scheduler
-    report = f"{scheduler} reports: {item.message.removesuffix('.')}" if item.message else ""
-    facts = [f"{report}."] if report else []
-    if claim_problem := refusal(item, view):
-        problem = claim_problem.note or claim_problem.message
-        return Cause(claim_problem.reason, problem, facts, summary=problem)
-    can_check_devices = needs_of(item).resource_claims and not view.is_forbidden(ResourceClaim.kind)
-    if can_check_devices and isinstance(device_problem := pod_claims(item, view), DeviceRefusal):
-        reason, _phrase, _remedy = WORDS[device_problem.reason]
-        return Cause(reason, device_problem.message, facts, summary=device_problem.message)
-    report = report or f"{scheduler} has not reported on it"
-    return Cause(SCHEDULER_MESSAGE, report, summary=report)
+    if item.message:
+        report = f"{scheduler} reports: {item.message.removesuffix('.')}"
+        facts = [f"{report}."]
+    else:
+        report = f"{scheduler} has not reported on it"
+        facts = []
+
+    claim_cause = _cause_of_volume_claims(item, view, facts) or _cause_of_resource_claims(item, view, facts)
+    return claim_cause or Cause(SCHEDULER_MESSAGE, report, summary=report)
+
+
+def _cause_of_volume_claims(item: Item, view: View, facts: list[str]) -> Cause | None:
+    problem = refusal(item, view)
+    if not problem:
+        return None
+    message = problem.note or problem.message
+    return Cause(problem.reason, message, facts, summary=message)
+
+
+def _cause_of_resource_claims(item: Item, view: View, facts: list[str]) -> Cause | None:
+    if not needs_of(item).resource_claims or view.is_forbidden(ResourceClaim.kind):
+        return None
+    outcome = pod_claims(item, view)
+    if not isinstance(outcome, DeviceRefusal):
+        return None
+    reason, _phrase, _remedy = WORDS[outcome.reason]
+    return Cause(reason, outcome.message, facts, summary=outcome.message)
 
 
 def uncreated(controllers: Sequence[Related], related: Mapping[RelatedKey, Related]) -> list[Cause]:
     """Return why each controller has fewer Pods than it wants."""
-    policies = Policies(related.values() if controllers else ())  # without controllers, skip the search for quotas
-    return [_uncreated(controller, policies) for controller in controllers]
+    if not controllers:
+        return []  # this saves the search for quotas
+    policies = Policies(related.values())
+    return [_cause_of_missing_pods(controller, policies) for controller in controllers]
+
+
+def _cause_of_missing_pods(controller: Related, policies: Policies) -> Cause:
+    missing = controller.missing_replicas
+    assert missing is not None
+    if missing.reason == SUSPENDED:
+        return Cause(SUSPENDED, "it is suspended", ["A Job creates no Pods while its spec.suspend is true."])
+    if missing.reason == REFUSED:
+        detail = f": {missing.message}" if missing.message else ""
+        return Cause(REFUSED, f"the API server refuses them{detail}")
+
+    # The other controllers report a refusal only as an Event. A quota is the usual reason.
+    quotas = policies.of(ResourceQuota, controller.namespace)
+    clause = f"ResourceQuota {listed(quotas, ' or ')} may refuse them" if quotas else "they have not been created"
+    command = f"kubectl describe {controller.kind.lower()}/{controller.name} -n {controller.namespace}"
+    return Cause(
+        missing.reason, clause, [*_describe_quota_usage(quotas), f"`{command}` shows the refusals of the API server."]
+    )
+
+
+def _describe_quota_usage(quotas: Mapping[str, JSON]) -> Iterator[str]:
+    """Yield a sentence for each ResourceQuota, with how much of each limit is used."""
+    for name, quota in quotas.items():
+        used = at(quota, "status", "used")
+        limits = [f"{used.get(key, 0)} of {hard} {key}" for key, hard in at(quota, "spec", "hard").items()]
+        if limits:
+            yield f"ResourceQuota {name} has used {listed(limits, most=8)}."
 
 
 def skipped_nodes(daemon: Item, view: View) -> Iterator[str]:
@@ -79,16 +126,25 @@ def skipped_nodes(daemon: Item, view: View) -> Iterator[str]:
     needs = needs_of(daemon)
     total = len(view.columns)
     is_selected = selected(view, needs)
-    labels = [f"{key}={value}" for key, value in needs.selector]
-    node_affinity = listed(map(term_text, needs.nodes or ()), " or ")
-    rules = listed(filter(None, [*labels, node_affinity]))
-    reasons = {
-        f"it selects only {rules or 'an empty term'}": ~is_selected,
-        "it does not tolerate their taints": is_selected & ~tolerated(view, needs.tolerations),
-    }
-    for reason, rows in reasons.items():
-        if rows.any():
-            yield f"The DaemonSet leaves out {rows.sum()} of {total} Nodes, because {reason}."
+
+    unselected_count = np.count_nonzero(~is_selected)
+    if unselected_count:
+        selection = _describe_selection(daemon)
+        yield f"The DaemonSet leaves out {unselected_count} of {total} Nodes, because it selects only {selection}."
+
+    tainted_count = np.count_nonzero(is_selected & ~tolerated(view, needs.tolerations))
+    if tainted_count:
+        yield f"The DaemonSet leaves out {tainted_count} of {total} Nodes, because it does not tolerate their taints."
+
+
+def _describe_selection(pod: Item) -> str:
+    """List the labels of the Pod's node selector, and the terms of its required node affinity."""
+    needs = needs_of(pod)
+    rules = [f"{key}={value}" for key, value in needs.selector]
+    node_affinity = listed((term_text(term) for term in needs.nodes or ()), " or ")
+    if node_affinity:
+        rules.append(node_affinity)
+    return listed(rules) or "an empty term"
 
 
 def wants_no_node(daemon: Item, view: View) -> bool:
@@ -96,43 +152,25 @@ def wants_no_node(daemon: Item, view: View) -> bool:
     return len(view.columns) > 0 and not daemon_candidates(daemon, view)
 
 
-def _uncreated(controller: Related, policies: Policies) -> Cause:
-    missing = controller.missing_replicas
-    assert missing is not None
-    if missing.reason == SUSPENDED:
-        return Cause(SUSPENDED, "it is suspended", ["A Job creates no Pods while its spec.suspend is true."])
-    if missing.reason == REFUSED:
-        detail = f": {missing.message}" if missing.message else ""
-        return Cause(REFUSED, f"the API server refuses them{detail}")
-    # The other controllers report a refusal only as an Event. A quota is the usual reason.
-    quotas = policies.of(ResourceQuota, controller.namespace)
-    clause = f"ResourceQuota {listed(quotas, ' or ')} may refuse them" if quotas else "they have not been created"
-    command = f"kubectl describe {controller.kind.lower()}/{controller.name} -n {controller.namespace}"
-    return Cause(missing.reason, clause, [*_usage(quotas), f"`{command}` shows the refusals of the API server."])
-
-
-def _usage(quotas: Mapping[str, JSON]) -> Iterator[str]:
-    """Yield a sentence for each ResourceQuota, with how much of each limit is used."""
-    for name, quota in quotas.items():
-        used = at(quota, "status", "used")
-        limits = [f"{used.get(key, 0)} of {hard} {key}" for key, hard in at(quota, "spec", "hard").items()]
-        if limits:
-            yield f"ResourceQuota {name} has used {listed(limits, most=8)}."
-
-
 def provisioning(item: Item, view: View) -> Cause | None:
     """Return a cause if a claim of the Pod has a selected Node and still waits for its new volume, or else None."""
     for use in needs_of(item).claims:
         claim = claim_of(view, use)
-        # `waiting_class` is the StorageClass of an unbound claim, if its mode is WaitForFirstConsumer.
-        storage_class = None if claim is None else waiting_class(view, claim)
-        if claim is not None and storage_class is not None and claim.selected_node:
-            # An in-tree name, such as kubernetes.io/aws-ebs, stands for a CSI driver that must be installed.
-            provisioner = DRIVER_OF_PLUGIN.get(storage_class.provisioner, storage_class.provisioner)
-            summary = f"provisioner {provisioner} has not created the volume"
-            facts = [
-                f"The claim has the StorageClass {claim.storage_class}, and is to be used on {claim.selected_node}.",
-                f"Check that the provisioner runs, and see `kubectl describe pvc/{use.name} -n {use.namespace}`.",
-            ]
-            return Cause(PROVISIONING, f"{summary} of claim {use.name}", facts, summary=summary)
+        if claim is None or not claim.selected_node:
+            continue
+        # This is None unless the claim is unbound, and the mode of its StorageClass is WaitForFirstConsumer.
+        storage_class = waiting_class(view, claim)
+        if storage_class is not None:
+            return _cause_of_provisioner(use, claim, storage_class.provisioner)
     return None
+
+
+def _cause_of_provisioner(use: ClaimUse, claim: ClaimFacts, provisioner: str) -> Cause:
+    # An in-tree name, such as kubernetes.io/aws-ebs, stands for a CSI driver that must be installed.
+    driver = DRIVER_OF_PLUGIN.get(provisioner, provisioner)
+    summary = f"provisioner {driver} has not created the volume"
+    facts = [
+        f"The claim has the StorageClass {claim.storage_class}, and is to be used on {claim.selected_node}.",
+        f"Check that the provisioner runs, and see `kubectl describe pvc/{use.name} -n {use.namespace}`.",
+    ]
+    return Cause(PROVISIONING, f"{summary} of claim {use.name}", facts, summary=summary)

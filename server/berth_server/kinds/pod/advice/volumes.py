@@ -12,7 +12,7 @@ from berth.amounts import needed, rounded
 from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.finalizers import held_by
 from berth_server.kinds.pod.model.node_masks import any_term
-from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeTerm
+from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.plugins.culprits import listed, term_text
@@ -33,32 +33,46 @@ from berth_server.state.view import View
 _PROTECTION: Final = "kubernetes.io/pvc-protection"
 
 
-def unusable_volumes(item: Item, view: View, related: Iterable[Related]) -> Iterator[str]:
-    """Yield, for each unbound claim of the Pod, why the PersistentVolume that comes nearest cannot be used.
-
-    The nearest volume is one whose claimRef names the claim, or else the one with the fewest mismatches.
-    """
+def describe_unusable_volumes(item: Item, view: View, related: Iterable[Related]) -> Iterator[str]:
+    """Yield, for each unbound claim of the Pod, why the PersistentVolume that comes nearest cannot be used."""
     volumes: dict[str, VolumeFacts] = {obj.name: obj.value for obj in related if obj.kind == VOLUME}
     for use in needs_of(item).claims:
         claim = claim_of(view, use)
         if claim is None or claim.is_completed:
             continue  # the claim does not exist, or its binding is complete
-        if claim.volume and claim.volume not in volumes and not view.is_forbidden(VOLUME):
+
+        names_unknown_volume = claim.volume and claim.volume not in volumes
+        if names_unknown_volume and not view.is_forbidden(VOLUME):
             yield f"PersistentVolume {claim.volume} does not exist."
-        mismatches = {
-            name: list(_mismatches(volume, use, claim))
-            for name, volume in volumes.items()
-            if _may_be_meant(view, name, volume, use, claim)
-        }
-        if not mismatches:
-            continue
-        name = min(mismatches, key=lambda name: (volumes[name].claim != use, len(mismatches[name]), name))
-        if mismatches[name]:
-            yield f"PersistentVolume {name} {', and '.join(mismatches[name])}."
-        elif terms := volumes[name].nodes:  # the volume matches, so its node affinity must be in the way
-            site = listed(map(term_text, terms), " or ")
-            absent = "" if any_term(view, terms).any() else ", which no Node has"
-            yield f"PersistentVolume {name} matches claim {use.name}, but needs a Node with {site}{absent}."
+
+        name = _find_nearest_volume(view, volumes, use, claim)
+        if name is not None:
+            yield from _describe_nearest_volume(view, name, volumes[name], use, claim)
+
+
+def _find_nearest_volume(view: View, volumes: dict[str, VolumeFacts], use: ClaimUse, claim: ClaimFacts) -> str | None:
+    """Return the name of a volume whose claimRef names the claim, or else of the one with the fewest mismatches."""
+
+    def distance(name: str) -> tuple[bool, int, str]:
+        lacks_claim_ref = volumes[name].claim != use
+        mismatches = list(_mismatches(volumes[name], use, claim))
+        return lacks_claim_ref, len(mismatches), name
+
+    names = [name for name, volume in volumes.items() if _may_be_meant(view, name, volume, use, claim)]
+    return min(names, key=distance, default=None)
+
+
+def _describe_nearest_volume(
+    view: View, name: str, volume: VolumeFacts, use: ClaimUse, claim: ClaimFacts
+) -> Iterator[str]:
+    mismatches = list(_mismatches(volume, use, claim))
+    if mismatches:
+        yield f"PersistentVolume {name} {', and '.join(mismatches)}."
+    elif volume.nodes:  # the volume matches, so its node affinity must be in the way
+        location = _describe_node_affinity(volume)
+        if not any_term(view, volume.nodes).any():
+            location += ", which no Node has"
+        yield f"PersistentVolume {name} matches claim {use.name}, but needs a Node with {location}."
 
 
 def of_deleted_claim(name: str, claim: ClaimFacts | None) -> Iterator[str]:
@@ -70,48 +84,79 @@ def of_deleted_claim(name: str, claim: ClaimFacts | None) -> Iterator[str]:
         yield f"Kubernetes keeps {_PROTECTION} until no Pod on a Node uses the claim."
 
 
-def sites(item: Item, view: View) -> Iterator[str]:
+def describe_volume_locations(item: Item, view: View) -> Iterator[str]:
     """Yield a clause with the location of each bound volume of the Pod that is tied to some Nodes or zones."""
     for use in needs_of(item).claims:
-        if (volume := volume_of(view, claim_of(view, use))) is None:
+        volume = volume_of(view, claim_of(view, use))
+        if volume is None:
             continue
-        if node := _lost_node(volume, view):
-            yield f"claim {use.name} is bound to Node {node}, which no longer exists"
-            continue
-        zones = [f"{key}={listed(sorted(values), ' or ')}" for key, values in volume.zones]
-        if site := listed(map(term_text, volume.nodes or ()), " or ") or listed(zones, " and "):
-            yield f"claim {use.name} is bound to {site}{'' if _has_nodes(volume, view) else ', which no Node has'}"
+        location = _describe_location(volume, view)
+        if location:
+            yield f"claim {use.name} is bound to {location}"
 
 
-def of_lost_nodes(item: Item, view: View) -> Iterator[str]:
+def _describe_location(volume: VolumeFacts, view: View) -> str:
+    """Say where a volume can be used, or return "" if it can be used anywhere."""
+    lost_node = _lost_node_of(volume, view)
+    if lost_node:
+        return f"Node {lost_node}, which no longer exists"
+    location = _describe_node_affinity(volume) or _describe_zones(volume)
+    if location and not _may_have_nodes(volume, view):
+        return f"{location}, which no Node has"
+    return location
+
+
+def _describe_node_affinity(volume: VolumeFacts) -> str:
+    return listed((term_text(term) for term in volume.nodes or ()), " or ")
+
+
+def _describe_zones(volume: VolumeFacts) -> str:
+    labels = [f"{key}={listed(sorted(values), ' or ')}" for key, values in volume.zones]
+    return listed(labels, " and ")
+
+
+def advise_on_lost_nodes(item: Item, view: View) -> Iterator[str]:
     """Yield what can be done about each claim whose volume is on a Node that is gone. No new Node would help."""
     for use in needs_of(item).claims:
         volume = volume_of(view, claim_of(view, use))
-        if volume and (node := _lost_node(volume, view)):
+        if not volume:
+            continue
+        node = _lost_node_of(volume, view)
+        if node:
             yield (
                 f"Bring Node {node} back with its disk. Or give up the data: delete claim {use.name} and the Pod,"
                 " and have both created again."
             )
 
 
-def _lost_node(volume: VolumeFacts, view: View) -> str:
-    """Return the name of the one Node that a local volume is on, if the cluster no longer has that Node, or else ""."""
+def _lost_node_of(volume: VolumeFacts, view: View) -> str | None:
+    """Return the name of the one Node that a local volume is on, if the cluster no longer has that Node."""
     terms = volume.nodes or ()
     if len(terms) != 1:
-        return ""  # the volume's node affinity does not tie it to a single Node
+        return None  # the volume's node affinity does not tie it to a single Node
     if any_term(view, terms).any():
-        return ""  # an existing Node matches
-    for rule in terms[0].requirements:
+        return None  # an existing Node matches
+    rule = _find_rule_naming_one_node(terms[0])
+    if rule is None:
+        return None
+
+    (name,) = rule.values
+    if view.candidate_named(name) or any_term(view, [NodeTerm((rule,))]).any():
+        return None  # the Node is there
+    # A Node that is there may only lack the label, as while its CSI driver is down.
+    every_node_has_key = rule.key == HOSTNAME or view.domains(rule.key).present.all()
+    return name if every_node_has_key else None
+
+
+def _find_rule_naming_one_node(term: NodeTerm) -> NodeRequirement | None:
+    """Return a requirement such as `kubernetes.io/hostname in (n1)`, if the term has one."""
+    for rule in term.requirements:
         if rule.key.endswith(NAME_LABELS) and rule.operator is NodeOperator.IN and len(rule.values) == 1:
-            (name,) = rule.values
-            # A Node that is there may only lack the label, as while its CSI driver is down.
-            is_there = view.candidate_named(name) or any_term(view, [NodeTerm((rule,))]).any()
-            every_node_has_key = rule.key == HOSTNAME or view.domains(rule.key).present.all()
-            return name if every_node_has_key and not is_there else ""
-    return ""
+            return rule
+    return None
 
 
-def _has_nodes(volume: VolumeFacts, view: View) -> bool:
+def _may_have_nodes(volume: VolumeFacts, view: View) -> bool:
     """Whether some Node may have the labels that a volume asks for."""
     if volume.nodes:
         return bool(any_term(view, volume.nodes).any())
@@ -145,8 +190,9 @@ def _mismatches(volume: VolumeFacts, use: ClaimUse, claim: ClaimFacts) -> Iterat
         yield f"has the StorageClass {volume.storage_class}" if volume.storage_class else "has no StorageClass"
     if offer.size < request.size:
         yield f"has {rounded(POD, 'storage', offer.size)} of the {needed(POD, 'storage', request.size)} that are needed"
-    if modes := request.access_modes - offer.access_modes:
-        yield f"lacks the access mode {listed(sorted(modes))}"
+    missing_modes = request.access_modes - offer.access_modes
+    if missing_modes:
+        yield f"lacks the access mode {listed(sorted(missing_modes))}"
     if offer.volume_mode != request.volume_mode:
         yield f"has the volume mode {offer.volume_mode}"
     if not claim.volume and not claim.selector.matches(volume.labels):
