@@ -12,6 +12,7 @@ In reading order:
 - `scheduler`: places those Pods, and preempts for them.
 - `drain`: plays `kubectl drain` in a rehearsal.
 - `upgrade`: plays a release, with its Helm hooks, in a rehearsal.
+- `release_workload`, `upgrade_apply`, `upgrade_results`: one workload of that release, its new spec and its result.
 - `blockers`: words why a workload is stuck, and the fix.
 - `new_nodes`: checks whether one more Node would be such a fix.
 - `forecaster`: the entry point. It runs several rehearsals, and compares how they end.

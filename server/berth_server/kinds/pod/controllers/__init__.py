@@ -9,7 +9,8 @@ are below `pkg/controller`. In reading order:
 - `base`: the interface of a model, and the Pods that it sees.
 - `chance`: decides ties, races and unknown facts, repeatably.
 - `plain`, `deployment`, `stateful_set`, `daemon_set`: the models.
-- `census`: finds the workloads in the state, and builds their models.
+- `census`: finds the workloads in the state.
+- `initial_models`: builds the model of such a workload as it stands now.
 - `eviction`: PodDisruptionBudgets and the Eviction API.
 - `kubelet`: whether a bound Pod starts, and whether a deleted one goes away.
 - `refusals`: the updates of a workload that the API server refuses.

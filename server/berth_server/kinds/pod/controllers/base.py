@@ -12,7 +12,7 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from typing_extensions import override
 
@@ -23,6 +23,9 @@ from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.objects.updates import Strategy, UpdatePolicy
 
+NO_SLOT: Final = -1
+"""A Pod's *slot* is its ordinal in a StatefulSet, or the row of its Node in a DaemonSet. Any other Pod has this."""
+
 
 class OwnedPod(Mutable, eq=False):
     """A Pod as its controller sees it. Call `ControllerModel.observe` after each change."""
@@ -30,8 +33,7 @@ class OwnedPod(Mutable, eq=False):
     item: Item
     revision: str
     """Identifies the Pod's template among those of the workload."""
-    slot: int = -1
-    """The ordinal in a StatefulSet, or the row of the Node in a DaemonSet. -1 if there is none."""
+    slot: int = NO_SLOT
     node: str = ""
     """The name of the Pod's Node, or "" while the Pod is not placed."""
     has_started: bool = False
@@ -49,7 +51,7 @@ class NewPod(NamedTuple):
     """A Pod to create."""
 
     revision: str
-    slot: int = -1
+    slot: int = NO_SLOT
 
 
 class NextStep(NamedTuple):
@@ -114,12 +116,14 @@ class ControllerModel(ABC):
 
     def keeps(self, pod: OwnedPod) -> bool:
         """Whether the controller has no reason to replace the Pod. With OnDelete it keeps an old revision too."""
-        return not pod.is_terminating and (pod.revision == self.target or self.policy.strategy is Strategy.ON_DELETE)
+        if pod.is_terminating:
+            return False
+        return pod.revision == self.target or self.policy.strategy is Strategy.ON_DELETE
 
     @property
     def updated(self) -> int:
         """The number of Pods that are available and need no replacement."""
-        return sum(pod.is_available and self.keeps(pod) for pod in self.pods)
+        return sum(1 for pod in self.pods if pod.is_available and self.keeps(pod))
 
     @property
     def is_complete(self) -> bool:
@@ -132,7 +136,12 @@ class ControllerModel(ABC):
         Of several Pods, it prefers one that the controller keeps, and then the one that has made the least progress.
         """
         unavailable = (pod for pod in self.pods if not pod.is_available)
-        return min(unavailable, key=lambda pod: (not self.keeps(pod), bool(pod.node), pod.has_started), default=None)
+        return min(unavailable, key=self._waiting_order, default=None)
+
+    def _waiting_order(self, pod: OwnedPod) -> tuple[bool, bool, bool]:
+        is_to_be_replaced = not self.keeps(pod)
+        is_placed = bool(pod.node)
+        return is_to_be_replaced, is_placed, pod.has_started  # False sorts first
 
     def must_be_deleted(self, pod: OwnedPod) -> bool:
         """Whether an awaited Pod has an old template, and gets the new one only if somebody deletes it."""
@@ -141,21 +150,28 @@ class ControllerModel(ABC):
         return is_outdated and self.policy.strategy is Strategy.ON_DELETE
 
     def _surplus(self, pods: list[OwnedPod], size: int, chance: Chance) -> list[OwnedPod]:
-        """Return the Pods that a ReplicaSet deletes to shrink `pods` to `size`. Follows `getPodsToDelete`.
-
-        Unplaced Pods go first, then those that have not started, and then the unready ones. After that the lowest
-        deletion cost decides, and then the Node with the most Pods of the workload.
-        """
-        if len(pods) <= size:
+        """Return the Pods that a ReplicaSet deletes to shrink `pods` to `size`. Follows `getPodsToDelete`."""
+        surplus_count = len(pods) - size
+        if surplus_count <= 0:
             return []
-        on_node = Counter(pod.node for pod in self.active)
-        # The newest go first, but the controller rounds the ages so coarsely that they mostly tie.
-        ranked = chance.ranked(reversed(pods))  # newest first, or shuffled if this rehearsal varies the ties
-        ranked.sort(key=lambda pod: (bool(pod.node), pod.has_started, pod.is_ready, _cost(pod), -on_node[pod.node]))
-        return ranked[: len(pods) - size]
+        pods_per_node = Counter(pod.node for pod in self.active)
+
+        def deletion_order(pod: OwnedPod) -> tuple[bool, bool, bool, int, int]:
+            return (
+                bool(pod.node),  # unplaced Pods go first,
+                pod.has_started,  # then those that have not started,
+                pod.is_ready,  # then the unready ones,
+                _deletion_cost(pod),  # then the cheapest,
+                -pods_per_node[pod.node],  # and then those on the Node with the most Pods of the workload
+            )
+
+        # Among equal Pods the newest go first. But the controller rounds the ages so coarsely that they mostly tie, so
+        # some rehearsals shuffle the Pods.
+        newest_first = chance.ranked(reversed(pods))
+        return sorted(newest_first, key=deletion_order)[:surplus_count]
 
 
-def _cost(pod: OwnedPod) -> int:
+def _deletion_cost(pod: OwnedPod) -> int:
     return routing_of(pod.item).deletion_cost if pod.item.kind == POD else 0
 
 
@@ -196,8 +212,9 @@ class SlottedModel(ControllerModel):
             self._unsettled.discard(slot)
             self._outdated.discard(slot)
             pods = self._by_slot.setdefault(slot, [])
-            wanted_pods = 1 if self._is_wanted(slot) else 0
-            if len(pods) != wanted_pods or not all(pod.is_available for pod in pods):
+            wanted_count = 1 if self._is_wanted(slot) else 0
+            is_settled = len(pods) == wanted_count and all(pod.is_available for pod in pods)
+            if not is_settled:
                 self._unsettled.add(slot)
-            elif not all(map(self.keeps, pods)):
+            elif not all(self.keeps(pod) for pod in pods):
                 self._outdated.add(slot)

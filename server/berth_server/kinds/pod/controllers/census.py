@@ -17,12 +17,14 @@ from typing import Final, NamedTuple
 import msgspec
 import numpy as np
 
-from berth_server.kinds.pod.controllers.base import ControllerModel, OwnedPod
+from berth_server.kinds.pod.controllers.base import NO_SLOT, ControllerModel, OwnedPod
 from berth_server.kinds.pod.controllers.daemon_set import DaemonSetModel
-from berth_server.kinds.pod.controllers.deployment import DeploymentModel, SetSize
+from berth_server.kinds.pod.controllers.initial_models import (
+    SLOTTED_KINDS,
+    build_deployment_model,
+    build_direct_owner_model,
+)
 from berth_server.kinds.pod.controllers.kubelet import lacks_image
-from berth_server.kinds.pod.controllers.plain import PlainModel
-from berth_server.kinds.pod.controllers.stateful_set import StatefulSetModel
 from berth_server.kinds.pod.model import revisions
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import needs_of
@@ -31,19 +33,13 @@ from berth_server.kinds.pod.plugins.nodes import selected
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related
 from berth_server.objects.selectors import Selector
-from berth_server.objects.template import REVISION_LABEL, at, no_complaint
-from berth_server.objects.updates import REPLICA_SETS, IntOrPercent, Strategy, UpdatePolicy, update_of
+from berth_server.objects.template import REVISION_LABEL
+from berth_server.objects.updates import REPLICA_SETS, Strategy
 from berth_server.objects.workload import direct_owner
 from berth_server.state.cluster import ClusterState
 
-MAX_REPLICAS: Final = 50_001
-"""A model wants no more Pods than this, which is more than a simulation places."""
-_STORED: Final = "(stored)"
+_UNKNOWN_REVISION: Final = "(stored)"
 """The revision of a stored template whose hash is not known."""
-_SLOTTED: Final = ("StatefulSet", "DaemonSet")
-"""The kinds whose Pods carry their revision in a label, and whose models are `SlottedModel`s."""
-_NO_SLOT: Final = -1
-"""A Pod's *slot* is its ordinal in a StatefulSet, or the row of its Node in a DaemonSet. Any other Pod has this."""
 
 
 class OwnerKey(NamedTuple):
@@ -56,14 +52,17 @@ class OwnerKey(NamedTuple):
     @classmethod
     def of(cls, namespace: str, owners: tuple[str, ...]) -> "OwnerKey":
         """Return the key of the workload with these owners. Each is a `Kind/name`, as in `Item.owners`."""
-        owner = next((owner for owner in owners if owner.startswith("Deployment/")), direct_owner(owners))
-        kind, _, name = owner.partition("/")
+        deployments = [owner for owner in owners if owner.startswith("Deployment/")]
+        workload = deployments[0] if deployments else direct_owner(owners)
+        kind, _, name = workload.partition("/")
         return cls(namespace, kind, name)
 
     @classmethod
     def of_item(cls, item: Item) -> "OwnerKey":
         """Return the key of the item's workload."""
-        return cls.of(item.namespace, item.owners) if item.owners else cls(item.namespace, item.kind, item.name)
+        if item.owners:
+            return cls.of(item.namespace, item.owners)
+        return cls(item.namespace, item.kind, item.name)
 
 
 @dataclass(eq=False)
@@ -115,146 +114,130 @@ class Census:
         pods = [item for item in self.live if item.kind == POD]
         running = [pod for pod in pods if pod.phase == "Running"]
         pulled = {image for pod in running for image in needs_of(pod).images}
-        return {frozenset(needs_of(pod).images) - pulled for pod in pods if lacks_image(pod)} - {frozenset()}
+
+        suspect_sets = set()
+        for pod in pods:
+            if lacks_image(pod):
+                suspect_images = frozenset(needs_of(pod).images) - pulled
+                if suspect_images:
+                    suspect_sets.add(suspect_images)
+        return suspect_sets
 
     def revision_of(self, item: Item) -> str:
-        """Return the revision of an item.
-
-        For a StatefulSet or a DaemonSet that is the hash in the Pod's label, and for a Deployment the Pod's ReplicaSet.
-        Each Pod of a Job or of an operator may have its own template, so there it is the Pod's UID.
-        """
-        if self.key.kind in _SLOTTED:
-            # A Pod without the label counts as having the controller's current revision.
-            return item.labels.get(REVISION_LABEL) or next(iter(self.stored), _STORED)
-        return direct_owner(item.owners) if self.key.kind in ("Deployment", *REPLICA_SETS) else item.uid
+        """Return the name of the template version that a Pod was created from."""
+        if self.key.kind in SLOTTED_KINDS:
+            template_hash = item.labels.get(REVISION_LABEL)
+            if template_hash:
+                return template_hash
+            # A Pod without the label counts as having the revision of the workload's one stored controller.
+            return next(iter(self.stored), _UNKNOWN_REVISION)
+        if self.key.kind in ("Deployment", *REPLICA_SETS):
+            return direct_owner(item.owners)  # each ReplicaSet has one template
+        return item.uid  # each Pod of a Job or of an operator may have its own template
 
     def revision_with(self, template: bytes) -> str:
         """Return the stored revision that has a manifest's Pod template, or "" if none is known to have it.
 
         `template` is JSON. Follows `FindNewReplicaSet`.
         """
-        digest = revisions.revision_of(msgspec.json.decode(template)) if self.controllers else ""
-        pairs = zip(self.stored, self.controllers, strict=True)
-        return next((revision for revision, related in pairs if digest and related.revision == digest), "")
+        if not self.controllers:
+            return ""
+        digest = revisions.revision_of(msgspec.json.decode(template))
+        for revision, controller in zip(self.stored, self.controllers, strict=True):
+            if digest and controller.revision == digest:
+                return revision
+        return ""
 
     def model(self, state: ClusterState) -> ControllerModel:
         """Return a new model of the workload's controller, which has observed all live Pods.
 
         The model of a DaemonSet selects the Nodes that its present Pods are for.
         """
-        pods = [self._pod(item, state) for item in self.live]
+        pods = [self._as_owned_pod(item, state) for item in self.live]
         active = [pod for pod in pods if not pod.is_terminating]
-        model = self._deployment(active) if self.key.kind == "Deployment" else self._direct_owner(active)
+
+        model: ControllerModel
+        if self.key.kind == "Deployment":
+            model = build_deployment_model(self.stored, active)
+        else:
+            model = build_direct_owner_model(self.key.kind, self.stored, active)
+
         for pod in pods:
             model.observe(pod)
         if isinstance(model, DaemonSetModel):
-            rows = {pod.slot for pod in active} - {_NO_SLOT}
+            rows = {pod.slot for pod in active if pod.slot != NO_SLOT}
             model.select(rows, allowed=rows)
         return model
 
-    def _direct_owner(self, active: list[OwnedPod]) -> ControllerModel:
-        """Build the model of any workload but a Deployment. `active` are the Pods that are not being deleted."""
-        kind = self.key.kind
-        # The target is the revision that new Pods get: that of the one stored controller, or else of the newest Pod.
-        target = next(iter(self.stored), "")
-        if not target and active and kind in (*_SLOTTED, *REPLICA_SETS):
-            target = active[-1].revision
-        stored = self.stored.get(target)
-        if stored is None:
-            # Without the controller's spec, assume that it wants the Pods that it has, and updates none of them.
-            first = min((pod.slot for pod in active), default=0)
-            policy = UpdatePolicy(Strategy.ON_DELETE, first_ordinal=first, is_parallel=True)
-            wanted = len(active)
-            if kind == "StatefulSet" and active:
-                wanted = max(pod.slot for pod in active) - first + 1
-        else:
-            policy = update_of(stored.manifest(namespace=""), field="", complain=no_complaint)
-            wanted = stored.replicas
-        wanted = min(wanted, MAX_REPLICAS)
-        if kind == "DaemonSet":
-            return DaemonSetModel(policy, wanted, target)
-        if kind != "StatefulSet":
-            return PlainModel(wanted, target)
-        current = stored.status.current_revision if stored else None
-        # An API server with the feature MaxUnavailableStatefulSet fills in maxUnavailable. Without the feature, the
-        # controller replaces one Pod at a time.
-        rolling = at(stored and stored.spec.update_strategy, "rollingUpdate")
-        is_serial = bool(rolling) and "maxUnavailable" not in rolling
-        return StatefulSetModel(policy, wanted, target, current or target, is_serial=is_serial)
-
-    def _deployment(self, active: list[OwnedPod]) -> DeploymentModel:
-        """Build the model of a Deployment from its ReplicaSets, because Berth does not watch Deployments.
-
-        The ReplicaSets' annotations give `replicas` (`desired`) and `replicas` plus maxSurge (`allowed`). Nothing gives
-        maxUnavailable, so it is taken to be the value at which the rollout has stopped. For example, 10 Pods are
-        wanted, the old ReplicaSet has shrunk to 8, and no new Pod is available. Then maxUnavailable is 2.
-        """
-        oldest_first = sorted(self.stored, key=lambda name: (self.stored[name].created, self.stored[name].serial))
-        stored = {revision: self.stored[revision] for revision in oldest_first}
-        # The size of each ReplicaSet, by revision. One that is not stored is as large as the number of its Pods.
-        sizes = dict(Counter(pod.revision for pod in active if pod.revision not in stored))
-        sizes |= {revision: min(known.replicas, MAX_REPLICAS) for revision, known in stored.items()}
-        # New Pods get the revision with the highest number. Among equals, the youngest ReplicaSet wins.
-        target = max(reversed(sizes), key=lambda name: stored[name].serial if name in stored else 0, default="")
-        newest = stored.get(target)
-        total = sum(sizes.values())
-        wanted = min((newest.desired if newest else None) or total, MAX_REPLICAS)
-        allowed = (newest.allowed if newest else None) or total
-        old_replicas = total - sizes.get(target, 0)
-        available_new = sum(pod.is_available for pod in active if pod.revision == target)
-        unavailable = wanted - old_replicas - available_new
-        surge = IntOrPercent(max(allowed - wanted, 0))
-        # Nothing shows that a rollout is under way, unless the Deployment has annotated its ReplicaSet.
-        is_paused = newest is None or newest.desired is None
-        policy = UpdatePolicy(Strategy.ROLLING, surge, IntOrPercent(max(unavailable, 0)), is_paused=is_paused)
-        sets = {revision: SetSize(size, wanted, allowed) for revision, size in sizes.items() if size}
-        return DeploymentModel(policy, wanted, target, sets)
-
     def _revision_of_stored(self, stored: StoredController) -> str:
         """Return the revision of a stored controller's template, in the form that `revision_of` gives for its Pods."""
-        if self.key.kind not in _SLOTTED:
+        if self.key.kind not in SLOTTED_KINDS:
             return direct_owner(stored.owners)
         if stored.status.update_revision:
             return stored.status.update_revision
-        # A DaemonSet's status does not name its revision. A Pod of the current generation has the hash in its label.
+        return self._infer_revision_from_pods(stored)
+
+    def _infer_revision_from_pods(self, stored: StoredController) -> str:
+        """Return the current revision of a controller whose status does not name it, such as a DaemonSet."""
+        # A Pod of the controller's current generation has the hash in its label.
         for item in self.live:
             if item.labels.get("pod-template-generation") == str(stored.serial):
-                return item.labels.get(REVISION_LABEL, _STORED)
+                return item.labels.get(REVISION_LABEL, _UNKNOWN_REVISION)
+
         # After a rollback, the Pods have the right hash and an earlier generation.
-        hashes = Counter(item.labels.get(REVISION_LABEL, _STORED) for item in self.live)
+        hashes = Counter(item.labels.get(REVISION_LABEL, _UNKNOWN_REVISION) for item in self.live)
         reports_updated_pods = bool(stored.status.updated_number_scheduled)
         lacks_generation = not stored.serial
         if hashes and (reports_updated_pods or lacks_generation):
             [(commonest, _count)] = hashes.most_common(1)
             return commonest
-        return _STORED
+        return _UNKNOWN_REVISION
 
-    def _pod(self, item: Item, state: ClusterState) -> OwnedPod:
-        """Return an item as its controller sees it. A Pod that is only reserved counts as placed."""
-        reserved = state.candidates.get(state.reserved.get(item.uid, ""))
-        node = item.assigned_name or (reserved.name if reserved else "")
+    def _as_owned_pod(self, item: Item, state: ClusterState) -> OwnedPod:
+        """Return an item as its controller sees it."""
+        node_name = _bound_or_reserved_node(item, state)
         has_started = item.assigned and item.phase != "Pending"
-        is_ready = has_started and not item.unready
-        slot = self._slot(item, node, state)
-        return OwnedPod(item, self.revision_of(item), slot, node, has_started, is_ready, item.terminating)
+        return OwnedPod(
+            item,
+            slot=self._slot_of(item, node_name, state),
+            revision=self.revision_of(item),
+            node=node_name,
+            has_started=has_started,
+            is_ready=has_started and not item.unready,
+            is_terminating=item.terminating,
+        )
 
-    def _slot(self, item: Item, node: str, state: ClusterState) -> int:
-        """Return the ordinal of a StatefulSet's Pod, the row of the Node that a DaemonSet's Pod is for, or _NO_SLOT.
-
-        Follows `getOrdinal` and `GetTargetNodeName`.
-        """
+    def _slot_of(self, item: Item, node_name: str, state: ClusterState) -> int:
+        """Return the ordinal of a StatefulSet's Pod, the row of the Node that a DaemonSet's Pod is for, or NO_SLOT."""
         if self.key.kind == "StatefulSet":
-            ordinal = item.name.rpartition("-")[2]
-            # A name without an ordinal gets its position among the live Pods.
-            return int(ordinal) if ordinal.isdecimal() else self.live.index(item)
-        if self.key.kind != "DaemonSet":
-            return _NO_SLOT
-        view = state.view(item)
-        if node:
-            return view.columns.row_of_name.get(node, _NO_SLOT)
-        # A pending Pod of a DaemonSet names its Node in its node affinity.
-        selected_rows = np.flatnonzero(selected(view, needs_of(item)))
-        return int(selected_rows[0]) if len(selected_rows) else _NO_SLOT
+            return self._ordinal_of(item)
+        if self.key.kind == "DaemonSet":
+            return _row_of_daemon(item, node_name, state)
+        return NO_SLOT
+
+    def _ordinal_of(self, item: Item) -> int:
+        """Return 2 for web-2, or else the Pod's position among the live Pods. Follows `getOrdinal`."""
+        _, _, suffix = item.name.rpartition("-")
+        return int(suffix) if suffix.isdecimal() else self.live.index(item)
+
+
+def _bound_or_reserved_node(item: Item, state: ClusterState) -> str:
+    """Return the name of the Pod's Node, or "" if it has none. A Pod that is only reserved counts as placed."""
+    if item.assigned_name:
+        return item.assigned_name
+    reserved_node_uid = state.reserved.get(item.uid, "")
+    reserved_node = state.candidates.get(reserved_node_uid)
+    return reserved_node.name if reserved_node else ""
+
+
+def _row_of_daemon(item: Item, node_name: str, state: ClusterState) -> int:
+    """Return the row of the Node that a DaemonSet's Pod is for, or NO_SLOT. Follows `GetTargetNodeName`."""
+    view = state.view(item)
+    if node_name:
+        return view.columns.row_of_name.get(node_name, NO_SLOT)
+    # A pending Pod of a DaemonSet names its Node in its node affinity.
+    selected_rows = np.flatnonzero(selected(view, needs_of(item)))
+    return int(selected_rows[0]) if len(selected_rows) else NO_SLOT
 
 
 def is_left_outdated(pending: Item, state: ClusterState) -> bool:
@@ -264,17 +247,21 @@ def is_left_outdated(pending: Item, state: ClusterState) -> bool:
     OrderedReady, the controller still waits for web-0 to be ready. Somebody has to delete the Pod.
     """
     key = OwnerKey.of_item(pending)
-    stored = state.related.get((POD, key.kind, key.namespace, key.name)) if key.kind == "StatefulSet" else None
+    if key.kind != "StatefulSet":
+        return False
+    stored = state.related.get((POD, key.kind, key.namespace, key.name))
     if stored is None or not stored.controller:
         return False  # Berth does not know the StatefulSet's template
     if not pending.uid or pending.stage is Stage.TERMINAL:
         return False  # the Pod is only a manifest, or has ended
+
     model = Census(key, [pending], [stored]).model(state)
     (pod,) = model.pods
     policy = model.policy
-    waits = policy.strategy is Strategy.ON_DELETE or (policy.strategy is Strategy.ROLLING and not policy.is_parallel)
-    has_newer_template = model.target not in (_STORED, pod.revision)
-    return waits and has_newer_template and model.must_be_deleted(pod)
+    rolls_in_order = policy.strategy is Strategy.ROLLING and not policy.is_parallel
+    controller_waits = policy.strategy is Strategy.ON_DELETE or rolls_in_order
+    has_newer_template = model.target not in (_UNKNOWN_REVISION, pod.revision)
+    return controller_waits and has_newer_template and model.must_be_deleted(pod)
 
 
 class _Owners(msgspec.Struct):
@@ -284,28 +271,59 @@ class _Owners(msgspec.Struct):
 
 
 def take_census(state: ClusterState, found: dict[OwnerKey, Census], namespace: str = "") -> Iterator[None]:
-    """Fill `found` with every workload of the state, or of one namespace.
+    """Fill `found` with the workloads of one namespace, or of all namespaces if none is given.
 
     It yields after each object, so that the caller can let the event loop run.
     """
+    sorter = _WorkloadSorter(found)
+    # The loops go over copies, because the state may change while the event loop runs.
+    items = [item for item in state.items.values() if not namespace or item.namespace == namespace]
+    for item in items:
+        sorter.add_item(item)
+        yield
 
-    def census_of(key: OwnerKey) -> Census:
-        return found.get(key) or found.setdefault(key, Census(key))
+    objects = [related for related in state.related.values() if not namespace or related.namespace == namespace]
+    for related in objects:
+        sorter.add_if_controller(related)
+        yield
 
-    # A ReplicaSet from a file may lack the label that names its Deployment, so it joins the census of its Pods. The
-    # keys are (namespace, `Kind/name`).
-    of_direct_owner: dict[tuple[str, str], Census] = {}
-    for item in [item for item in state.items.values() if namespace in ("", item.namespace)]:
-        census = census_of(OwnerKey.of_item(item))
+
+class _WorkloadSorter:
+    """Puts Pods and controllers into the census of their workload. Add all Pods before the first controller."""
+
+    def __init__(self, censuses: dict[OwnerKey, Census]) -> None:
+        self._censuses = censuses
+        self._by_direct_owner: dict[tuple[str, str], Census] = {}
+        """The census of each controller's Pods, by the controller's namespace and `Kind/name`."""
+
+    def add_item(self, item: Item) -> None:
+        census = self._get_or_create(OwnerKey.of_item(item))
         census.items.append(item)
         if item.owners and item.kind == POD:
-            of_direct_owner[item.namespace, direct_owner(item.owners)] = census
-        yield
-    for related in [related for related in state.related.values() if namespace in ("", related.namespace)]:
-        if related.controller and (owners := msgspec.json.decode(related.controller, type=_Owners).owners):
-            known = of_direct_owner.get((related.namespace, direct_owner(owners)))
-            (known or census_of(OwnerKey.of(related.namespace, owners))).controllers.append(related)
+            self._by_direct_owner[item.namespace, direct_owner(item.owners)] = census
+
+    def add_if_controller(self, related: Related) -> None:
+        owners = _owners_of_stored_controller(related)
+        if owners:
+            self._census_of_controller(related.namespace, owners).controllers.append(related)
         elif related.parent is not None and related.parent.kind == "Deployment":
             # A ReplicaSet with 0 replicas is stored without its template. Its value is its selector.
-            census_of(OwnerKey(related.namespace, "Deployment", related.parent.name)).idle_selector = related.value
-        yield
+            key = OwnerKey(related.namespace, "Deployment", related.parent.name)
+            self._get_or_create(key).idle_selector = related.value
+
+    def _census_of_controller(self, namespace: str, owners: tuple[str, ...]) -> Census:
+        # A ReplicaSet from a file may lack the label that names its Deployment, so it joins the census of its Pods.
+        census_of_pods = self._by_direct_owner.get((namespace, direct_owner(owners)))
+        return census_of_pods or self._get_or_create(OwnerKey.of(namespace, owners))
+
+    def _get_or_create(self, key: OwnerKey) -> Census:
+        if key not in self._censuses:
+            self._censuses[key] = Census(key)
+        return self._censuses[key]
+
+
+def _owners_of_stored_controller(related: Related) -> tuple[str, ...]:
+    """Return the `owners` that the Pods of a stored controller have. Any other related object has none."""
+    if not related.controller:
+        return ()
+    return msgspec.json.decode(related.controller, type=_Owners).owners

@@ -52,37 +52,51 @@ class DaemonSetModel(SlottedModel):
     @override
     def is_complete(self) -> bool:
         """Follows `updateDaemonSetStatus`."""
+        has_working_old_pods = bool(self._outdated)
+        if has_working_old_pods:
+            return False
         # The status describes the oldest Pod of each Node, even while it terminates, so a busy Node is not done.
-        # `_outdated` has the slots whose one available Pod is old, and `_unsettled` those of the busy Nodes.
-        return not self._outdated and self._selected.isdisjoint(self._unsettled)
+        busy_slots = self._unsettled
+        return self._selected.isdisjoint(busy_slots)
 
     @override
     def sync(self, chance: Chance) -> NextStep:
         """Follows `updateDaemonSet`."""
-        busy = {slot: self._active_on(slot) for slot in sorted(self._unsettled)}
-        step = self._manage(busy, chance)
-        if step.create or step.delete or self.policy.strategy is not Strategy.ROLLING:
+        busy = {slot: self._active_pods_on(slot) for slot in sorted(self._unsettled)}
+        step = self._fix_pod_counts(busy, chance)
+        if step.create or step.delete:
             return step
+        if self.policy.strategy is not Strategy.ROLLING:
+            return step
+
         max_surge, max_unavailable = self.limits
         if max_surge:
             return self._start_beside_old(busy, max_surge, chance)
         return self._delete_old(busy, max_unavailable, chance)
 
-    def _active_on(self, slot: int) -> list[OwnedPod]:
+    def _active_pods_on(self, slot: int) -> list[OwnedPod]:
         return [pod for pod in self._by_slot[slot] if not pod.is_terminating]
 
-    def _manage(self, busy: _PodsByNode, chance: Chance) -> NextStep:
+    def _fix_pod_counts(self, busy: _PodsByNode, chance: Chance) -> NextStep:
         """Create the missing Pods, and delete the superfluous ones. Follows `manage`."""
-        max_surge = self.limits.max_surge
-        empty = [slot for slot, pods in busy.items() if not pods]
-        if not max_surge:  # a new Pod waits until the old one is gone
-            empty = [slot for slot in empty if not self._by_slot[slot]]
-        # The Pods are created at about the same time, so `raced` may shuffle them.
-        create = [NewPod(self.target, slot) for slot in chance.raced(empty) if self._is_wanted(slot)]
-        delete = [pod for slot, pods in busy.items() for pod in self._superfluous(slot, pods)]
+        # The Pods are created at about the same time, so some rehearsals shuffle them.
+        empty_slots = chance.raced(self._empty_slots(busy))
+        create = [NewPod(self.target, slot) for slot in empty_slots if self._is_wanted(slot)]
+
+        delete = []
+        for slot, pods in busy.items():
+            delete += self._superfluous_pods(slot, pods)
         return NextStep(create, delete)
 
-    def _superfluous(self, slot: int, pods: list[OwnedPod]) -> list[OwnedPod]:
+    def _empty_slots(self, busy: _PodsByNode) -> list[int]:
+        """Return the slots that can get a new Pod now."""
+        without_active_pod = [slot for slot, pods in busy.items() if not pods]
+        if self.limits.max_surge:
+            return without_active_pod
+        # Without a surge, a new Pod waits until the terminating one is gone.
+        return [slot for slot in without_active_pod if not self._by_slot[slot]]
+
+    def _superfluous_pods(self, slot: int, pods: list[OwnedPod]) -> list[OwnedPod]:
         """Return the Pods to delete from one Node. Follows `podsShouldBeOnNode`.
 
         A Node keeps its oldest Pod. During a surge it keeps one old and one new Pod, until the new one is available or
@@ -94,9 +108,10 @@ class DaemonSetModel(SlottedModel):
             return pods[1:]  # no surge: all but the oldest
         new = [pod for pod in pods if pod.revision == self.target]
         old = [pod for pod in pods if pod.revision != self.target]
-        is_replaced = new and old and (new[0].is_available or not old[0].is_ready)
-        if is_replaced:
-            return new[1:] + old
+        if new and old:
+            is_old_pod_dispensable = new[0].is_available or not old[0].is_ready
+            if is_old_pod_dispensable:
+                return new[1:] + old
         return new[1:] + old[1:]
 
     def _delete_old(self, busy: _PodsByNode, max_unavailable: int, chance: Chance) -> NextStep:
@@ -105,7 +120,7 @@ class DaemonSetModel(SlottedModel):
         unavailable = [slot for slot, pods in busy.items() if not pods or not pods[0].is_available]
         old = self._lone_old_pods(busy)
         broken = [pod for pod in old if not pod.is_available]
-        working = self._pick_working(old, max_unavailable - len(unavailable), chance)
+        working = self._pick_working_pods(old, max_unavailable - len(unavailable), chance)
         return NextStep(delete=broken + working)
 
     def _start_beside_old(self, busy: _PodsByNode, max_surge: int, chance: Chance) -> NextStep:
@@ -115,7 +130,7 @@ class DaemonSetModel(SlottedModel):
         wanted = [pod for pod in old if self._is_wanted(pod.slot)]
         unwanted = [pod for pod in old if not self._is_wanted(pod.slot)]
         broken = [pod for pod in wanted if not pod.is_available]
-        working = self._pick_working(wanted, max_surge - len(surging), chance)
+        working = self._pick_working_pods(wanted, max_surge - len(surging), chance)
         successors = [NewPod(self.target, pod.slot) for pod in broken + working]
         return NextStep(create=successors, delete=unwanted)
 
@@ -124,7 +139,7 @@ class DaemonSetModel(SlottedModel):
         lone = [pods[0] for pods in busy.values() if len(pods) == 1]
         return [pod for pod in lone if pod.revision != self.target]
 
-    def _pick_working(self, old: list[OwnedPod], count: int, chance: Chance) -> list[OwnedPod]:
+    def _pick_working_pods(self, old: list[OwnedPod], count: int, chance: Chance) -> list[OwnedPod]:
         """Pick up to `count` working old Pods, from `old` and from the Nodes that are not busy.
 
         The real controller takes the Nodes in no fixed order, so `chance` picks.

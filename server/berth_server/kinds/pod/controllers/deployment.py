@@ -55,21 +55,32 @@ class DeploymentModel(ControllerModel):
 
     @override
     def sync(self, chance: Chance) -> NextStep:
-        """Follows `syncDeployment` and `manageReplicas`."""
+        """Follows `syncDeployment`."""
         has_scaled = self._scale()
-        # The Deployment controller may resize several times before the ReplicaSet controller acts.
+        # In some rehearsals, the Deployment controller resizes several times before the ReplicaSet controller acts.
         while has_scaled and chance.is_early():
             has_scaled = self._scale()
-        by_revision: dict[str, list[OwnedPod]] = {revision: [] for revision in self._sets}
+
+        step = self._sync_replica_sets(chance)
+        # After a resize, the next sync may resize again even if no Pod has changed.
+        return step._replace(goes_on=has_scaled)
+
+    def _sync_replica_sets(self, chance: Chance) -> NextStep:
+        """Create and delete Pods until each ReplicaSet has its size. Follows `manageReplicas`."""
+        pods_by_revision: dict[str, list[OwnedPod]] = {revision: [] for revision in self._sets}
         for pod in self.active:
-            by_revision.setdefault(pod.revision, []).append(pod)
+            pods_by_revision.setdefault(pod.revision, []).append(pod)
+
         create = []
         delete = []
-        for revision, pods in by_revision.items():
-            create += [NewPod(revision)] * (self._size(revision) - len(pods))
-            delete += self._surplus(pods, self._size(revision), chance)
-        # `raced` may shuffle the new Pods. After a resize, the next sync may resize again even if no Pod has changed.
-        return NextStep(chance.raced(create), delete, goes_on=has_scaled)
+        for revision, pods in pods_by_revision.items():
+            size = self._size(revision)
+            if len(pods) < size:
+                create += [NewPod(revision)] * (size - len(pods))
+            else:
+                delete += self._surplus(pods, size, chance)
+        # The Pods are created at about the same time, so some rehearsals shuffle them.
+        return NextStep(chance.raced(create), delete)
 
     def _scale(self) -> bool:
         """Resize the ReplicaSets once. Return whether one has changed.
@@ -79,14 +90,14 @@ class DeploymentModel(ControllerModel):
         before = dict(self._sets)
         have_replicas_changed = any(replica_set.desired != self.wanted for replica_set in before.values())
         if self.policy.is_paused or have_replicas_changed:
-            self._follow_replicas()
+            self._scale_to_replicas()
         elif self.policy.strategy is Strategy.ROLLING:
             self._roll()
         else:
             self._recreate()
         return self._sets != before
 
-    def _follow_replicas(self) -> None:
+    def _scale_to_replicas(self) -> None:
         """Apply a change of `replicas` to the ReplicaSets that have Pods, before a new template is looked at.
 
         Follows `scale`.
@@ -101,58 +112,70 @@ class DeploymentModel(ControllerModel):
     def _scale_in_proportion(self) -> None:
         """Spread a change of `replicas` during a rollout over the ReplicaSets, in proportion to their sizes.
 
-        The largest gets what rounding leaves over. Follows `scale` and `GetReplicaSetProportion`.
+        The largest gets what rounding leaves over. Follows `scale`.
         """
-        allowed = self._allowed if self.wanted else 0
-        to_add = allowed - self._total  # negative if the Deployment shrinks
-        at_most = min if to_add > 0 else max  # limits a change to what is left of `to_add`, in either direction
-        # Among equals, the newer one grows and the older one shrinks.
-        largest_first = sorted(reversed(self._sets) if to_add > 0 else self._sets, key=self._size, reverse=True)
-        sizes = {}
+        new_total = self._max_total if self.wanted else 0
+        change_left = new_total - self._total_size  # negative if the Deployment shrinks
+        is_growing = change_left > 0
+        # Among ReplicaSets of equal size, the newer one grows first and the older one shrinks first.
+        tie_order = list(reversed(self._sets)) if is_growing else list(self._sets)
+        largest_first = sorted(tie_order, key=self._size, reverse=True)
+
+        new_sizes = {}
         for revision in largest_first:
             replica_set = self._sets[revision]
-            # The ReplicaSet keeps its share of the allowed total: 6 of 12 become 9 of 18. Halves are rounded up.
-            scaled_size = int(replica_set.size * allowed / max(replica_set.allowed, 1) + 0.5)
-            change = at_most(scaled_size - replica_set.size, to_add) if to_add else 0
-            sizes[revision] = replica_set.size + change
-            to_add -= change
-        sizes[largest_first[0]] += to_add
-        for revision, size in sizes.items():
+            wanted_change = _proportional_size(replica_set, new_total) - replica_set.size
+            change = _limit_change(wanted_change, change_left, is_growing=is_growing)
+            new_sizes[revision] = replica_set.size + change
+            change_left -= change
+        new_sizes[largest_first[0]] += change_left
+
+        for revision, size in new_sizes.items():
             self._resize(revision, size)
 
     def _recreate(self) -> None:
         """Stop all old Pods, and start the new ones once the old ones are gone. Follows `rolloutRecreate`."""
-        for revision in self._old:
+        for revision in self._old_revisions:
             self._resize(revision, 0)
         if all(pod.revision == self.target for pod in self.pods):
             self._resize(self.target, self.wanted)
 
     def _roll(self) -> None:
-        """Grow the new ReplicaSet as far as maxSurge allows, or else shrink the old ones as far as maxUnavailable does.
+        """Grow the new ReplicaSet as far as maxSurge allows, or else shrink the old ones.
 
-        Follows `reconcileNewReplicaSet` and `reconcileOldReplicaSets`.
+        Follows `reconcileNewReplicaSet`.
         """
         size = self._size(self.target)
-        grown = min(size + max(self._allowed - self._total, 0), self.wanted)
-        if grown != size:
-            self._resize(self.target, grown)
-            return
+        unused_surge = max(self._max_total - self._total_size, 0)
+        new_size = min(size + unused_surge, self.wanted)
+        if new_size != size:
+            self._resize(self.target, new_size)
+        else:
+            self._shrink_old_within_limit()
+
+    def _shrink_old_within_limit(self) -> None:
+        """Shrink the old ReplicaSets as far as maxUnavailable allows. Follows `reconcileOldReplicaSets`."""
+        available = self._count_available_by_revision()
+        min_available = self.wanted - self.limits.max_unavailable
+
+        # Unavailable old Pods go first, as long as the old Pods and the available new ones add up to the minimum.
+        old_size = self._total_size - self._size(self.target)
+        self._shrink_old(old_size + available[self.target] - min_available, down_to=available)
+
+        # Then available old Pods go, as long as the minimum stays available.
+        self._shrink_old(available.total() - min_available, down_to=Counter())
+
+    def _count_available_by_revision(self) -> Counter[str]:
         available = Counter(pod.revision for pod in self.pods if pod.is_available)
         # A Pod beyond the size of its ReplicaSet is about to be deleted, so it does not count.
-        available &= Counter({revision: replica_set.size for revision, replica_set in self._sets.items()})
-        needed = self.wanted - self.limits.max_unavailable
-        # Unavailable old Pods go first, as long as the old Pods and the available new ones still add up to `needed`.
-        old_total = self._total - size
-        self._shrink_old(old_total + available[self.target] - needed, down_to=available)
-        # Then available old Pods go, as long as `needed` Pods stay available.
-        self._shrink_old(available.total() - needed, down_to=Counter())
+        return Counter({revision: min(count, self._size(revision)) for revision, count in available.items()})
 
     def _shrink_old(self, count: int, down_to: Counter[str]) -> None:
         """Take up to `count` replicas from the old ReplicaSets, the oldest first. None goes below its `down_to`.
 
         Follows `cleanupUnhealthyReplicas` and `scaleDownOldReplicaSetsForRollingUpdate`.
         """
-        for revision in self._old:
+        for revision in self._old_revisions:
             removed = min(count, self._size(revision) - down_to[revision])
             if removed > 0:
                 self._resize(revision, self._size(revision) - removed)
@@ -160,7 +183,7 @@ class DeploymentModel(ControllerModel):
 
     def _resize(self, revision: str, size: int) -> None:
         """Follows `scaleReplicaSet`."""
-        self._sets[revision] = SetSize(size, self.wanted, self._allowed)
+        self._sets[revision] = SetSize(size, self.wanted, self._max_total)
         if size <= 0:
             del self._sets[revision]
 
@@ -168,14 +191,32 @@ class DeploymentModel(ControllerModel):
         return self._sets[revision].size if revision in self._sets else 0
 
     @property
-    def _old(self) -> list[str]:
+    def _old_revisions(self) -> list[str]:
         return [revision for revision in self._sets if revision != self.target]
 
     @property
-    def _total(self) -> int:
-        return sum(map(self._size, self._sets))
+    def _total_size(self) -> int:
+        return sum(replica_set.size for replica_set in self._sets.values())
 
     @property
-    def _allowed(self) -> int:
+    def _max_total(self) -> int:
         """The most replicas that all ReplicaSets together may have."""
         return self.wanted + self.limits.max_surge
+
+
+def _proportional_size(replica_set: SetSize, new_total: int) -> int:
+    """Return the size at which a ReplicaSet keeps its share of the total: 6 of 12 become 9 of 18.
+
+    Follows `GetReplicaSetProportion`.
+    """
+    old_total = max(replica_set.allowed, 1)
+    return int(replica_set.size * new_total / old_total + 0.5)  # halves are rounded up
+
+
+def _limit_change(wanted_change: int, change_left: int, *, is_growing: bool) -> int:
+    """Limit the change of one ReplicaSet to what is left of the Deployment's change. Shrinking is a negative change."""
+    if change_left == 0:
+        return 0
+    if is_growing:
+        return min(wanted_change, change_left)
+    return max(wanted_change, change_left)

@@ -20,17 +20,25 @@ class BudgetModel:
     """
 
     def __init__(self, name: str, budget: Budget, workloads: Sequence[ControllerModel]) -> None:
-        """Follows `getExpectedPodCount`."""
         self.name = name
         self.budget = budget
         self._workloads = workloads
         self.expected = sum(workload.wanted for workload in workloads)
-        if least := IntOrPercent.parse(budget.min_available):
-            self.needed = least.of(self.expected, round_up=True)
-        elif most := IntOrPercent.parse(budget.max_unavailable):
-            self.needed = max(self.expected - most.of(self.expected, round_up=True), 0)
-        else:  # an older dump has only the status
-            self.needed = self.healthy - budget.allowed
+        self.needed = self._count_needed_pods()
+
+    def _count_needed_pods(self) -> int:
+        """Follows `getExpectedPodCount`."""
+        min_available = IntOrPercent.parse(self.budget.min_available)
+        if min_available:
+            return min_available.of(self.expected, round_up=True)
+
+        max_unavailable = IntOrPercent.parse(self.budget.max_unavailable)
+        if max_unavailable:
+            may_be_unavailable = max_unavailable.of(self.expected, round_up=True)
+            return max(self.expected - may_be_unavailable, 0)
+
+        # An older dump has only the budget's status.
+        return self.healthy - self.budget.allowed
 
     @property
     def pods(self) -> list[OwnedPod]:
@@ -58,7 +66,10 @@ class BudgetModel:
 def may_evict(pod: OwnedPod, budgets: Sequence[BudgetModel]) -> bool:
     """Whether the Eviction API deletes a Pod that these budgets select.
 
-    A Pod that has not started can always be evicted. Any other Pod is refused if it has several budgets. Follows
-    `EvictionREST.Create` and `canIgnorePDB`.
+    Follows `EvictionREST.Create` and `canIgnorePDB`.
     """
-    return not pod.has_started or not budgets or (len(budgets) == 1 and budgets[0].allows(pod))
+    if not pod.has_started or not budgets:
+        return True
+    if len(budgets) > 1:
+        return False  # the API refuses a Pod with several budgets, whatever they allow
+    return budgets[0].allows(pod)

@@ -16,7 +16,7 @@ from berth_server.kinds.pod.model.readiness import INIT_RUNNING
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.model.stored import StoredController
 from berth_server.kinds.pod.model.taints import NO_EXECUTE, NO_SCHEDULE, Taint, parse_tolerations, tolerated
-from berth_server.kinds.pod.volumes.facts import claim_of, class_of, driver_named, volume_of
+from berth_server.kinds.pod.volumes.facts import ClaimFacts, VolumeFacts, claim_of, class_of, driver_named, volume_of
 from berth_server.kinds.pod.volumes.objects import CSIDriver
 from berth_server.kinds.pod.volumes.templates import existing_claims
 from berth_server.objects.candidate import Candidate
@@ -27,6 +27,7 @@ from berth_server.state.view import View
 
 VolumeUse = ClaimUse | InlineDisk
 _UNREACHABLE: Final = Taint("node.kubernetes.io/unreachable", "", NO_EXECUTE)
+_NORMAL_START_REASONS: Final = ("ContainerCreating", INIT_RUNNING)
 _SHARED_MODES: Final = frozenset(("ReadWriteMany", "ReadOnlyMany"))
 
 
@@ -38,25 +39,31 @@ def is_dead(candidate: Candidate, chance: Chance) -> bool:
     """
     if candidate.pool != NODES:
         return False
-    facts = facts_of(candidate)
-    # Taints give signs such as "NotReady". A condition reads "Ready=False: message", and gives "Ready=False".
-    signs = {taint.condition for taint in facts.taints} | {text.partition(":")[0] for text in facts.conditions}
+    signs = _health_signs(candidate)
     if "OutOfService" in signs:
         return False
-    if signs & {"Unreachable", "Ready=Unknown"}:
+    if "Unreachable" in signs or "Ready=Unknown" in signs:
         return True
-    is_not_ready = bool(signs & {"NotReady", "Ready=False"})
-    # Berth cannot know whether such a Node recovers, so each rehearsal assumes one answer.
-    return is_not_ready and not chance.assumes("whether the NotReady Nodes recover")
+    if "NotReady" in signs or "Ready=False" in signs:
+        # Berth cannot know whether such a Node recovers, so each rehearsal assumes one answer.
+        recovers = chance.assumes("whether the NotReady Nodes recover")
+        return not recovers
+    return False
+
+
+def _health_signs(node: Candidate) -> set[str]:
+    """Return what a Node's taints and conditions say, such as "NotReady" from a taint and "Ready=False"."""
+    facts = facts_of(node)
+    signs = {taint.condition for taint in facts.taints}
+    for condition in facts.conditions:
+        type_and_status, _, _message = condition.partition(":")
+        signs.add(type_and_status)
+    return signs
 
 
 def leaves_dead_node(item: Item, controller: StoredController | None) -> bool:
     """Whether Kubernetes deletes the Pod some minutes after its Node has died. Follows `processPodOnNode`."""
-    # Only the template says for how long a toleration lasts.
-    stated = at(controller and controller.spec.template, "spec").get("tolerations")
-    in_template = stated if isinstance(stated, list) else []
-    lasting = [toleration for toleration in in_template if at(toleration).get("tolerationSeconds") is None]
-    if tolerated(_UNREACHABLE, parse_tolerations(lasting, Faults())):
+    if _template_tolerates_dead_node(controller):
         return False
     tolerations = needs_of(item).tolerations
     # A DaemonSet's Pod tolerates a dead Node for ever. So may a Pod with a toleration for every key.
@@ -64,12 +71,26 @@ def leaves_dead_node(item: Item, controller: StoredController | None) -> bool:
     return not item.is_daemon and not may_tolerate_any_key
 
 
+def _template_tolerates_dead_node(controller: StoredController | None) -> bool:
+    """Whether the controller's Pod template tolerates an unreachable Node without a time limit.
+
+    Berth keeps the tolerationSeconds only of templates, and not of Pods.
+    """
+    if controller is None:
+        return False
+    tolerations = at(controller.spec.template, "spec").get("tolerations")
+    if not isinstance(tolerations, list):
+        return False
+    unlimited = [toleration for toleration in tolerations if at(toleration).get("tolerationSeconds") is None]
+    return tolerated(_UNREACHABLE, parse_tolerations(unlimited, Faults()))
+
+
 def is_failing(item: Item) -> bool:
     """Whether an existing Pod is not ready for a reason of its own, such as its image or its probes."""
     if item.phase != "Pending" or item.kind != POD:
         return item.unready
-    stall = routing_of(item).stall  # what the kubelet reports. The two reasons below are part of a normal start.
-    return stall is not None and stall.reason not in ("ContainerCreating", INIT_RUNNING)
+    stall = routing_of(item).stall  # what the kubelet reports, if anything
+    return stall is not None and stall.reason not in _NORMAL_START_REASONS
 
 
 def lacks_image(pod: Item) -> bool:
@@ -80,10 +101,15 @@ def lacks_image(pod: Item) -> bool:
 
 def exclusive_volumes(item: Item, view: View) -> Iterator[VolumeUse]:
     """Yield the Pod's volumes that can be attached to only one Node at a time. No scheduler takes that into account."""
-    if item.kind == POD:
+    if item.kind != POD:
+        return
+    for disk in needs_of(item).disks:
         # Of the inline disks, only those that have moved to a CSI driver are known to be attached.
-        yield from (disk for disk in needs_of(item).disks if disk.driver and not disk.read_only)
-        yield from (use for use in existing_claims(item) if _is_exclusive(use, view))
+        if disk.driver and not disk.read_only:
+            yield disk
+    for use in existing_claims(item):
+        if _is_exclusive_claim(use, view):
+            yield use
 
 
 def is_unbound(use: VolumeUse, view: View) -> bool:
@@ -91,20 +117,35 @@ def is_unbound(use: VolumeUse, view: View) -> bool:
     return isinstance(use, ClaimUse) and volume_of(view, claim_of(view, use)) is None
 
 
-def _is_exclusive(use: ClaimUse, view: View) -> bool:
+def _is_exclusive_claim(use: ClaimUse, view: View) -> bool:
     """Whether a claim's volume is attached to a Node, and has no access mode for several Nodes.
 
-    For an unbound claim, the driver of its StorageClass decides. Follows `IsMultiAttachAllowed` and `CanAttach`.
+    Follows `IsMultiAttachAllowed` and `CanAttach`.
     """
     claim = claim_of(view, use)
-    if volume := volume_of(view, claim):
-        attaches = driver_named(view, volume.driver).attaches if volume.driver else volume.is_attachable
-        modes = volume.offer.access_modes
-    elif claim and (storage_class := class_of(view, claim)):
-        if not view.related(CSIDriver.kind, "", storage_class.provisioner):
-            return False  # without a CSIDriver object, nothing says that the new volume will be attached
-        attaches = driver_named(view, storage_class.provisioner).attaches
-        modes = claim.request.access_modes
-    else:
+    volume = volume_of(view, claim)
+    if volume:
+        return _is_attached(volume, view) and _is_for_one_node(volume.offer.access_modes)
+    if claim:
+        return _will_be_attached(claim, view) and _is_for_one_node(claim.request.access_modes)
+    return False
+
+
+def _is_attached(volume: VolumeFacts, view: View) -> bool:
+    if volume.driver:
+        return driver_named(view, volume.driver).attaches
+    return volume.is_attachable
+
+
+def _will_be_attached(claim: ClaimFacts, view: View) -> bool:
+    """Whether the driver of an unbound claim's StorageClass attaches the volumes that it creates."""
+    storage_class = class_of(view, claim)
+    if not storage_class:
         return False
-    return attaches and bool(modes) and modes.isdisjoint(_SHARED_MODES)
+    if not view.related(CSIDriver.kind, namespace="", name=storage_class.provisioner):
+        return False  # without a CSIDriver object, nothing says that the new volume will be attached
+    return driver_named(view, storage_class.provisioner).attaches
+
+
+def _is_for_one_node(access_modes: frozenset[str]) -> bool:
+    return bool(access_modes) and access_modes.isdisjoint(_SHARED_MODES)

@@ -1,0 +1,157 @@
+"""Gives a workload's controller its new spec in a rehearsal, as `kubectl apply` would.
+
+The main question is whether the manifest brings a new Pod template, because only then are the Pods replaced. A
+*revision* names one version of the template, and NEW stands for a template that the cluster has not seen.
+
+Berth cannot always tell. It then asks `Chance.assumes`, which answers True in some rehearsals and False in others.
+"""
+
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+
+from berth_server.api.requests import HypotheticalItem
+from berth_server.inspection.simulate.creator import check_replicas
+from berth_server.inspection.simulate.forecast import blockers
+from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
+from berth_server.inspection.simulate.forecast.release_workload import ReleaseWorkload
+from berth_server.inspection.simulate.forecast.templates import NEW, pod_manifest, resembles
+from berth_server.kinds.pod.controllers.daemon_set import DaemonSetModel
+from berth_server.kinds.pod.controllers.initial_models import MAX_REPLICAS
+from berth_server.kinds.pod.controllers.merging import keep_omitted
+from berth_server.kinds.pod.controllers.refusals import refusal_of_update
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.simulation.changes import daemon_candidates
+from berth_server.objects.template import at
+from berth_server.objects.updates import ReleasePhase, Strategy, UpdatePolicy
+
+_IMMUTABLE_KINDS: Final = ("Job", POD)
+"""The kinds whose Pod template cannot be changed."""
+
+
+def apply_manifest(rehearsal: Rehearsal, workload: ReleaseWorkload) -> None:
+    """Give the controller its new spec. Its Pods change only when the rehearsal next settles."""
+    _maybe_keep_omitted_rules(rehearsal, workload)
+
+    owner = workload.owner
+    policy = workload.policy
+    target_revision = NEW
+    if owner.census.key.kind not in _IMMUTABLE_KINDS:
+        target_revision = _find_target_revision(rehearsal, workload)
+    elif _seems_unchanged(workload):
+        # An unchanged Job or Pod keeps the Pods that it has. A changed one can only be replaced as a whole.
+        policy = replace(policy, strategy=Strategy.ON_DELETE)
+        _prevent_rerun_after_success(workload)
+
+    _update_controller(rehearsal, workload, policy, target_revision)
+
+    # The rehearsal goes on even if the API server would refuse the update, to tell whether the result would fit.
+    refusal = refusal_of_update(owner.census, policy, rehearsal.chance)
+    if refusal:
+        workload.set_forecast(blockers.of_refusal(*refusal))
+    rehearsal.wake(owner)
+
+
+def manifest_after_dry_run(policy: UpdatePolicy, manifest: HypotheticalItem) -> HypotheticalItem | None:
+    """Return the manifest of a workload's Pods as a dry run on the real API server gave it, or None without one."""
+    if not policy.admitted:
+        return None
+    original_metadata = at(msgspec.json.decode(manifest.manifest), "metadata")
+    metadata = {"name": original_metadata.get("name"), "namespace": manifest.namespace}
+    admitted_pod = msgspec.json.decode(policy.admitted)
+    return pod_manifest(admitted_pod | {"metadata": metadata}, "admitted")
+
+
+def _maybe_keep_omitted_rules(rehearsal: Rehearsal, workload: ReleaseWorkload) -> None:
+    """Let chance decide whether the workload keeps the placement rules that its new manifest lacks.
+
+    For example, the running template has a nodeSelector. An upgrade keeps the field if somebody has added it by hand,
+    but drops it if the last release had set it. Berth cannot tell which is the case.
+    """
+    policy = workload.policy
+    census = workload.owner.census
+    if policy.is_merged:
+        return  # the manifest comes from an API server, and has such fields already
+    if policy.is_hook or census.newest is None:
+        return  # there is no running template to take the fields from
+
+    merged_template = msgspec.json.decode(policy.template)
+    running_spec = at(census.newest.spec.template, "spec")
+    copied_fields = keep_omitted(at(merged_template, "spec"), running_spec)  # copies them into `merged_template`
+    omitted = ", ".join(copied_fields)
+    if not omitted:
+        return
+    question = f"whether {census.key.name} loses its {omitted}; an upgrade keeps what was set by hand (see --helm)"
+    loses_rules = rehearsal.chance.assumes(question)
+    if loses_rules:
+        return
+
+    metadata = {"name": census.key.name, "namespace": census.key.namespace}
+    spec = msgspec.json.decode(policy.spec) | {"template": merged_template}
+    workload.manifest = pod_manifest({"kind": census.key.kind, "metadata": metadata, "spec": spec}, "merged")
+    workload.policy = replace(policy, template=msgspec.json.encode(merged_template))
+
+
+def _find_target_revision(rehearsal: Rehearsal, workload: ReleaseWorkload) -> str:
+    """Return the existing revision that has the manifest's template, or else NEW."""
+    census = workload.owner.census
+    stored_revision = census.revision_with(workload.policy.template)
+    if stored_revision:
+        return stored_revision
+
+    # Of some revisions Berth knows only the Pods, and not the template, as in the rollback of a StatefulSet. If those
+    # Pods look like the new ones, chance decides whether the template is the same.
+    for revision, pods in census.by_revision.items():
+        newest_pod = pods[-1]
+        is_template_unknown = workload.owner.factory.typical(revision) is None
+        if is_template_unknown and resembles(newest_pod, workload.new_pod):
+            question = f"whether Pod {newest_pod.name} has this template already, which Berth cannot see"
+            if rehearsal.chance.assumes(question):
+                return revision
+    return NEW
+
+
+def _seems_unchanged(workload: ReleaseWorkload) -> bool:
+    """Whether an ordinary Job or Pod of the release has only Pods that look like those of its new manifest."""
+    if workload.policy.phase is not ReleasePhase.ROLLOUT:
+        return False
+    return all(resembles(pod, workload.new_pod) for pod in workload.owner.census.items)
+
+
+def _prevent_rerun_after_success(workload: ReleaseWorkload) -> None:
+    """Let a Job with a succeeded Pod want no more Pods than it still has."""
+    owner = workload.owner
+    if any(pod.succeeded for pod in owner.census.items):
+        workload.wanted = min(workload.wanted, len(owner.model.active))
+
+
+def _update_controller(
+    rehearsal: Rehearsal, workload: ReleaseWorkload, policy: UpdatePolicy, target_revision: str
+) -> None:
+    """Store the new template and the new spec, and note whether a bound Pod has to be replaced."""
+    manifest = manifest_after_dry_run(policy, workload.manifest) or workload.manifest
+    workload.owner.factory.apply(target_revision, manifest, workload.step.manifest_field)
+
+    model = workload.owner.model
+    model.apply(policy, min(workload.wanted, MAX_REPLICAS), target_revision)
+    if isinstance(model, DaemonSetModel):
+        _select_daemon_nodes(rehearsal, workload, model)
+
+    old_bound_pods = (pod for pod in model.active if pod.node and pod.revision != target_revision)
+    workload.replaces_pods = any(not model.keeps(pod) for pod in old_bound_pods)
+
+
+def _select_daemon_nodes(rehearsal: Rehearsal, workload: ReleaseWorkload, model: DaemonSetModel) -> None:
+    """Find the Nodes for a DaemonSet's new template. Their number is the number of Pods that it wants."""
+    survey = rehearsal.survey
+    field = workload.step.manifest_field
+    # The controller selects the Nodes before admission adds anything, so `workload.new_pod` is of no use here.
+    pod = survey.reader.translate(workload.manifest, field)
+    view = survey.fork.view(pod)
+    rows_for_new_pods = daemon_candidates(pod, view)
+    rows_where_pods_may_stay = daemon_candidates(pod, view, is_running=True)
+    model.select(rows_for_new_pods, rows_where_pods_may_stay)
+
+    workload.wanted = model.wanted
+    check_replicas(workload.manifest, model.wanted, field)
