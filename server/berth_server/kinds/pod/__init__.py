@@ -13,6 +13,8 @@
 - `plugins/`: the filters and scores. They choose volumes with `volumes/`, and devices with `devices/`.
 - `holds`: what a waiting Pod's hold covers beyond its own Node.
 - `preemption`: what the search for victims needs to know about Pods.
+- `preemption_taint`: keeps other schedulers off the Nodes of a preemption.
+- `budgets`: decodes and translates PodDisruptionBudgets.
 - `writes`: the Binding, the PodScheduled condition and the eviction.
 - `messages`: the words for rejections and their remedies.
 

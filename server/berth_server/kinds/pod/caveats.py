@@ -22,35 +22,51 @@ from berth_server.state.view import View
 
 _NO_NODES: Final = "NodeResourcesFit (cannot list nodes, or the pods of other namespaces)"
 _NO_NAMESPACES: Final = "InterPodAffinity (cannot list namespaces)"
+_NO_NAMESPACES_FOR_SCORES: Final = "InterPodAffinity (cannot list namespaces; affects scores only)"
 
 
 def blockers(item: Item, view: View) -> tuple[str, ...]:
     """Return the caveats that could make a Node look feasible when it is not. Berth does not bind a Pod with any."""
     needs = needs_of(item)
-    # `needs.caveats` follow from the spec alone. "Forbidden" means that Berth cannot list a resource, here the Nodes.
-    found = (*needs.caveats, _NO_NODES) if view.is_forbidden(CANDIDATES) else needs.caveats
-    if needs.claims or needs.disks or needs.claim_templates:
-        found = (*found, *binding_caveats(item, view), *limit_blockers(item, view))
+    found = list(needs.caveats)  # these follow from the spec alone
+    if view.is_forbidden(CANDIDATES):  # Berth may not list the Nodes
+        found.append(_NO_NODES)
+
+    has_volumes = needs.claims or needs.disks or needs.claim_templates
+    if has_volumes:
+        found += binding_caveats(item, view)
+        found += limit_blockers(item, view)
     if needs.resource_claims:
-        found = (*found, *device_blockers(item, view))
-    if view.is_forbidden(NAMESPACE):
-        # Required terms filter: the Pod's own affinity and anti-affinity, and the anti-affinity of other Pods.
-        own_terms = (*needs.affinities.required, *needs.affinities.repelled)
-        if any(map(_needs_namespaces, own_terms)) or _selected_by_others(item, view, {TermRole.REPELS}):
-            return (*found, _NO_NAMESPACES)
-    return found
+        found += device_blockers(item, view)
+    if view.is_forbidden(NAMESPACE) and _filters_need_namespaces(item, view):
+        found.append(_NO_NAMESPACES)
+    return tuple(found)
 
 
 def caveats(item: Item, view: View) -> tuple[str, ...]:
     """Return all caveats of a Pod: the blockers, and those that do not keep Berth from binding the Pod."""
     found = (*blockers(item, view), *limit_caveats(item, view), *device_caveats(item, view))
-    if view.is_forbidden(NAMESPACE) and _NO_NAMESPACES not in found:
-        # These terms only score: the Pod's preferred terms, and those of other Pods except required anti-affinity.
-        own_terms = (term for _weight, term in needs_of(item).affinities.preferred)
-        scoring_roles = {TermRole.REQUIRES, TermRole.PREFERS}
-        if any(map(_needs_namespaces, own_terms)) or _selected_by_others(item, view, scoring_roles):
-            return (*found, "InterPodAffinity (cannot list namespaces; affects scores only)")
+    if _NO_NAMESPACES in found:
+        return found  # that says more than the caveat about scores
+    if view.is_forbidden(NAMESPACE) and _scores_need_namespaces(item, view):
+        return (*found, _NO_NAMESPACES_FOR_SCORES)
     return found
+
+
+def _filters_need_namespaces(item: Item, view: View) -> bool:
+    """Whether namespace labels matter to the Pod's required terms, or to the required anti-affinity of other Pods."""
+    affinities = needs_of(item).affinities
+    own_terms = (*affinities.required, *affinities.repelled)
+    if any(_needs_namespaces(term) for term in own_terms):
+        return True
+    return _selected_by_others(item, view, {TermRole.REPELS})
+
+
+def _scores_need_namespaces(item: Item, view: View) -> bool:
+    """Whether namespace labels matter to the Pod's preferred terms, or to those terms of other Pods that only score."""
+    if any(_needs_namespaces(term) for _weight, term in needs_of(item).affinities.preferred):
+        return True
+    return _selected_by_others(item, view, {TermRole.REQUIRES, TermRole.PREFERS})
 
 
 def _needs_namespaces(term: Term) -> bool:

@@ -44,6 +44,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.state.view import View
 
+_UNSTARTED_PHASES: Final = ("", "Pending")
 _RUNTIME_POD: Final = (
     "Berth does not schedule Pods with the label runtime, which marks the Runtime Pods of kruntimes: "
     "remove the label, or set kinds.pod.runtimePods to true in Berth's configuration"
@@ -80,7 +81,8 @@ class PodEligibility(KindEligibility):
 
     @override
     def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
-        return self.settled(item) or _not_ours(item, self._ownership) or _gated(item) or _member(item)
+        """Return the first reason why the Pod may not be scheduled on its own now, or None if it may."""
+        return self.settled(item) or _why_not_ours(item, self._ownership) or _check_gates(item) or _check_group(item)
 
     @override
     def settled(self, item: Item) -> Settled | None:
@@ -111,7 +113,7 @@ class PodEligibility(KindEligibility):
             item.stage is Stage.PENDING
             and not item.assigned
             and not item.terminating
-            and _not_ours(item, self._ownership) is None
+            and _why_not_ours(item, self._ownership) is None
             and not routing_of(item).gates
             and not _awaits_claims(item)
         )
@@ -119,7 +121,7 @@ class PodEligibility(KindEligibility):
     @override
     def is_ours(self, item: Item) -> bool:
         """Whether `Ownership` selects the Pod, by its scheduler name and its label `runtime`."""
-        return _not_ours(item, self._ownership) is None
+        return _why_not_ours(item, self._ownership) is None
 
     @override
     def next_scheduler(self, item: Item) -> str:
@@ -150,16 +152,27 @@ class PodEligibility(KindEligibility):
 
     @override
     def caveats(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
-        item = profile.with_defaults(item, view)  # adds rules such as the profile's default spread constraints
-        scheduler = item.scheduler
-        of_profile = [*self._ownership.unsupported.get(scheduler, ())]
+        pod = profile.with_defaults(item, view)  # adds rules such as the profile's default spread constraints
+        return (
+            *caveats(pod, view),
+            *spread_caveats(pod, view),
+            *self._gang_caveats(pod),
+            *self._profile_caveats(pod.scheduler),
+        )
+
+    def _gang_caveats(self, pod: Item) -> list[str]:
+        """Return a caveat if the Pod has Berth's gang label, but goes to a scheduler that ignores the label."""
+        has_gang_label = pod.declaration is not None and pod.declaration.source == LABEL
+        if has_gang_label and not self.is_ours(pod):
+            return [f"Gang (only Berth reads {LABEL}: set spec.schedulerName)"]
+        return []
+
+    def _profile_caveats(self, scheduler: str) -> list[str]:
+        """Return a caveat for each part of a scheduler's profile that Berth cannot run."""
+        parts = list(self._ownership.unsupported.get(scheduler, ()))
         if scheduler in self._ownership.extended:
-            of_profile.append("Extenders")
-        of_pod = [*caveats(item, view), *spread_caveats(item, view)]
-        has_gang_label = item.declaration is not None and item.declaration.source == LABEL
-        if has_gang_label and not self.is_ours(item):
-            of_pod.append(f"Gang (only Berth reads {LABEL}: set spec.schedulerName)")
-        return *of_pod, *(f"{part} (of {scheduler})" for part in of_profile)
+            parts.append("Extenders")
+        return [f"{part} (of {scheduler})" for part in parts]
 
     @override
     def blockers(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
@@ -168,7 +181,7 @@ class PodEligibility(KindEligibility):
     @override
     def is_unstarted(self, item: Item) -> bool:
         """Whether the Pod is bound, but its kubelet has not started it."""
-        return item.assigned and item.phase in ("", "Pending")
+        return item.assigned and item.phase in _UNSTARTED_PHASES
 
     @override
     def can_evict(self, item: Item) -> bool:
@@ -194,9 +207,12 @@ def why_declined(item: Item, kind: Kind) -> tuple[str, str] | None:
 
     That happens to a Pod with the label `runtime`. No other scheduler takes the Pod either, so its status must say why.
     """
-    is_due = is_waiting(item) and not item.gates
-    is_declined = is_due and item.scheduler in kind.schedulers and not kind.eligibility.is_ours(item)
-    return ("RuntimePod", _RUNTIME_POD) if is_declined else None
+    if not is_waiting(item) or item.gates:
+        return None
+    names_this_server = item.scheduler in kind.schedulers
+    if names_this_server and not kind.eligibility.is_ours(item):
+        return "RuntimePod", _RUNTIME_POD
+    return None
 
 
 def is_rejected_by_kubelet(before: Item, after: Item) -> bool:
@@ -206,17 +222,22 @@ def is_rejected_by_kubelet(before: Item, after: Item) -> bool:
     status = routing_of(after)
     names_this_server = status.is_ours  # recorded in the Pod, so no `Ownership` is needed
     # A Pod that was running already has been evicted by its kubelet, not refused.
-    return names_this_server and status.failed_by_node and before.phase in ("", "Pending")
+    return names_this_server and status.failed_by_node and before.phase in _UNSTARTED_PHASES
 
 
 def with_ownership(item: Item, ownership: Ownership) -> Item:
     """Record in the Pod whether this server allocates devices. Only our Pods that may need devices are changed."""
     needs = needs_of(item)
-    if not (needs.resource_claims or needs.extended) or _not_ours(item, ownership) is not None:
+    may_need_devices = needs.resource_claims or needs.extended  # a device may back an extended resource
+    if not may_need_devices:
         return item
+    if _why_not_ours(item, ownership) is not None:
+        return item
+
     # If the server allocates the devices, a hold for the waiting Pod keeps them too.
     allocates = ownership.allocates_devices
-    return replace(item, status=replace(routing_of(item), allocates=allocates, holds_devices=allocates))
+    status = replace(routing_of(item), allocates=allocates, holds_devices=allocates)
+    return replace(item, status=status)
 
 
 def with_routing(copy: Item, ownership: Ownership) -> Item:
@@ -235,7 +256,7 @@ def with_routing(copy: Item, ownership: Ownership) -> Item:
     return with_ownership(replace(copy, spec=needs, status=status), ownership)
 
 
-def _not_ours(item: Item, ownership: Ownership) -> Ineligible | None:
+def _why_not_ours(item: Item, ownership: Ownership) -> Ineligible | None:
     """Return why this server is not the Pod's scheduler, or None if it is."""
     status = routing_of(item)
     # A server that only reads Pods has no scheduler name. A Pod that names a non-default scheduler may still be meant
@@ -263,16 +284,16 @@ def _awaits_claims(item: Item) -> bool:
         return False  # this server allocates no devices for the Pod
     if item.group is not None:
         return False  # a member is queued with its group, whose claims it may share
-    # `made_claims` has the entries for which the Pod's status names the created claim.
-    return any(entry.template and entry.name not in dict(status.made_claims) for entry in entries)
+    created_claims = dict(status.made_claims)  # by the name of their entry in the Pod's spec
+    return any(entry.template and entry.name not in created_claims for entry in entries)
 
 
-def _gated(item: Item) -> Ineligible | None:
+def _check_gates(item: Item) -> Ineligible | None:
     gates = routing_of(item).gates  # the same names as `item.gates`, which is empty unless the Pod is pending
     if not gates:
         return None
     return Ineligible(IneligibleReason.SCHEDULING_GATED, detail=f"spec.schedulingGates has {', '.join(gates)}")
 
 
-def _member(item: Item) -> Member | None:
+def _check_group(item: Item) -> Member | None:
     return None if item.group is None else Member(item.group)

@@ -55,12 +55,19 @@ def with_held_claims(
     # A reserved item has made its choice already, and the owners of holds must choose around it.
     if view.is_placed(item.uid):
         return assumed
-    assumed = dict(assumed)
+
+    taken = dict(assumed)
     for row, owner in holds:
-        # Skip the members of the item's own group. They choose in turn, and a choice for a later member could take
-        # what an earlier one needs. Also skip another scheduler's Pod, for which Berth chooses nothing.
-        is_peer = item.group and (owner.namespace, owner.group) == (item.namespace, item.group)
-        if routing_of(owner).is_ours and not is_peer:
-            for assumption in choose(owner, row, assumed):
-                assumed.setdefault(assumption.claim, assumption)
-    return assumed
+        if not routing_of(owner).is_ours:
+            continue  # Berth chooses nothing for another scheduler's Pod
+        if _is_in_same_group(item, owner):
+            continue  # the members choose in turn, and a choice for a later one could take what an earlier one needs
+        for assumption in choose(owner, row, taken):
+            taken.setdefault(assumption.claim, assumption)
+    return taken
+
+
+def _is_in_same_group(item: Item, other: Item) -> bool:
+    if not item.group:
+        return False
+    return other.namespace == item.namespace and other.group == item.group

@@ -7,6 +7,7 @@ from typing_extensions import override
 
 from berth_server.framework.kind import Hides, Kind, KindDecoding, Seen
 from berth_server.kinds.pod.advice import PodAdvice
+from berth_server.kinds.pod.budgets import BUDGETS, PodDisruptionBudget, budget_of
 from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.eligibility import Ownership, PodEligibility, with_ownership
 from berth_server.kinds.pod.messages import MESSAGES
@@ -16,7 +17,6 @@ from berth_server.kinds.pod.model.node import candidate_of
 from berth_server.kinds.pod.model.objects import FOLLOWS, POD, Node, Pod
 from berth_server.kinds.pod.model.pod import item_of
 from berth_server.kinds.pod.plugins import PLUGINS
-from berth_server.kinds.pod.preemption import BUDGETS, PodDisruptionBudget, budget_of
 from berth_server.kinds.pod.related import related_of
 from berth_server.kinds.pod.simulation.admission import policies
 from berth_server.kinds.pod.simulation.changes import PodSimulation

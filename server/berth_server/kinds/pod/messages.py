@@ -17,9 +17,14 @@ from berth_server.kinds.pod.plugins.culprits import culprit
 from berth_server.objects.changes import ChangeKind
 
 
-def _phrases_of(plugin: object) -> dict[str, str]:
-    """Return the message for each of a plugin's reasons. A plugin that never rejects has none."""
-    return dict(zip(getattr(plugin, "REASONS", ()), getattr(plugin, "MESSAGES", ()), strict=False))
+def _collect_plugin_phrases() -> dict[str, str]:
+    """Return the message for each reason of the plugins. A plugin that never rejects has neither."""
+    phrases: dict[str, str] = {}
+    for plugin in PLUGINS:
+        reasons = getattr(plugin, "REASONS", ())
+        messages = getattr(plugin, "MESSAGES", ())
+        phrases.update(zip(reasons, messages, strict=False))
+    return phrases
 
 
 INVALID_NODE: Final = "InvalidNode"
@@ -30,9 +35,7 @@ _RESOURCE_PHRASES: Final = {
     "InsufficientEphemeralStorage": "Insufficient ephemeral-storage",
     "InsufficientResource": "Insufficient extended resources",
 }
-PHRASES: Final[dict[str, str]] = _RESOURCE_PHRASES | {
-    reason: phrase for plugin in PLUGINS for reason, phrase in _phrases_of(plugin).items()
-}
+PHRASES: Final[dict[str, str]] = _RESOURCE_PHRASES | _collect_plugin_phrases()
 """kube-scheduler's message for each reason, word for word, because users search for these messages."""
 
 REMEDIES: Final = {

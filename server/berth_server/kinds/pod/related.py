@@ -45,25 +45,23 @@ def related_of(resource: Resource) -> Related | None:
     """Translate a related resource, or return None if the resource is of another type or has no effect."""
     match resource:
         case Job():
-            return _of_job(resource)
+            return _translate_job(resource)
         case DaemonSet():
-            return _of_daemon_set(resource)
+            return _translate_daemon_set(resource)
         case Replicating():  # a ReplicaSet, a StatefulSet or a ReplicationController
-            return _of_replicating(resource)
+            return _translate_replicating(resource)
         case Selecting():  # a Service
             selector = resource.selector()
-            return None if selector is None else _related(resource, selector)
+            return None if selector is None else _build_record(resource, selector)
         case Namespace():
-            metadata = resource.metadata
-            mark = {TERMINATING: ""} if metadata.deletion_timestamp else {}
-            return _related(resource, (metadata.labels or {}) | mark)
+            return _translate_namespace(resource)
         case ForeignGroup():  # the PodGroup of another project, such as Volcano
-            return _related(resource, declaration_of_group(resource))
+            return _build_record(resource, declaration_of_group(resource))
         case _:
-            return _of_storage_or_device(resource)
+            return _translate_storage_or_device(resource)
 
 
-def _related(
+def _build_record(
     resource: Resource, value: object, *, pool: PoolKey = NODES, missing: MissingReplicas | None = None
 ) -> Related:
     """Return the record that the state stores for `resource`.
@@ -80,28 +78,28 @@ def _related(
     )
 
 
-def _of_job(job: Job) -> Related | None:
+def _translate_job(job: Job) -> Related | None:
     """Translate a Job. The value says how many Pods the Job has finished, and how many it still needs."""
     progress = progress_of_job(job)
     names_group = bool(progress.target)
     if progress.ended is not None and not names_group:
         return None  # only gangs need to know about a Job that has ended
-    return _related(job, progress, pool=_WAKES_NO_POD, missing=missing_of_job(job, wanted=progress.owed))
+    return _build_record(job, progress, pool=_WAKES_NO_POD, missing=missing_of_job(job, wanted=progress.owed))
 
 
-def _of_daemon_set(daemon_set: DaemonSet) -> Related:
+def _translate_daemon_set(daemon_set: DaemonSet) -> Related:
     """Translate a DaemonSet, for explanations and forecasts. No plugin reads it, so it has no value."""
-    related = _related(daemon_set, value=None, pool=_WAKES_NO_POD, missing=missing_daemons(daemon_set))
+    related = _build_record(daemon_set, value=None, pool=_WAKES_NO_POD, missing=missing_daemons(daemon_set))
     return _with_template(replace(related, parent=parent_of(daemon_set.metadata)), daemon_set)
 
 
-def _of_replicating(controller: Replicating) -> Related | None:
+def _translate_replicating(controller: Replicating) -> Related | None:
     """Translate a controller that keeps a number of Pods. The value is its selector, for default topology spreading."""
     selector = controller.selector()
     if selector is None:  # absent, empty or malformed
         return None
     related = replace(
-        _related(controller, selector, missing=missing_replicas(controller)),
+        _build_record(controller, selector, missing=missing_replicas(controller)),
         gang=template_gang(controller),
         parent=parent_of(controller.metadata),
         replicas=wanted_replicas(controller),
@@ -109,10 +107,18 @@ def _of_replicating(controller: Replicating) -> Related | None:
     return _with_template(related, controller)
 
 
-def _of_storage_or_device(resource: Resource) -> Related | None:
+def _translate_namespace(namespace: Namespace) -> Related:
+    """Translate a Namespace. The value is its labels, with the key TERMINATING while it is being deleted."""
+    labels = dict(namespace.metadata.labels or {})
+    if namespace.metadata.deletion_timestamp:
+        labels[TERMINATING] = ""
+    return _build_record(namespace, labels)
+
+
+def _translate_storage_or_device(resource: Resource) -> Related | None:
     """Translate an object of storage, such as a claim, or of resource.k8s.io. Return None for any other."""
     storage = storage_value(resource)
-    return device_related_of(resource) if storage is None else _related(resource, storage)
+    return device_related_of(resource) if storage is None else _build_record(resource, storage)
 
 
 def _with_template(related: Related, resource: Replicating) -> Related:

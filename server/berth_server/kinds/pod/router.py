@@ -30,7 +30,7 @@ class Router(Frozen):
     def scheduler_of(self, named: str, namespace: str, priority: int, labels: Mapping[str, str]) -> str:
         """Return the scheduler of a new Pod without a nodeName, whose template has the schedulerName `named`."""
         has_opted_out = labels.get(_OPT_OUT_LABEL) == "false"
-        if has_opted_out or not self._covers(named) or self.is_exempt(named, namespace, priority):
+        if has_opted_out or not self._applies_to_scheduler(named) or self.is_exempt(named, namespace, priority):
             return named
         routes_all_namespaces = not self.config.namespaces
         return self.target if routes_all_namespaces or namespace in self.config.namespaces else named
@@ -38,8 +38,8 @@ class Router(Frozen):
     def is_exempt(self, named: str, namespace: str, priority: int) -> bool:
         """Whether routing leaves a Pod to kube-scheduler on purpose, so that it can start while Berth is down."""
         is_system = namespace == "kube-system" or priority >= SYSTEM_CLASSES["system-cluster-critical"]
-        return self._covers(named) and (is_system or namespace in self.config.exempt_namespaces)
+        return self._applies_to_scheduler(named) and (is_system or namespace in self.config.exempt_namespaces)
 
-    def _covers(self, named: str) -> bool:
+    def _applies_to_scheduler(self, named: str) -> bool:
         """Whether routing is on, and applies to Pods with the schedulerName `named`."""
         return self.config.enabled and named in _STOCK_SCHEDULERS

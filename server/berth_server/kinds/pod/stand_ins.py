@@ -9,10 +9,10 @@ from dataclasses import replace
 from typing import Final
 
 from berth_server.framework.kind import Hides, Seen
+from berth_server.kinds.pod.budgets import PodDisruptionBudget
 from berth_server.kinds.pod.devices.stored import DeviceTaintRule, ResourceClaim, unreadable_claim
 from berth_server.kinds.pod.model.objects import CSINode
 from berth_server.kinds.pod.model.requests import PODS
-from berth_server.kinds.pod.preemption import PodDisruptionBudget
 from berth_server.kinds.pod.volumes.objects import VolumeAttachment
 from berth_server.objects.decode import Remains
 from berth_server.objects.item import Item
@@ -45,7 +45,7 @@ def stand_in_for(remains: Remains, translated: Seen) -> Seen | Hides:
     resource = remains.resource
     if isinstance(translated, Item):
         # A Pod that is pending or has ended holds nothing.
-        return _of_pod(translated, remains) if translated.holds_capacity else None
+        return _stand_in_for_pod(translated, remains) if translated.holds_capacity else None
     if isinstance(resource, ResourceClaim):
         if remains.lacks(*_DEVICE_IDS):
             return Hides.OBJECTS
@@ -56,7 +56,7 @@ def stand_in_for(remains: Remains, translated: Seen) -> Seen | Hides:
     return None
 
 
-def _of_pod(item: Item, remains: Remains) -> Item:
+def _stand_in_for_pod(item: Item, remains: Remains) -> Item:
     """Assume the worst for each lost field of a Pod: it fills its Node, and cannot be preempted."""
     if remains.lacks(*_REQUESTS):
         requests = dict(item.requests) | {PODS: _ALL_SLOTS}

@@ -48,10 +48,10 @@ class PodWrites(KindWrites):
 
         Here and below, `observes` gives a condition the Pod's generation as its observedGeneration.
         """
-        status = {} if nominated is None else {"nominatedNodeName": nominated or None}  # null removes the field
-        return StatusPatch(
-            status, [OwnCondition(POD_SCHEDULED, "False", reason or UNSCHEDULABLE, message, observes=True)]
-        )
+        condition = OwnCondition(POD_SCHEDULED, "False", reason or UNSCHEDULABLE, message, observes=True)
+        if nominated is None:
+            return StatusPatch({}, [condition])
+        return StatusPatch({"nominatedNodeName": nominated or None}, [condition])  # null removes the field
 
     @override
     def end(self, reason: str, message: str) -> StatusPatch:
@@ -65,7 +65,10 @@ class PodWrites(KindWrites):
         Only a real change bumps the version. The message includes `sent`, so it differs from that of any earlier call.
         `message` is what the Pod's condition says now, and `cause` is why the outcome of the binding is unknown.
         """
-        unknown = f"the outcome of a binding at version {sent} was unknown" + (f" ({cause})" if cause else "")
+        unknown = f"the outcome of a binding at version {sent} was unknown"
+        if cause:
+            unknown += f" ({cause})"
+
         _, _, record = message.partition(RECORD_PREFIX)
         if record:  # the message stores a caller's reservation, which must not be lost
             return self.waiting(f"{unknown}; {RECORD_PREFIX}{record}", RESERVED_BY_CALLER)
@@ -85,22 +88,27 @@ class PodWrites(KindWrites):
         scheduler = "berth" if member is None else routing_of(member).scheduler
         message = f"{scheduler}: preempting to accommodate a higher priority {preemptor}"
         announced = [OwnCondition(DISRUPTION_TARGET, TRUE, _PREEMPTION, message, observes=True)]
+        called_off = "the preemption was called off"
         if mark:
-            announced.append(
-                OwnCondition(GROUP_EVICTION, TRUE, _PREEMPTION, f"its group is evicted as a whole ({mark})")
-            )
-        # With the mark, the patch always changes the Pod, so an announcement of unknown outcome can no longer land.
-        called_off = f"the preemption was called off ({mark})" if mark else "the preemption was called off"
+            group_message = f"its group is evicted as a whole ({mark})"
+            announced.append(OwnCondition(GROUP_EVICTION, TRUE, _PREEMPTION, group_message))
+            # With the mark, the withdrawal always changes the Pod. So an announcement of unknown outcome can no longer
+            # be applied after it.
+            called_off += f" ({mark})"
+
         withdrawn = [OwnCondition(condition.type, FALSE, "PreemptionCancelled", called_off) for condition in announced]
         return EvictionWrites(StatusPatch({}, announced), Deletion(), StatusPatch({}, withdrawn))
 
 
 def shows_resize_evaluated(item: Item) -> bool:
     """Whether a Pod with a deferred resize has `RESIZE_EVALUATED`, for the current generation of its spec."""
-    shown = _CONDITIONS.decode(item.conditions or b"[]")
-    own = (condition for condition in shown if (condition.type, condition.status) == (_EVALUATED.type, TRUE))
-    # An older API server drops `observedGeneration`. Writing the condition again would not help.
-    return any(condition.observed_generation in (None, item.generation) for condition in own)
+    for condition in _conditions_of(item):
+        is_evaluated = condition.type == _EVALUATED.type and condition.status == TRUE
+        # An older API server drops `observedGeneration`. Writing the condition again would not help.
+        is_current = condition.observed_generation in (None, item.generation)
+        if is_evaluated and is_current:
+            return True
+    return False
 
 
 def shows_rejection(item: Item) -> bool:
@@ -115,8 +123,13 @@ def shows_reason(item: Item, reason: str) -> bool:
     """
     if item.kind != POD:
         return True  # only Pods show reasons
-    shown = _CONDITIONS.decode(item.conditions or b"[]")
+    wanted_reason = reason or UNSCHEDULABLE
     return any(
-        (condition.reason, condition.observed_generation) == (reason or UNSCHEDULABLE, item.generation)
-        for condition in shown
+        condition.reason == wanted_reason and condition.observed_generation == item.generation
+        for condition in _conditions_of(item)
     )
+
+
+def _conditions_of(pod: Item) -> list[PodCondition]:
+    """Decode the few conditions that the item keeps as JSON."""
+    return _CONDITIONS.decode(pod.conditions or b"[]")

@@ -27,7 +27,8 @@ from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.outcome import Placed
 from berth_server.kinds.pod.eligibility import is_rival
-from berth_server.kinds.pod.preemption import is_replaced_at_once, tolerates_taint
+from berth_server.kinds.pod.preemption import is_replaced_at_once
+from berth_server.kinds.pod.preemption_taint import tolerates_taint
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.rivals import Rivals, displaced, has_extender, place_rival

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from berth_server.api.ports import KubeError
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.preemption import own_taint, tainting
+from berth_server.kinds.pod.preemption_taint import own_taint, tainting
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import sleep
 from berth_server.objects.resources import Identity
