@@ -15,9 +15,7 @@ from typing import Final, NamedTuple
 from berth_server.framework.contracts import Nearest
 from berth_server.kinds.pod.advice.example_facts import facts_of_cause
 from berth_server.kinds.pod.advice.rejection_details import describe_fault, miss_of_node
-from berth_server.kinds.pod.advice.rejections import (
-    NodeRejections,
-)
+from berth_server.kinds.pod.advice.rejections import NodeRejections
 from berth_server.kinds.pod.advice.wording import CONTROL_PLANE, INSUFFICIENT, RuledOut, template_values, templates_for
 from berth_server.kinds.pod.model.requests import PODS
 from berth_server.objects.advice import Cause

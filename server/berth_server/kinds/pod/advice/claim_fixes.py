@@ -11,9 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from berth_server.framework.advice import Ladder, Proposal, Shortage
-from berth_server.kinds.pod.advice.rejections import (
-    NodeRejections,
-)
+from berth_server.kinds.pod.advice.rejections import NodeRejections
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.facts import CLAIM, SELECTED_NODE, ClaimFacts, claim_of, class_of

@@ -14,11 +14,7 @@ from berth_server.kinds.pod.advice.claim_fixes import propose_claim_fixes
 from berth_server.kinds.pod.advice.lower_requests import propose_lower_requests
 from berth_server.kinds.pod.advice.more_nodes import propose_more_nodes
 from berth_server.kinds.pod.advice.new_tolerations import propose_tolerations
-from berth_server.kinds.pod.advice.rejections import (
-    CORDON,
-    TAINT,
-    NodeRejections,
-)
+from berth_server.kinds.pod.advice.rejections import CORDON, TAINT, NodeRejections
 from berth_server.kinds.pod.advice.selector_fixes import propose_selector_fixes
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.node_masks import Mask

@@ -9,11 +9,7 @@ import numpy as np
 from berth.amounts import needed
 from berth_server.framework.contracts import NO_ROW, Nearest
 from berth_server.kinds.pod.advice import volumes
-from berth_server.kinds.pod.advice.rejections import (
-    TAINT,
-    VOLUME_REACH,
-    NodeRejections,
-)
+from berth_server.kinds.pod.advice.rejections import TAINT, VOLUME_REACH, NodeRejections
 from berth_server.kinds.pod.advice.wording import INSUFFICIENT, TOO_SMALL, UNHEALTHY, RuledOut
 from berth_server.kinds.pod.messages import PHRASES
 from berth_server.kinds.pod.model.node import facts_of

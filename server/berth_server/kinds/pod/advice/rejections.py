@@ -161,7 +161,7 @@ class NodeRejections:
         if not any(set_has_match):
             return self.no_nodes
         set_index_of_node = taint_sets(self.view).codes
-        node_has_match = np.array(set_has_match, np.bool_)[set_index_of_node]
+        node_has_match: Mask = np.array(set_has_match, np.bool_)[set_index_of_node]
         return node_has_match & self.rejected_for([TAINT])
 
     def cordoned(self) -> Mask:
@@ -217,7 +217,8 @@ class NodeRejections:
         index = columns.resources.get(resource)
         if index is None:  # no Node has the resource
             return lacks_capacity
-        return lacks_capacity & (columns.capacity[index] < amount)
+        is_smaller: Mask = columns.capacity[index] < amount
+        return lacks_capacity & is_smaller
 
     @cached_property
     def checked_requests(self) -> list[tuple[str, int]]:

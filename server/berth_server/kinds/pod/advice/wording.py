@@ -7,11 +7,7 @@ cordon is the cause, and "2 other Nodes are cordoned" if it has only ruled out s
 from typing import Final, NamedTuple
 
 from berth_server.framework import standing
-from berth_server.kinds.pod.advice.rejections import (
-    CORDON,
-    TAINT,
-    VOLUME_REACH,
-)
+from berth_server.kinds.pod.advice.rejections import CORDON, TAINT, VOLUME_REACH
 
 # The reasons that `obstacles` derives from those of the filters.
 NO_RESOURCE: Final = "ResourceNotOffered"

@@ -116,7 +116,7 @@ def _replica_set_sizes(replica_sets: Mapping[str, StoredController], active_pods
     # A ReplicaSet that is not stored counts as older than the others, and is as large as the number of its Pods.
     sizes = dict(Counter(pod.revision for pod in active_pods if pod.revision not in replica_sets))
 
-    def creation_order(revision: str) -> tuple[object, int]:
+    def creation_order(revision: str) -> tuple[str, int]:
         replica_set = replica_sets[revision]
         return replica_set.created, replica_set.serial
 
