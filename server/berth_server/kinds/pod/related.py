@@ -23,7 +23,7 @@ from berth_server.kinds.pod.model.owners import parent_of
 from berth_server.kinds.pod.model.pod_selectors import DaemonSet, ReplicaSet, Replicating, Selecting
 from berth_server.kinds.pod.model.revisions import revision_of
 from berth_server.kinds.pod.model.stored import deleted_controller, stored_controller
-from berth_server.kinds.pod.volumes.facts import storage_value
+from berth_server.kinds.pod.volumes.translation import storage_value
 from berth_server.objects.advice import MissingReplicas
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.declarations import ForeignGroup, declaration_of_group

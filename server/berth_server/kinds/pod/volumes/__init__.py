@@ -6,7 +6,8 @@ PersistentVolumeClaim, and a *row* is the index of a Node.
 The storage objects:
 
 - `objects`: the fields of the objects of storage.k8s.io.
-- `facts`: the values that the state keeps of all storage objects.
+- `facts`: the records that the state keeps of all storage objects.
+- `translation`: builds those records from decoded objects.
 - `index`: the free volumes and capacity reports of each StorageClass.
 - `sites`: the Nodes that can reach a volume.
 - `templates`: the claims that a Pod would get if it were created.
@@ -14,8 +15,13 @@ The storage objects:
 
 Claims that wait for their first consumer:
 
+- `waiting`: lists those claims of a Pod.
 - `planning`: finds a volume for each claim on each Node, or checks that one can be provisioned.
+- `existing_volumes`: finds the smallest suitable volume on each Node.
+- `provisioning`: collects the storage that other Pods have taken, and charges the Pod's claims to what is left.
 - `capacity`: checks that a CSI driver has reported enough free storage.
+- `rejections`: records why a Node was rejected.
+- `scoring`: scores a Node by how much of its storage the claims would use.
 - `choices`: writes the chosen volume or Node before the bind.
 
 Attach limits:

@@ -4,7 +4,7 @@
 `binding_caveats` reports the claims that Berth cannot evaluate, for example because it may not list volumes.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING, ClaimUse, needs_of
@@ -42,21 +42,78 @@ def refusal(item: Item, view: View) -> VolumeRefusal | None:
     """Return the first problem with the Pod's claims, in the order in which kube-scheduler looks for them."""
     if view.is_forbidden(CLAIM):
         return None  # Berth cannot list claims, which `binding_caveats` reports
-    uses = [(use, claim_of(view, use)) for use in existing_claims(item)]
-    for use, claim in uses:
-        if problem := _unusable_claim(item, use, claim):
+
+    claims_with_known_binding: dict[ClaimUse, ClaimFacts] = {}
+    for use in existing_claims(item):
+        claim = claim_of(view, use)
+        if claim is None:
+            return _refuse_missing_claim(item, use)
+        if problem := _check_claim_is_usable(item, use, claim):
             return problem
-    # A provisional claim comes from a manifest or an old dump, so nobody knows whether it would be bound by now.
-    stored = {use: claim for use, claim in uses if claim is not None and not claim.is_provisional}
-    for use, claim in stored.items():
-        if explanation := _why_not_ready(view, claim):
-            lacks_class = not claim.volume and claim.storage_class and class_of(view, claim) is None
-            missing_kind = StorageClass.kind if lacks_class else ""
-            return VolumeRefusal("ClaimUnbound", UNBOUND_IMMEDIATE, f"claim {use.name} {explanation}", missing_kind)
-    return _missing_volume(view, stored.values())
+        # A provisional claim comes from a manifest or an old dump, so nobody knows whether it would be bound by now.
+        if not claim.is_provisional:
+            claims_with_known_binding[use] = claim
+
+    for use, claim in claims_with_known_binding.items():
+        if problem := _check_claim_is_ready(view, use, claim):
+            return problem
+
+    return _check_volumes_exist(view, claims_with_known_binding.values())
 
 
-def _missing_volume(view: View, claims: Iterable[ClaimFacts]) -> VolumeRefusal | None:
+def _refuse_missing_claim(item: Item, use: ClaimUse) -> VolumeRefusal:
+    if use in needs_of(item).ephemeral:
+        return VolumeRefusal("ClaimNotFound", f"waiting for ephemeral volume controller to create the {_title(use)}")
+    return VolumeRefusal("ClaimNotFound", f"{_title(use)} not found")
+
+
+def _check_claim_is_usable(item: Item, use: ClaimUse, claim: ClaimFacts) -> VolumeRefusal | None:
+    """Return a refusal if the claim is lost or being deleted, or is an ephemeral claim of another Pod."""
+    if claim.is_lost:
+        return VolumeRefusal("ClaimLost", f'{_title(use)} bound to non-existent persistentvolume "{claim.volume}"')
+    if claim.is_deleting:
+        return VolumeRefusal("ClaimDeleting", f"{_title(use)} is being deleted")
+
+    must_be_owned = use in needs_of(item).ephemeral and not claim.is_provisional
+    if must_be_owned and claim.controller != item.uid:
+        pod = f"{item.namespace}/{item.name}"
+        message = f"PVC {use.namespace}/{use.name} was not created for pod {pod} (pod is not owner)"
+        return VolumeRefusal("ClaimNotOwned", message)
+    return None
+
+
+def _title(use: ClaimUse) -> str:
+    return f'persistentvolumeclaim "{use.name}"'
+
+
+def _check_claim_is_ready(view: View, use: ClaimUse, claim: ClaimFacts) -> VolumeRefusal | None:
+    """Return a refusal if the Pod must wait for the volume controller to bind the claim.
+
+    The Pod need not wait if the claim is bound, or if the claim itself waits for its first consumer.
+    """
+    if claim.volume:
+        if claim.is_completed:
+            return None
+        return _refuse_unbound_claim(use, f"is being bound to the volume {claim.volume}")
+    if not claim.storage_class:
+        return _refuse_unbound_claim(use, "has no StorageClass")
+
+    storage_class = class_of(view, claim)
+    if storage_class is None:
+        if view.is_forbidden(StorageClass.kind):
+            return None  # the class may well exist, but Berth cannot list it
+        cause = f"has the StorageClass {claim.storage_class}, which does not exist"
+        return _refuse_unbound_claim(use, cause, missing_kind=StorageClass.kind)
+    if storage_class.waits:
+        return None
+    return _refuse_unbound_claim(use, f"has the StorageClass {claim.storage_class}, whose binding mode is Immediate")
+
+
+def _refuse_unbound_claim(use: ClaimUse, cause: str, missing_kind: str = "") -> VolumeRefusal:
+    return VolumeRefusal("ClaimUnbound", UNBOUND_IMMEDIATE, f"claim {use.name} {cause}", missing_kind)
+
+
+def _check_volumes_exist(view: View, claims: Iterable[ClaimFacts]) -> VolumeRefusal | None:
     if view.is_forbidden(VOLUME):
         return None
     for claim in claims:
@@ -66,81 +123,66 @@ def _missing_volume(view: View, claims: Iterable[ClaimFacts]) -> VolumeRefusal |
 
 
 def binding_caveats(item: Item, view: View) -> Iterator[str]:
-    """Yield a caveat if Berth can neither look up nor choose the volume of a claim.
-
-    A Pod that has a `refusal` gets no caveat, because it is known to fit nowhere.
-    """
+    """Yield a caveat if Berth can neither look up nor choose the volume of a claim."""
     uses = existing_claims(item)
-    planned = planned_claims(item, view).values()  # the claims that would be created for a Pod that does not exist yet
-    if not (uses or planned) or refusal(item, view):
+    claims_to_be_created = planned_claims(item, view).values()
+    if not uses and not claims_to_be_created:
         return
+    if refusal(item, view):
+        return  # the Pod is known to fit nowhere, so the answer needs no caveat
+
     if view.is_forbidden(CLAIM):
         yield f"{VOLUME_BINDING} (cannot list persistentvolumeclaims)"
     elif view.is_forbidden(VOLUME):
         yield f"{VOLUME_BINDING} (cannot list persistentvolumes)"
     else:
-        existing = filter(None, (claim_of(view, use) for use in uses))
-        unbound = [*planned, *(claim for claim in existing if not volume_of(view, claim))]
-        if unlisted := next(filter(None, (_unlisted(view, claim) for claim in unbound)), ""):
-            yield f"{VOLUME_BINDING} (cannot list {unlisted})"
-        elif count := sum(waiting_class(view, claim) is None for claim in unbound):
-            # Berth chooses volumes only for claims that wait for their first consumer, and these claims do not.
-            yield f"{VOLUME_BINDING} ({count} unbound claim{'' if count == 1 else 's'})"
+        unbound_claims = [*claims_to_be_created, *_claims_without_volume(view, uses)]
+        if obstacle := _obstacle_to_choosing_volumes(view, unbound_claims):
+            yield f"{VOLUME_BINDING} ({obstacle})"
+
+
+def _claims_without_volume(view: View, uses: Iterable[ClaimUse]) -> Iterator[ClaimFacts]:
+    for use in uses:
+        claim = claim_of(view, use)
+        if claim is not None and volume_of(view, claim) is None:
+            yield claim
+
+
+def _obstacle_to_choosing_volumes(view: View, unbound_claims: Sequence[ClaimFacts]) -> str | None:
+    """Say why Berth cannot choose a volume for each of these claims, or return None if it can."""
+    for claim in unbound_claims:
+        if resource := _forbidden_resource(view, claim):
+            return f"cannot list {resource}"
+
+    # Berth chooses volumes only for claims that wait for their first consumer.
+    other_claims = [claim for claim in unbound_claims if waiting_class(view, claim) is None]
+    if not other_claims:
+        return None
+    return "1 unbound claim" if len(other_claims) == 1 else f"{len(other_claims)} unbound claims"
+
+
+def _forbidden_resource(view: View, claim: ClaimFacts) -> str | None:
+    """Return a resource that an unbound claim depends on and that Berth may not list, if there is one."""
+    if view.is_forbidden(StorageClass.kind):
+        return "storageclasses"
+
+    storage_class = waiting_class(view, claim)
+    if storage_class is None or storage_class.provisioner in NO_PROVISIONER:
+        return None  # Berth will not ask for a new volume, so drivers and their capacity do not matter
+    if view.is_forbidden(CSIDriver.kind):
+        return "csidrivers"
+
+    driver = driver_named(view, storage_class.provisioner)
+    if driver.reports_capacity and view.is_forbidden(CSIStorageCapacity.kind):
+        return "csistoragecapacities"
+    return None
 
 
 def waiting_class(view: View, claim: ClaimFacts) -> ClassFacts | None:
     """Return the StorageClass of an unbound claim if its binding mode is WaitForFirstConsumer, or else None."""
-    storage_class = None if claim.volume else class_of(view, claim)
-    return storage_class if storage_class is not None and storage_class.waits else None
-
-
-def _unlisted(view: View, claim: ClaimFacts) -> str:
-    """Return a resource that an unbound claim depends on and that Berth may not list, or an empty string."""
-    if view.is_forbidden(StorageClass.kind):
-        return "storageclasses"
-    storage_class = waiting_class(view, claim)
-    if storage_class is None or storage_class.provisioner in NO_PROVISIONER:
-        return ""  # Berth has no volume provisioned for this claim, so drivers and their capacity do not matter
-    if view.is_forbidden(CSIDriver.kind):
-        return "csidrivers"
-    is_reported = driver_named(view, storage_class.provisioner).reports_capacity
-    return "csistoragecapacities" if is_reported and view.is_forbidden(CSIStorageCapacity.kind) else ""
-
-
-def _unusable_claim(item: Item, use: ClaimUse, claim: ClaimFacts | None) -> VolumeRefusal | None:
-    """Return a refusal if the claim is missing, lost or being deleted, or is an ephemeral claim of another Pod."""
-    named = f'persistentvolumeclaim "{use.name}"'
-    is_ephemeral = use in needs_of(item).ephemeral
-    if claim is None:
-        waiting = f"waiting for ephemeral volume controller to create the {named}"
-        return VolumeRefusal("ClaimNotFound", waiting if is_ephemeral else f"{named} not found")
-    if claim.is_lost:
-        return VolumeRefusal("ClaimLost", f'{named} bound to non-existent persistentvolume "{claim.volume}"')
-    if claim.is_deleting:
-        return VolumeRefusal("ClaimDeleting", f"{named} is being deleted")
-    # The owner of a provisional claim, which comes from a manifest or an old dump, is not checked.
-    if is_ephemeral and not claim.is_provisional and claim.controller != item.uid:
-        pod = f"{item.namespace}/{item.name}"
-        return VolumeRefusal(
-            "ClaimNotOwned", f"PVC {use.namespace}/{use.name} was not created for pod {pod} (pod is not owner)"
-        )
-    return None
-
-
-def _why_not_ready(view: View, claim: ClaimFacts) -> str:
-    """Explain why the Pod must wait for the volume controller to bind a claim, as the end of a sentence.
-
-    Return "" if the claim is bound, if it waits for its first consumer, or if Berth may not read its class.
-    """
     if claim.volume:
-        return "" if claim.is_completed else f"is being bound to the volume {claim.volume}"
-    if not claim.storage_class:
-        return "has no StorageClass"
+        return None
     storage_class = class_of(view, claim)
-    if storage_class is None:
-        return (
-            ""
-            if view.is_forbidden(StorageClass.kind)
-            else f"has the StorageClass {claim.storage_class}, which does not exist"
-        )
-    return "" if storage_class.waits else f"has the StorageClass {claim.storage_class}, whose binding mode is Immediate"
+    if storage_class is None or not storage_class.waits:
+        return None
+    return storage_class

@@ -1,6 +1,7 @@
-"""An incremental index of the storage objects, mostly by StorageClass, so that `planning` need not scan them all.
+"""Keeps the storage objects sorted by StorageClass, so that choosing a volume for a claim needs no scan of them all.
 
-It has the free volumes, the capacity reports, and the storage that those reports may not include yet.
+The index has the free volumes, the capacity reports, and the storage that those reports may not include yet. It is
+updated with each event of the watches.
 """
 
 from collections import Counter
@@ -12,7 +13,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.kinds.pod.model.node_selectors import NodeTerm
-from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.facts import (
     CLAIM,
     CSI_NODE,
@@ -27,62 +27,77 @@ from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity, StorageCl
 from berth_server.objects.related import Related
 
 if TYPE_CHECKING:
+    from berth_server.kinds.pod.model.spec import ClaimUse
     from berth_server.objects.assumptions import ClaimKey
     from berth_server.objects.selectors import Selector
 
 Site = tuple[NodeTerm, ...] | None
 """The Nodes that can reach a volume or a reported capacity, as node selector terms. None means all Nodes."""
-_MAX_CACHED: Final = 64
+_MAX_CACHED_MASKS: Final = 64
 
 
 class FreeVolumes:
     """The free volumes of one class as arrays, ordered by size and then by name.
 
     A volume's *position* is its index in these arrays, so the lowest suitable position is the smallest suitable volume.
-    `sites` lists the distinct node affinities, and `site_of` has each volume's index in that list.
     """
 
     def __init__(self, volumes: Mapping[str, VolumeFacts]) -> None:
         self.names = sorted(volumes, key=lambda name: (volumes[name].offer.size, name))
         self.position = {name: position for position, name in enumerate(self.names)}
-        self._facts = [volumes[name] for name in self.names]
-        self.sizes = np.array([volume.offer.size for volume in self._facts], np.int64)
-        sites: dict[Site, int] = {}
-        self.site_of = np.array([sites.setdefault(volume.nodes, len(sites)) for volume in self._facts], np.intp)
-        self.sites = list(sites)
-        self.is_free = np.ones(len(self.names), np.bool_)
-        """False for the volumes that were taken after the arrays were built."""
-        self._suitable: dict[tuple[Storage, Selector], NDArray[np.bool_]] = {}
+        self._volumes = [volumes[name] for name in self.names]
+        self.sizes = np.array([volume.offer.size for volume in self._volumes], np.int64)
+
+        site_numbers: dict[Site, int] = {}
+        site_of_each_volume = []
+        for volume in self._volumes:
+            site_number = site_numbers.setdefault(volume.nodes, len(site_numbers))
+            site_of_each_volume.append(site_number)
+        self.sites = list(site_numbers)
+        """The distinct node affinities of the volumes."""
+        self.site_of = np.array(site_of_each_volume, np.intp)
+        """For each volume, the index of its node affinity in `sites`."""
+
+        self._is_free = np.ones(len(self.names), np.bool_)
+        self._cached_masks: dict[tuple[Storage, Selector], NDArray[np.bool_]] = {}
+
+    def mark_as_taken(self, name: str) -> None:
+        """Stop offering a volume. Each binding takes one, and this is cheaper than building the arrays again."""
+        self._is_free[self.position[name]] = False
 
     def suitable(self, claim: ClaimFacts) -> NDArray[np.bool_]:
         """Return a new mask, by position, of the free volumes that satisfy the claim on some Node or other."""
-        # The size is compared last, so that claims which differ only in size share a cached mask.
+        is_large_enough = self.sizes >= claim.request.size
+        return self._matching_apart_from_size(claim) & self._is_free & is_large_enough
+
+    def _matching_apart_from_size(self, claim: ClaimFacts) -> NDArray[np.bool_]:
+        """Return a cached mask. The size is left out, so that claims which differ only in size share the mask."""
         request = replace(claim.request, size=0)
-        selector = claim.selector
-        key = request, selector
-        if key not in self._suitable:
-            if len(self._suitable) >= _MAX_CACHED:
-                self._suitable.clear()
-            self._suitable[key] = np.array(
-                [
-                    serves(volume.offer, request)
-                    and request.access_modes <= volume.offer.access_modes
-                    and selector.matches(volume.labels)
-                    for volume in self._facts
-                ],
-                np.bool_,
-            )
-        return self._suitable[key] & self.is_free & (self.sizes >= claim.request.size)
+        key = request, claim.selector
+        if key not in self._cached_masks:
+            if len(self._cached_masks) >= _MAX_CACHED_MASKS:
+                self._cached_masks.clear()
+            is_match = [
+                meets_request(volume.offer, request)
+                and request.access_modes <= volume.offer.access_modes
+                and claim.selector.matches(volume.labels)
+                for volume in self._volumes
+            ]
+            self._cached_masks[key] = np.array(is_match, np.bool_)
+        return self._cached_masks[key]
 
 
-def serves(offer: Storage, request: Storage) -> bool:
+def meets_request(offer: Storage, request: Storage) -> bool:
     """Whether a volume has the size, volume mode and attributes class that a claim requests."""
-    same = (offer.volume_mode, offer.attributes_class) == (request.volume_mode, request.attributes_class)
-    return same and offer.size >= request.size
+    return (
+        offer.volume_mode == request.volume_mode
+        and offer.attributes_class == request.attributes_class
+        and offer.size >= request.size
+    )
 
 
 class StorageIndex:
-    """Follows the related objects of `KINDS`. Callers may read the attributes, but only `apply` changes them."""
+    """The state passes each change of an object of `KINDS` to `apply`. Other code only reads the attributes."""
 
     KINDS: ClassVar[frozenset[str]] = frozenset({CLAIM, VOLUME, CSI_NODE, StorageClass.kind, CSIStorageCapacity.kind})
 
@@ -103,8 +118,8 @@ class StorageIndex:
         self._arrays: dict[str, FreeVolumes] = {}
         """`_free` as arrays, by class. They are built on first use, and again after a volume was added."""
 
-    def free(self, storage_class: str) -> FreeVolumes | None:
-        """Return the free volumes of a class, or None if it has none. A new volume results in a new object."""
+    def free_volumes(self, storage_class: str) -> FreeVolumes | None:
+        """Return the free volumes of a class, or None if it has none. An added volume results in a new object."""
         if storage_class not in self._arrays and storage_class in self._free:
             self._arrays[storage_class] = FreeVolumes(self._free[storage_class])
         return self._arrays.get(storage_class)
@@ -121,40 +136,60 @@ class StorageIndex:
             self._add(after)
 
     def _add(self, related: Related) -> None:
-        match value := related.value:
-            case VolumeFacts(claim=ClaimUse() as claim):  # a volume with a `claimRef`
-                self.named_by.setdefault(claim, {})[related.name] = value
-                if value.new_since:  # nonzero while capacity reports may not include the volume yet
-                    self.new_volumes.setdefault(value.storage_class, {})[related.name] = value
-            case VolumeFacts(is_available=True, is_deleting=False):
-                self._free.setdefault(value.storage_class, {})[related.name] = value
-                self._arrays.pop(value.storage_class, None)
-            case ClaimFacts(volume="", selected_node=str()):  # an unbound claim with a selected Node
-                self.provisioning.setdefault(value.storage_class, {})[related.namespace, related.name] = value
-            case CapacityReport():
-                self.reports.setdefault(value.storage_class, {})[related.namespace, related.name] = value
-            case ClassFacts():
-                self.classes[related.name] = value
+        name = related.name
+        match related.value:
+            case VolumeFacts() as volume:
+                self._add_volume(name, volume)
+            case ClaimFacts() as claim if _is_being_provisioned(claim):
+                self.provisioning.setdefault(claim.storage_class, {})[related.namespace, name] = claim
+            case CapacityReport() as report:
+                self.reports.setdefault(report.storage_class, {})[related.namespace, name] = report
+            case ClassFacts() as storage_class:
+                self.classes[name] = storage_class
 
     def _remove(self, related: Related) -> None:
-        match value := related.value:
-            case VolumeFacts(claim=ClaimUse() as claim):  # a volume with a `claimRef`
-                _discard(self.named_by, claim, related.name)
-                if value.new_since:
-                    _discard(self.new_volumes, value.storage_class, related.name)
-            case VolumeFacts(is_available=True, is_deleting=False):
-                _discard(self._free, value.storage_class, related.name)
-                if value.storage_class not in self._free:
-                    self._arrays.pop(value.storage_class, None)
-                elif arrays := self._arrays.get(value.storage_class):
-                    # Each binding takes a volume. Marking the volume is cheaper than building the arrays again.
-                    arrays.is_free[arrays.position[related.name]] = False
-            case ClaimFacts(volume="", selected_node=str()):  # an unbound claim with a selected Node
-                _discard(self.provisioning, value.storage_class, (related.namespace, related.name))
-            case CapacityReport():
-                _discard(self.reports, value.storage_class, (related.namespace, related.name))
+        name = related.name
+        match related.value:
+            case VolumeFacts() as volume:
+                self._remove_volume(name, volume)
+            case ClaimFacts() as claim if _is_being_provisioned(claim):
+                _discard(self.provisioning, claim.storage_class, (related.namespace, name))
+            case CapacityReport() as report:
+                _discard(self.reports, report.storage_class, (related.namespace, name))
             case ClassFacts():
-                del self.classes[related.name]
+                del self.classes[name]
+
+    def _add_volume(self, name: str, volume: VolumeFacts) -> None:
+        class_name = volume.storage_class
+        if volume.claim is not None:
+            self.named_by.setdefault(volume.claim, {})[name] = volume
+            if volume.new_since:  # nonzero while capacity reports may not include the volume yet
+                self.new_volumes.setdefault(class_name, {})[name] = volume
+        elif volume.is_available and not volume.is_deleting:
+            self._free.setdefault(class_name, {})[name] = volume
+            self._arrays.pop(class_name, None)
+
+    def _remove_volume(self, name: str, volume: VolumeFacts) -> None:
+        class_name = volume.storage_class
+        if volume.claim is not None:
+            _discard(self.named_by, volume.claim, name)
+            if volume.new_since:
+                _discard(self.new_volumes, class_name, name)
+        elif volume.is_available and not volume.is_deleting:
+            self._remove_free_volume(name, class_name)
+
+    def _remove_free_volume(self, name: str, class_name: str) -> None:
+        _discard(self._free, class_name, name)
+        was_last_of_class = class_name not in self._free
+        if was_last_of_class:
+            self._arrays.pop(class_name, None)
+        elif class_name in self._arrays:
+            self._arrays[class_name].mark_as_taken(name)
+
+
+def _is_being_provisioned(claim: ClaimFacts) -> bool:
+    """Whether the claim is unbound, and a scheduler has asked the provisioner for a volume on a Node."""
+    return not claim.volume and claim.selected_node is not None
 
 
 def _discard(table: dict[Any, dict[Any, Any]], outer: Hashable, inner: Hashable) -> None:

@@ -1,11 +1,11 @@
 """Finds the Nodes that lack a Pod's CSI driver, or on which the Pod's volumes would exceed a driver's attach limit.
 
-The rules are those of kube-scheduler's NodeVolumeLimits. A row is the index of a Node. The argument `wanted` is the
-result of `slots_of`: the Pod's volumes, each with whether it is an in-tree volume.
+The rules are those of kube-scheduler's NodeVolumeLimits. Each distinct volume on a Node takes one *slot* of its driver.
+The argument `wanted` has the slots of the Pod's volumes, each with whether the volume is in-tree.
 """
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from typing import Final
 
 import numpy as np
@@ -26,100 +26,185 @@ from berth_server.kinds.pod.volumes.sites import cached
 from berth_server.kinds.pod.volumes.slots import Slot, attached_slots, slots_of
 from berth_server.kinds.pod.volumes.taken_slots import VOLUME_TERMS, TakenSlots
 from berth_server.objects.item import Item
+from berth_server.state.holds import HeldRow
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
 _PLUGIN: Final = "NodeVolumeLimits"
 _NO_LIMIT: Final = 2**62
+_TermsByNode = Mapping[str, Sequence[Hashable]]
 
 
 def missing_drivers(view: View, wanted: dict[Slot, bool]) -> dict[str, Mask]:
     """Return each of the Pod's drivers that sets `preventPodSchedulingIfMissing`, with the rows that lack it."""
-    by_driver: dict[str, Mask] = {}
-    for (driver, _), is_in_tree in wanted.items():
-        if driver_named(view, driver).must_be_installed and not view.is_forbidden(CSI_NODE):
-            # A Node without a CSINode has migrated nothing, so an in-tree volume needs no driver there.
-            lacking = by_csi_node(view, _lacks, driver, default=not is_in_tree).astype(np.bool_)
-            by_driver[driver] = by_driver.get(driver, lacking) | lacking
-    return by_driver
+    rows_by_driver: dict[str, Mask] = {}
+    for slot, is_in_tree in wanted.items():
+        driver = slot.driver
+        if not driver_named(view, driver).must_be_installed or view.is_forbidden(CSI_NODE):
+            continue
+        # A Node without a CSINode has no drivers. It has migrated nothing either, so an in-tree volume needs none.
+        lacks_driver = by_csi_node(view, _lacks_driver, driver, default=not is_in_tree).astype(np.bool_)
+        if driver in rows_by_driver:
+            rows_by_driver[driver] |= lacks_driver
+        else:
+            rows_by_driver[driver] = lacks_driver
+    return rows_by_driver
 
 
 def crowded(view: View, wanted: dict[Slot, bool]) -> Mask:
-    """Return the rows on which the Pod's volumes would exceed a driver's attach limit.
+    """Return the rows on which the Pod's volumes would exceed a driver's attach limit."""
+    wanted_counts = Counter(slot.driver for slot in wanted)
+    limits = {driver: by_csi_node(view, _attach_limit, driver, default=_NO_LIMIT) for driver in wanted_counts}
+    if all(map(_is_unlimited_everywhere, limits.values())):
+        return np.zeros(len(view.columns), np.bool_)
+    return _AttachLimitCheck(view, wanted, limits).rows_over_limit(wanted_counts)
 
-    Counting every Node would be slow, so this starts from the state's cached counts in `TakenSlots`. A Node is counted
-    exactly only if an upper bound exceeds its limit, and that bound may be too high there.
+
+def _is_unlimited_everywhere(limit_by_row: Int64s) -> bool:
+    return bool(limit_by_row.min(initial=_NO_LIMIT) == _NO_LIMIT)
+
+
+class _AttachLimitCheck:
+    """Compares the volumes on each Node, plus those of one Pod, with the attach limits.
+
+    Counting the volumes of every Node would be slow. So the check starts with an upper bound, which it gets from the
+    state's cached counts. A Node is counted exactly only if the bound exceeds its limit and may be too high there.
+
+    A Pod's claims and inline disks are among its `terms`.
     """
-    needed = Counter(slot.driver for slot in wanted)
-    limits = {driver: by_csi_node(view, _limit, driver, default=_NO_LIMIT) for driver in needed}
-    exceeds = np.zeros(len(view.columns), np.bool_)
-    if all(limit.min(initial=_NO_LIMIT) == _NO_LIMIT for limit in limits.values()):
-        return exceeds
 
-    # 1. Assume the worst: each term that a trial or a hold adds is another volume, and nothing is released.
-    # A term is an entry of `Item.terms`, such as a claim or an inline disk. `added` counts them for each row.
-    taken = view.index(TakenSlots)
-    placed = view.placed_terms()
-    added = placed.added_by_row(VOLUME_TERMS)
-    held: dict[int, list[Hashable]] = {}
-    for row, other in view.holds:
-        held.setdefault(row, []).extend(other.terms)
-        added[row] += len(other.terms)
-    for driver, count in needed.items():
-        exceeds |= taken.by_row(view, driver) + added + count > limits[driver]
-    if not exceeds.any():
-        return exceeds
+    def __init__(self, view: View, wanted: dict[Slot, bool], limits_by_driver: Mapping[str, Int64s]) -> None:
+        self._view = view
+        self._wanted = wanted
+        self._limits_by_driver = limits_by_driver
+        self._cached_counts = view.index(TakenSlots)
+        self._placed_terms = view.placed_terms()
+        self._holds = view.holds
+        self._unused_volumes_are_detached = view.departed is not None
+        """A what-if about a later time, when some Pods have departed, assumes that unused volumes are gone by then."""
 
-    # 2. Find the rows on which that bound may be too high: the view differs from the state, or a Pod there already uses
-    # one of the wanted volumes.
-    released = _terms_of_removed(view)
-    row_of = view.columns.row_of_name
-    differs = (added > 0) | (placed.left_out_by_row(VOLUME_TERMS) > 0)
-    # A what-if that has `departed` assumes that every volume that no Pod uses has been detached by now.
-    unused_are_detached = view.departed is not None
-    detaching = taken.nodes_with_unused() if unused_are_detached else []
-    nodes = (*released, *detaching, *taken.nodes_using(wanted))
-    differs[[row_of[node] for node in nodes if node in row_of]] = True
+    def rows_over_limit(self, wanted_counts: Mapping[str, int]) -> Mask:
+        """Return the rows that cannot take the Pod. `wanted_counts` has the number of its volumes for each driver."""
+        added_terms = self._count_added_terms()
+        is_over_limit = self._rows_with_bound_over_limit(wanted_counts, added_terms)
+        if not is_over_limit.any():
+            return is_over_limit
 
-    # 3. Count those exactly.
-    for row, terms in placed.on(np.flatnonzero(exceeds & differs).tolist()).items():
-        node = view.columns.names[row]
-        used = slots_of(view, (*terms, *held.get(row, ()))).keys()
-        new = [slot.driver for slot in wanted if slot not in used]
-        # A removed Pod's volumes are detached, unless another Pod uses them.
-        attached = set(() if unused_are_detached else attached_slots(view, node))
-        attached.difference_update(slots_of(view, released.get(node, ())))
+        removed_terms = _terms_of_removed_pods(self._view)
+        held_terms = _terms_of_held_pods(self._holds)
+        may_be_overestimated = self._rows_with_inexact_bound(added_terms, removed_terms)
+        rows_to_count = np.flatnonzero(is_over_limit & may_be_overestimated).tolist()
+        for row, placed_terms in self._placed_terms.on(rows_to_count).items():
+            terms = (*placed_terms, *held_terms.get(row, ()))
+            is_over_limit[row] = self._is_over_limit_exactly(row, terms, removed_terms)
+        return is_over_limit
+
+    def _count_added_terms(self) -> Int64s:
+        """Count for each row the terms that the cached counts lack: those that a trial adds, and those of holds."""
+        added_terms = self._placed_terms.added_by_row(VOLUME_TERMS)
+        for row, held_pod in self._holds:
+            added_terms[row] += len(held_pod.terms)
+        return added_terms
+
+    def _rows_with_bound_over_limit(self, wanted_counts: Mapping[str, int], added_terms: Int64s) -> Mask:
+        """Assume the worst: each added term is another volume of each driver, and no volume is shared or released."""
+        is_over_limit = np.zeros(len(self._view.columns), np.bool_)
+        for driver, wanted_count in wanted_counts.items():
+            upper_bound = self._cached_counts.count_by_row(self._view, driver) + added_terms + wanted_count
+            is_over_limit |= upper_bound > self._limits_by_driver[driver]
+        return is_over_limit
+
+    def _rows_with_inexact_bound(self, added_terms: Int64s, removed_terms: _TermsByNode) -> Mask:
+        """Return the rows on which the view differs from the state, or a Pod already uses a wanted volume."""
+        left_out_terms = self._placed_terms.left_out_by_row(VOLUME_TERMS)
+        is_inexact: Mask = (added_terms > 0) | (left_out_terms > 0)
+
+        nodes = [*removed_terms, *self._cached_counts.nodes_using(self._wanted)]
+        if self._unused_volumes_are_detached:
+            nodes += self._cached_counts.nodes_with_unused_volume()
+        row_of_name = self._view.columns.row_of_name
+        rows = [row_of_name[node] for node in nodes if node in row_of_name]
+        is_inexact[rows] = True
+        return is_inexact
+
+    def _is_over_limit_exactly(self, row: int, terms: Sequence[Hashable], removed_terms: _TermsByNode) -> bool:
+        """Count the volumes of one row. `terms` are those of the Pods that are on the row or have a hold there."""
+        node = self._view.columns.names[row]
+        used_slots = slots_of(self._view, terms)
+        taken_slots = self._slots_still_attached(node, removed_terms).union(used_slots)
+        new_slots = [slot for slot in self._wanted if slot not in used_slots]
+
         # As in kube-scheduler, a new volume takes a slot even if a VolumeAttachment already holds one for it.
-        total = Counter([*new, *(slot.driver for slot in attached.union(used))])
-        exceeds[row] = any(total[driver] > limits[driver][row] for driver in new)
-    return exceeds
+        count_by_driver = Counter(slot.driver for slot in (*taken_slots, *new_slots))
+        return any(count_by_driver[slot.driver] > self._limits_by_driver[slot.driver][row] for slot in new_slots)
+
+    def _slots_still_attached(self, node: str, removed_terms: _TermsByNode) -> set[Slot]:
+        """Return the Node's attached volumes that take a slot even if no Pod in the view uses them."""
+        if self._unused_volumes_are_detached:
+            return set()
+        attached = set(attached_slots(self._view, node))
+        slots_of_removed_pods = slots_of(self._view, removed_terms.get(node, ()))
+        return attached.difference(slots_of_removed_pods)
 
 
-def by_csi_node(view: View, value: Callable[[NodeDrivers, str], int], name: str, *, default: int) -> Int64s:
-    """Return `value(csi_node, name)` for each row, or `default` if the Node has no CSINode.
+def _terms_of_removed_pods(view: View) -> _TermsByNode:
+    """Return the terms of the Pods that a what-if removes, by the name of their Node."""
+    terms_by_node: dict[str, list[Hashable]] = {}
+    for removed in view.removed.values():
+        if isinstance(removed, Item):
+            terms_by_node.setdefault(removed.assigned_name, []).extend(removed.terms)
+    return terms_by_node
+
+
+def _terms_of_held_pods(holds: Sequence[HeldRow]) -> dict[int, list[Hashable]]:
+    """Return the terms of the waiting Pods for which a place is held, by row."""
+    terms_by_row: dict[int, list[Hashable]] = {}
+    for row, held_pod in holds:
+        terms_by_row.setdefault(row, []).extend(held_pod.terms)
+    return terms_by_row
+
+
+def by_csi_node(view: View, read_value: Callable[[NodeDrivers, str], int], name: str, *, default: int) -> Int64s:
+    """Return `read_value(csi_node, name)` for each row, or `default` if the Node has no CSINode.
 
     `name` is that of a driver or an in-tree plugin. The array is cached, so the caller must not change it.
     """
 
     def compute() -> Int64s:
-        nodes = (drivers_on(view, node) for node in view.columns.names)
-        return np.array([default if node is None else value(node, name) for node in nodes], np.int64)
+        values = []
+        for node in view.columns.names:
+            csi_node = drivers_on(view, node)
+            values.append(default if csi_node is None else read_value(csi_node, name))
+        return np.array(values, np.int64)
 
     index = view.index(StorageIndex)
-    # The array is computed again after a CSINode has changed, which raises the count in `changes`.
-    return cached(view, (value, name, default), (index, index.changes[CSI_NODE]), compute)
+    version_of_csi_nodes = index, index.changes[CSI_NODE]
+    return cached(view, (read_value, name, default), version_of_csi_nodes, compute)
+
+
+def _lacks_driver(csi_node: NodeDrivers, driver: str) -> bool:
+    return driver not in csi_node.installed
+
+
+def _attach_limit(csi_node: NodeDrivers, driver: str) -> int:
+    return csi_node.limits.get(driver, _NO_LIMIT)
 
 
 def limit_blockers(item: Item, view: View) -> Iterator[str]:
-    """Yield a caveat that keeps the Pod from being bound, if it has CSI volumes and the attach limits are unknown.
+    """Yield a caveat that keeps the Pod from being bound, if it has CSI volumes and the attach limits are unknown."""
+    kind = _kind_that_hides_limits(view)
+    if kind is not None and _has_csi_volumes(item, view):
+        yield f"{_PLUGIN} (cannot list {kind.lower()}s{view.why_unlisted(kind)})"
 
-    They are unknown if Berth cannot list CSINodes, or if a failure (not a missing right) hides a kind that it counts.
-    """
-    counted_from = CSIDriver.kind, VolumeAttachment.kind, CLAIM, VOLUME
-    # `is_forbidden` means that a kind cannot be listed for any cause, and `is_unavailable` that a failure is the cause.
-    unknown = CSI_NODE if view.is_forbidden(CSI_NODE) else next(filter(view.is_unavailable, counted_from), "")
-    if unknown and slots_of(view, needs_of(item).terms):
-        yield f"{_PLUGIN} (cannot list {unknown.lower()}s{view.why_unlisted(unknown)})"
+
+def _kind_that_hides_limits(view: View) -> str | None:
+    """Return a kind that Berth cannot list, and without which it must not bind a Pod that has CSI volumes."""
+    if view.is_forbidden(CSI_NODE):  # because of a missing right, or because of a failure
+        return CSI_NODE
+    for kind in (CSIDriver.kind, VolumeAttachment.kind, CLAIM, VOLUME):
+        if view.is_unavailable(kind):  # only because of a failure
+            return kind
+    return None
 
 
 def limit_caveats(item: Item, view: View) -> Iterator[str]:
@@ -127,24 +212,14 @@ def limit_caveats(item: Item, view: View) -> Iterator[str]:
 
     This caveat does not stop a binding, so that a Berth with an older ClusterRole keeps scheduling.
     """
-    kinds = CSIDriver.kind, VolumeAttachment.kind
-    unlisted = [f"{kind.lower()}s" for kind in kinds if view.is_forbidden(kind) and not view.is_unavailable(kind)]
-    if unlisted and slots_of(view, needs_of(item).terms):
-        yield f"{_PLUGIN} (cannot list {' or '.join(unlisted)})"
+    resources = []
+    for kind in (CSIDriver.kind, VolumeAttachment.kind):
+        lacks_right = view.is_forbidden(kind) and not view.is_unavailable(kind)
+        if lacks_right:
+            resources.append(f"{kind.lower()}s")
+    if resources and _has_csi_volumes(item, view):
+        yield f"{_PLUGIN} (cannot list {' or '.join(resources)})"
 
 
-def _terms_of_removed(view: View) -> dict[str, list[Hashable]]:
-    """Return the terms of the Pods that a what-if removes, by the name of their Node."""
-    terms: dict[str, list[Hashable]] = {}
-    for removed in view.removed.values():
-        if isinstance(removed, Item):
-            terms.setdefault(removed.assigned_name, []).extend(removed.terms)
-    return terms
-
-
-def _lacks(drivers: NodeDrivers, driver: str) -> bool:
-    return driver not in drivers.installed
-
-
-def _limit(drivers: NodeDrivers, driver: str) -> int:
-    return drivers.limits.get(driver, _NO_LIMIT)
+def _has_csi_volumes(item: Item, view: View) -> bool:
+    return bool(slots_of(view, needs_of(item).terms))

@@ -1,4 +1,4 @@
-"""The objects of the API group storage.k8s.io, as msgspec structs. `facts` translates them for the scheduler."""
+"""The objects of the API group storage.k8s.io, as msgspec structs. `translation` converts them for the scheduler."""
 
 from typing import Any, ClassVar, Final
 

@@ -22,18 +22,66 @@ from berth_server.state.view import View
 
 VOLUME_TERMS: Final = (ClaimUse, NewClaim, InlineDisk)
 """The types of the entries of `Item.terms` that stand for a volume."""
-_UNUSED: Final = "unused"
-"""The key in `TakenSlots._nodes` for a volume that is attached, but that no Pod uses."""
+_HAS_UNUSED_VOLUME: Final = "unused"
 
 
-class _Count(NamedTuple):
+class _NodeCount(NamedTuple):
     """The volumes of one Node."""
 
     terms: list[Hashable]
-    """The volume terms of the Node's Pods, from which the count was made."""
+    """The claims and inline disks of the Node's Pods, from which the count was made."""
     by_driver: Counter[str]
-    keys: tuple[Hashable, ...]
-    """The keys of `TakenSlots._nodes` under which the Node is listed."""
+    lookup_keys: tuple[Hashable, ...]
+    """What the Node can be looked up by. There are three types of key.
+
+    - The Slot of each volume that a Pod on the Node uses.
+    - The (kind, namespace, name) of each claim and volume that the count depends on.
+    - _HAS_UNUSED_VOLUME, if a volume is attached to the Node but no Pod uses it.
+    """
+
+
+class _NodeCounts:
+    """The cached count of each Node. A Node can be found by a key exactly while its count lists that key."""
+
+    def __init__(self) -> None:
+        self.by_node: dict[str, _NodeCount] = {}
+        self._nodes_by_key: dict[Hashable, list[str]] = {}
+
+    def nodes_with(self, key: Hashable) -> list[str]:
+        return list(self._nodes_by_key.get(key, ()))
+
+    def add(self, node: str, count: _NodeCount) -> None:
+        self.by_node[node] = count
+        for key in count.lookup_keys:
+            self._nodes_by_key.setdefault(key, []).append(node)
+
+    def remove(self, node: str) -> None:
+        count = self.by_node.pop(node)
+        for key in count.lookup_keys:
+            self._nodes_by_key[key].remove(node)
+            if not self._nodes_by_key[key]:
+                del self._nodes_by_key[key]
+
+
+class _PoolChanges:
+    """Reads the pool's log of changed rows, from where it stopped the last time."""
+
+    def __init__(self) -> None:
+        self._node_names: tuple[str, ...] = ()
+        self._log_position = 0
+
+    def read_changed_nodes(self, view: View) -> list[str] | None:
+        """Return the Nodes whose Pods may have changed since the last call, or None if that is not known."""
+        node_names = view.columns.names
+        # The pool makes a new tuple of names whenever it renumbers its rows, for example after a Node was added.
+        has_same_rows = node_names is self._node_names
+        changed_rows = view.pool.changed_since(self._log_position) if has_same_rows else None
+
+        self._node_names = node_names
+        self._log_position = view.pool.position()
+        if changed_rows is None:
+            return None
+        return [node_names[row] for row in changed_rows]
 
 
 class TakenSlots:
@@ -43,110 +91,133 @@ class TakenSlots:
     """
 
     KINDS: ClassVar[frozenset[str]] = frozenset({CLAIM, VOLUME, StorageClass.kind, VolumeAttachment.kind})
+    """The state passes each change of an object of these kinds to `apply`."""
 
     def __init__(self) -> None:
-        self._counts: dict[str, _Count] = {}
-        """By Node name."""
-        self._nodes: dict[Hashable, list[str]] = {}
-        """A reverse index to Node names, with three types of key.
+        self._counts = _NodeCounts()
+        self._pool_changes = _PoolChanges()
+        self._array_by_driver: dict[str, Int64s] = {}
+        """The counts as arrays: for each driver, the number of its volumes on each row."""
+        self._stale_nodes: set[str] = set()
+        """The Nodes whose entries in those arrays may be wrong."""
 
-        - A Slot: the Nodes on which a Pod uses that volume.
-        - The (kind, namespace, name) of a claim or volume: the Nodes whose count has read that object.
-        - _UNUSED: the Nodes with an attached volume that no Pod uses.
-        """
-        self._by_row: dict[str, Int64s] = {}
-        """For each driver, the number of its volumes on each row."""
-        self._stale: set[str] = set()
-        """The Nodes whose entries in `_by_row` may be wrong."""
-        self._names: tuple[str, ...] = ()
-        """The Node names for which `_by_row` was built.
-
-        The pool makes a new tuple whenever it lays its rows out anew.
-        """
-        self._position = 0
-        """How far the pool's log of changed rows has been read."""
-
-    def apply(self, before: Related | None, after: Related | None) -> None:
-        """Forget the counts that depend on an object."""
-        if not self._counts:
-            return  # nothing is counted yet
-        if before is not None and after is not None and before.value == after.value:
-            return  # no field that placement reads has changed
-        for changed in filter(None, (before, after)):
-            if changed.kind == StorageClass.kind:
-                nodes = list(self._counts)  # a class decides the driver of unbound claims on any Node
-            elif changed.kind == VolumeAttachment.kind:
-                nodes = [changed.value.target]  # the attachment's Node
-            else:
-                nodes = list(self._nodes.get((changed.kind, changed.namespace, changed.name), ()))
-            for node in nodes:
-                self._forget(node)
-
-    def by_row(self, view: View, driver: str) -> Int64s | int:
+    def count_by_row(self, view: View, driver: str) -> Int64s | int:
         """Return the number of a driver's volumes on each row, or just 0 if it has none anywhere.
 
         The caller must neither change nor keep the array.
         """
-        for _ in self.refresh(lambda: view):
+        for _ in self.refresh_in_steps(lambda: view):
             pass
-        return self._by_row.get(driver, 0)
+        return self._array_by_driver.get(driver, 0)
 
     def nodes_using(self, slots: Iterable[Slot]) -> list[str]:
-        """Return the Nodes on which a Pod uses one of these volumes, as of the last `by_row`."""
-        return [node for slot in slots for node in self._nodes.get(slot, ())]
+        """Return the Nodes on which a Pod uses one of these volumes, as of the last `count_by_row`."""
+        nodes = []
+        for slot in slots:
+            nodes += self._counts.nodes_with(slot)
+        return nodes
 
-    def nodes_with_unused(self) -> list[str]:
-        """Return the Nodes with an attached volume that none of their Pods uses, as of the last `by_row`."""
-        return list(self._nodes.get(_UNUSED, ()))
+    def nodes_with_unused_volume(self) -> list[str]:
+        """Return the Nodes with an attached volume that none of their Pods uses, as of the last `count_by_row`."""
+        return self._counts.nodes_with(_HAS_UNUSED_VOLUME)
 
-    def refresh(self, current_view: Callable[[], View]) -> Iterator[None]:
+    def apply(self, before: Related | None, after: Related | None) -> None:
+        """Forget the counts that depend on a storage object that was added, updated or removed."""
+        if not self._counts.by_node:
+            return  # nothing is counted yet
+        if before is not None and after is not None and before.value == after.value:
+            return  # no field that placement reads has changed
+        if before is not None:
+            self._forget_counts(self._nodes_affected_by(before))
+        if after is not None:
+            self._forget_counts(self._nodes_affected_by(after))
+
+    def _nodes_affected_by(self, changed: Related) -> list[str]:
+        if changed.kind == StorageClass.kind:
+            return list(self._counts.by_node)  # a class decides the driver of unbound claims on any Node
+        if changed.kind == VolumeAttachment.kind:
+            return [changed.value.target]  # the attachment's Node
+        return self._counts.nodes_with((changed.kind, changed.namespace, changed.name))
+
+    def _forget_counts(self, nodes: Iterable[str]) -> None:
+        for node in nodes:
+            if node in self._counts.by_node:
+                self._counts.remove(node)
+                self._stale_nodes.add(node)
+
+    def refresh_in_steps(self, current_view: Callable[[], View]) -> Iterator[None]:
         """Count the Nodes that have changed, and yield after each. The cluster may change at each yield."""
-        self._follow_pool(current_view())
-        for node in list(self._stale):
+        self._mark_changed_nodes_as_stale(current_view())
+        for node in list(self._stale_nodes):
             view = current_view()
-            self._follow_pool(view)
-            if node in self._stale:
-                self._refresh(view, node)
-                self._stale.discard(node)
+            self._mark_changed_nodes_as_stale(view)
+            if node in self._stale_nodes:
+                self._refresh_node(view, node)
                 yield
 
-    def _follow_pool(self, view: View) -> None:
-        """Mark as stale the Nodes whose Pods may have changed. If the pool cannot tell which, mark all."""
-        columns = view.columns
-        changed = view.pool.changed_since(self._position) if columns.names is self._names else None
-        if changed is None:
-            for node in self._counts.keys() - columns.names:
-                self._forget(node)
-            self._by_row = {}
-            self._stale = set(columns.names)
-        else:
-            self._stale.update(columns.names[row] for row in changed)
-        self._names = columns.names
-        self._position = view.pool.position()
+    def _mark_changed_nodes_as_stale(self, view: View) -> None:
+        changed_nodes = self._pool_changes.read_changed_nodes(view)
+        if changed_nodes is not None:
+            self._stale_nodes.update(changed_nodes)
+            return
 
-    def _refresh(self, view: View, node: str) -> None:
-        """Update the Node's entries in `_by_row`. Its volumes are counted again unless its cached count still holds."""
+        # Any Node may have changed, and the rows may have new numbers. So all arrays must be filled again.
+        deleted_nodes = self._counts.by_node.keys() - view.columns.names
+        self._forget_counts(deleted_nodes)
+        self._array_by_driver = {}
+        self._stale_nodes = set(view.columns.names)
+
+    def _refresh_node(self, view: View, node: str) -> None:
+        """Update the Node's entry in the array of each driver."""
         row = view.columns.row_of_name[node]
-        # The claims and inline disks of the Node's Pods. `in_state` ignores the changes of a trial.
-        terms: list[Hashable] = [term for term in view.placed_terms().in_state(row) if isinstance(term, VOLUME_TERMS)]
-        if node not in self._counts or self._counts[node].terms != terms:
-            self._forget(node)
-            self._counts[node] = _count(view, node, terms)
-            for key in self._counts[node].keys:
-                self._nodes.setdefault(key, []).append(node)
-        by_driver = self._counts[node].by_driver
-        for driver in by_driver.keys() - self._by_row.keys():
-            self._by_row[driver] = np.zeros(len(view.columns), np.int64)
-        for driver, counts in self._by_row.items():
-            counts[row] = by_driver[driver]
+        count_by_driver = self._current_count(view, node, row).by_driver
 
-    def _forget(self, node: str) -> None:
-        if node in self._counts:
-            self._stale.add(node)
-            for key in self._counts.pop(node).keys:
-                self._nodes[key].remove(node)
-                if not self._nodes[key]:
-                    del self._nodes[key]
+        new_drivers = count_by_driver.keys() - self._array_by_driver.keys()
+        for driver in new_drivers:
+            self._array_by_driver[driver] = np.zeros(len(view.columns), np.int64)
+        for driver, array in self._array_by_driver.items():
+            array[row] = count_by_driver[driver]
+        self._stale_nodes.discard(node)
+
+    def _current_count(self, view: View, node: str, row: int) -> _NodeCount:
+        """Return the Node's cached count if its Pods still have the same volumes. Otherwise count them again."""
+        all_terms = view.placed_terms().in_state(row)
+        volume_terms: list[Hashable] = [term for term in all_terms if isinstance(term, VOLUME_TERMS)]
+        cached_count = self._counts.by_node.get(node)
+        if cached_count is not None and cached_count.terms == volume_terms:
+            return cached_count
+
+        self._forget_counts([node])
+        count = _count_volumes(view, node, volume_terms)
+        self._counts.add(node, count)
+        return count
+
+
+def _count_volumes(view: View, node: str, terms: list[Hashable]) -> _NodeCount:
+    used_slots = slots_of(view, terms).keys()
+    taken_slots = used_slots | set(attached_slots(view, node))
+    by_driver = Counter(slot.driver for slot in taken_slots)
+
+    lookup_keys: list[Hashable] = [*used_slots, *set(_dependencies(view, node, terms))]
+    if len(taken_slots) > len(used_slots):
+        lookup_keys.append(_HAS_UNUSED_VOLUME)
+    return _NodeCount(terms, by_driver, tuple(lookup_keys))
+
+
+def _dependencies(view: View, node: str, terms: Iterable[Hashable]) -> Iterator[tuple[str, str, str]]:
+    """Yield the kind, namespace and name of each claim and volume that a Node's count depends on, existing or not."""
+    for term in terms:
+        # The new claim of a simulated Pod may be modelled on an existing claim, `like`.
+        use = term.like if isinstance(term, NewClaim) else term
+        if not isinstance(use, ClaimUse):
+            continue
+        yield CLAIM, use.namespace, use.name
+        claim = claim_of(view, use)
+        if claim is not None and claim.volume:
+            yield VOLUME, "", claim.volume
+
+    for attachment in view.referring(VolumeAttachment.kind, node):
+        yield VOLUME, "", attachment.volume
 
 
 def index_volumes(current_view: Callable[[], View]) -> Iterator[None]:
@@ -154,25 +225,4 @@ def index_volumes(current_view: Callable[[], View]) -> Iterator[None]:
     view = current_view()
     yield from view.build_index(StorageIndex)
     yield from view.build_index(TakenSlots)
-    yield from view.index(TakenSlots).refresh(current_view)
-
-
-def _count(view: View, node: str, terms: list[Hashable]) -> _Count:
-    used = slots_of(view, terms).keys()
-    taken = used | set(attached_slots(view, node))
-    unused = [_UNUSED] if len(taken) > len(used) else []
-    by_driver = Counter(slot.driver for slot in taken)
-    return _Count(terms, by_driver, keys=(*used, *unused, *set(_objects_read(view, node, terms))))
-
-
-def _objects_read(view: View, node: str, terms: Iterable[Hashable]) -> Iterator[tuple[str, str, str]]:
-    """Yield the claims and volumes that a Node's count depends on, whether they exist or not."""
-    for term in terms:
-        # The new claim of a simulated Pod may be modelled on an existing claim, `like`.
-        use = term.like if isinstance(term, NewClaim) else term
-        if isinstance(use, ClaimUse):
-            yield CLAIM, use.namespace, use.name
-            if (claim := claim_of(view, use)) and claim.volume:
-                yield VOLUME, "", claim.volume
-    for attachment in view.referring(VolumeAttachment.kind, node):
-        yield VOLUME, "", attachment.volume
+    yield from view.index(TakenSlots).refresh_in_steps(current_view)

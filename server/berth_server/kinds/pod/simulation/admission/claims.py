@@ -20,8 +20,9 @@ from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
 from berth_server.kinds.pod.simulation.admission import limits, quotas
 from berth_server.kinds.pod.simulation.admission.policies import JSON, LimitRange, Policies, ResourceQuota
 from berth_server.kinds.pod.simulation.admission.values import entries, fill, parsed
-from berth_server.kinds.pod.volumes.facts import CLAIM, UNSUBMITTED, ClaimFacts, ClassFacts, claim_facts, default_class
+from berth_server.kinds.pod.volumes.facts import CLAIM, UNSUBMITTED, ClaimFacts, ClassFacts, default_class
 from berth_server.kinds.pod.volumes.objects import StorageClass
+from berth_server.kinds.pod.volumes.translation import claim_facts
 from berth_server.objects.admission import APPLIED, Admitted, Charge
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.template import at
