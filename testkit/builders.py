@@ -16,9 +16,9 @@ from berth_server.framework.profile import Profile, build
 from berth_server.kinds.run.item import Retry, stage_of
 from berth_server.kinds.run.kind import run_kind
 from berth_server.kinds.run.messages import Availability
-from berth_server.kinds.run.objects import RunSpec
+from berth_server.kinds.run.objects import TOPOLOGY_KEY, RunSpec
 from berth_server.kinds.run.plugins import PLUGINS
-from berth_server.kinds.run.spec import TOPOLOGY_KEY, ParsedSpec, parse_spec
+from berth_server.kinds.run.spec import ParsedSpec, parse_spec
 from berth_server.kinds.run.workspace import Workspace
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.candidate import Candidate, PoolKey

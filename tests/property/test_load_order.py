@@ -8,8 +8,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from berth_server.kinds.run.plugins.least_loaded import LeastLoaded
-from berth_server.kinds.run.plugins.load_order import LoadOrder
+from berth_server.kinds.run.plugins.least_loaded import LeastLoaded, load_order_of
 from berth_server.kinds.run.plugins.runtime_pod_availability import RuntimePodAvailability
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.view import View
@@ -127,7 +126,7 @@ def test_ranks_are_those_of_rational_numbers(case: Case) -> None:
     rows = np.array([number for number, row in enumerate(case.rows) if case.fits(row)], np.intp)
     loads = [case.load(case.rows[row]) for row in rows.tolist()]
     distinct = sorted(set(loads))
-    ranks = LoadOrder(case.view(), asked(case)).ranks(rows)
+    ranks = load_order_of(case.view(), asked(case)).ranks(rows)
     assert ranks.tolist() == [distinct.index(load) for load in loads]
 
 
@@ -142,14 +141,14 @@ def test_ranks_are_those_of_rational_numbers(case: Case) -> None:
 def test_the_first_is_the_least_loaded_in_name_order(case: Case) -> None:
     """The fast path returns the first row with the smallest load, or -1 if no row is feasible."""
     feasible = np.array([case.fits(row) for row in case.rows], np.bool_)
-    order = LoadOrder(case.view(), asked(case))
+    order = load_order_of(case.view(), asked(case))
     want = min(np.flatnonzero(feasible).tolist(), key=lambda row: (case.load(case.rows[row]), row), default=-1)
-    measures = order.masked(slice(None), feasible)
-    assert order.first(measures) == want
+    measures = order.measure_feasible(slice(None), feasible)
+    assert order.least_loaded(measures) == want
     for row in range(len(case.rows)):
-        part = order.masked(np.array([row]), feasible[[row]])
+        part = order.measure_feasible(np.array([row]), feasible[[row]])
         assert [one[0] for one in part] == [whole[row] for whole in measures], "patched is not computed"
-        by_row = order.masked_row(row, feasible=bool(feasible[row]))
+        by_row = order.measure_row(row, feasible=bool(feasible[row]))
         assert list(by_row) == [whole[row] for whole in measures], "one row in plain numbers is not computed"
 
 
@@ -175,8 +174,8 @@ def test_the_room_of_one_row_is_judged_as_that_of_all(case: Case) -> None:
 def test_what_people_are_shown_is_exact(case: Case) -> None:
     """The raw score is the largest ratio in millionths, rounded down."""
     view = case.view()
-    order = LoadOrder(view, asked(case))
+    order = load_order_of(view, asked(case))
     for number, row in enumerate(case.rows):
         load = case.load(row)
-        assert order.exact(number) == load
+        assert order.exact_loads.load_of(number) == load
         assert LeastLoaded().raw(order, view, number) == min(load[0] * 10**6 // 1, 2**63 - 1)

@@ -10,8 +10,7 @@ from functools import lru_cache
 from typing import Final
 
 from berth_server.kinds.run.messages import Availability
-from berth_server.kinds.run.objects import CAPACITY_PREFIX, RUN, RUNTIME_LABEL, RUNTIMED_READY
-from berth_server.kinds.run.spec import RUNS, TOPOLOGY_KEY
+from berth_server.kinds.run.objects import CAPACITY_PREFIX, RUN, RUNS, RUNTIME_LABEL, RUNTIMED_READY, TOPOLOGY_KEY
 from berth_server.objects.candidate import Candidate, shared_pool
 from berth_server.objects.quantity import MAX_UNITS, whole_units
 from berth_server.objects.resources import BasePod, BasePodStatus, Condition
@@ -27,18 +26,15 @@ _HEARTBEAT_PROBLEMS: Final = (Availability.STALE_HEARTBEAT, Availability.SKEWED_
 def candidate_of(pod: BasePod) -> Candidate | None:
     """Translate a Pod, or return None if it is not a Runtime Pod."""
     metadata = pod.metadata
-    runtime = (metadata.labels or {}).get(RUNTIME_LABEL)
+    labels = metadata.labels or {}
+    runtime = labels.get(RUNTIME_LABEL)
     if not runtime:
         return None
-    is_ready, heartbeat = _health(pod.status or BasePodStatus())
-    annotations = metadata.annotations or {}
-    capacity = _capacity(*[(key, text) for key, text in annotations.items() if key.startswith(CAPACITY_PREFIX)])
-    # Why the Pod accepts no Runs whatever its heartbeat is, or None.
-    down_code = None if is_ready else Availability.NOT_READY
-    if metadata.deletion_timestamp is not None:
-        down_code = Availability.TERMINATING
-    availability = Availability.INVALID_CAPACITY if capacity is None else Availability.AVAILABLE
-    node = "" if pod.spec is None else pod.spec.node_name or ""
+
+    is_ready, last_heartbeat = _read_conditions(pod.status or BasePodStatus())
+    capacity = _capacity_of(metadata.annotations or {})
+    availability = _availability(pod, is_ready=is_ready, has_valid_capacity=capacity is not None)
+    node_name = None if pod.spec is None else pod.spec.node_name
     return Candidate(
         uid=metadata.uid,
         kind=pod.kind,
@@ -46,36 +42,63 @@ def candidate_of(pod: BasePod) -> Candidate | None:
         name=metadata.name,
         version=metadata.version,
         capacity=capacity,
-        unavailable=down_code or availability,
-        stamp=heartbeat,
-        # `silent` has the codes for a stale and for a skewed heartbeat. Terminating and NotReady take precedence over
-        # these, and these take precedence over invalid capacity.
-        silent=(down_code, down_code) if down_code else _HEARTBEAT_PROBLEMS,
+        unavailable=availability,
+        stamp=last_heartbeat,
+        silent=_reasons_for_bad_heartbeat(availability),
         # Each Runtime Pod is its own topology domain, under the key that kruntimes uses for affinity.
-        labels={**(metadata.labels or {}), TOPOLOGY_KEY: metadata.name},
-        node=node,
+        labels={**labels, TOPOLOGY_KEY: metadata.name},
+        node=node_name or "",
     )
 
 
-def _health(status: BasePodStatus) -> tuple[bool, int | None]:
+def _read_conditions(status: BasePodStatus) -> tuple[bool, int | None]:
     """Return whether both the Pod and its runtimed are ready, and the last heartbeat in wall microseconds, if any."""
-    ready = runtimed = _NO_CONDITION
+    pod_ready = _NO_CONDITION
+    runtimed_ready = _NO_CONDITION
     for condition in status.conditions or ():
         if condition.type == RUNTIMED_READY:
-            runtimed = condition
+            runtimed_ready = condition
         elif condition.type == "Ready":
-            ready = condition
-    is_ready = status.phase == "Running" and ready.status == "True" and runtimed.status == "True"
-    return is_ready, micros(runtimed.last_probe_time)
+            pod_ready = condition
+
+    is_ready = status.phase == "Running" and pod_ready.status == "True" and runtimed_ready.status == "True"
+    return is_ready, micros(runtimed_ready.last_probe_time)
+
+
+def _availability(pod: BasePod, *, is_ready: bool, has_valid_capacity: bool) -> Availability:
+    """Return whether the Pod accepts Runs, provided that its heartbeat is recent."""
+    if pod.metadata.deletion_timestamp is not None:
+        return Availability.TERMINATING
+    if not is_ready:
+        return Availability.NOT_READY
+    if not has_valid_capacity:
+        return Availability.INVALID_CAPACITY
+    return Availability.AVAILABLE
+
+
+def _reasons_for_bad_heartbeat(availability: Availability) -> tuple[Availability, Availability]:
+    """Return the reason to report if the heartbeat turns out to be stale, and the one if it comes from the future.
+
+    A Pod that is terminating or not ready keeps that reason. A bad heartbeat takes precedence over invalid capacity.
+    """
+    if availability is Availability.TERMINATING or availability is Availability.NOT_READY:
+        return availability, availability
+    return _HEARTBEAT_PROBLEMS
+
+
+def _capacity_of(annotations: Mapping[str, str]) -> Mapping[str, int] | None:
+    """Return the capacities, rounded down and capped at 2^62, or None if any capacity is malformed or negative."""
+    capacity_annotations = [(key, text) for key, text in annotations.items() if key.startswith(CAPACITY_PREFIX)]
+    return _parse_capacity(*capacity_annotations)
 
 
 @lru_cache(maxsize=256)  # every heartbeat repeats the annotations
-def _capacity(*annotations: tuple[str, str]) -> Mapping[str, int] | None:
-    """Return the capacities, rounded down and capped at 2^62, or None if any capacity is malformed or negative."""
+def _parse_capacity(*annotations: tuple[str, str]) -> Mapping[str, int] | None:
     capacity = {RUNS: DEFAULT_RUNS}
     for key, text in annotations:
         units = whole_units(text)
         if units is None:
             return None
-        capacity[key.removeprefix(CAPACITY_PREFIX)] = min(units, MAX_UNITS)
+        resource = key.removeprefix(CAPACITY_PREFIX)
+        capacity[resource] = min(units, MAX_UNITS)
     return capacity

@@ -1,4 +1,4 @@
-"""Decides whether a Run may be scheduled now, and returns the reason if it may not. Pure.
+"""Decides whether a Run may be scheduled now, and returns the reason if it may not.
 
 Lasting reasons, such as a cancelled Run, are checked before temporary ones, such as the delay before a retry. That is
 the order of the outcomes of the Plan RPC. `wall` is the current time in microseconds since the epoch, and `monotonic`
@@ -45,37 +45,26 @@ class RunEligibility(KindEligibility):
     @override
     def settled(self, item: Item) -> Settled | None:
         """Return why the Run cannot be scheduled until the Run itself changes, or None."""
-        spec = parsed(item)
-        stage = item.stage
-        fault = spec.fault
-        if stage is Stage.ACTIVE or item.holds_capacity:
+        if item.stage is Stage.ACTIVE or item.holds_capacity:
             return AlreadyAssigned(CandidateRef(item.assigned_name, item.assigned_uid))
-        if stage is Stage.TERMINAL:
+        if item.stage is Stage.TERMINAL:
             return Ineligible(IneligibleReason.TERMINAL, detail=f"status.phase is {item.phase}")
         if item.terminating:
             return Ineligible(IneligibleReason.TERMINATING, detail="it has a deletionTimestamp")
         if item.cancelled:
             return Ineligible(IneligibleReason.CANCELLED, detail="spec.cancelRequested is true")
-        if not _names_a_runtime(spec):
-            return Ineligible(IneligibleReason.NO_RUNTIME, detail="spec.runtime is empty")
-        if stage is Stage.UNKNOWN:
-            detail = f"status.phase: this version does not support the value {shown(item.phase)}"
-            return Ineligible(IneligibleReason.UNSUPPORTED_FIELD, detail=detail)
-        if isinstance(fault, UnsupportedField):
-            return Ineligible(IneligibleReason.UNSUPPORTED_FIELD, detail=fault.message)
-        if isinstance(fault, InvalidSpec):
-            return Invalid((Violation(fault.reason, fault.path, fault.message),))
-        return None
+        return _problem_with_fields(item)
 
     @override
     def delayed(self, item: Item, *, wall: int, monotonic: float) -> Ineligible | None:
         """Return a RETRY_DELAY result with the end of the delay, or None if the item is not in a retry delay."""
-        ends = retry_ends(item, wall=wall, monotonic=monotonic)
-        if ends is None or ends <= monotonic:
+        delay_end = retry_ends(item, wall=wall, monotonic=monotonic)
+        if delay_end is None or delay_end <= monotonic:
             return None
-        until = instant(wall + round((ends - monotonic) * SECOND))
+        seconds_left = delay_end - monotonic
+        until = instant(wall + round(seconds_left * SECOND))
         detail = f"attempt {item.attempt} is in its retry delay"
-        return Ineligible(IneligibleReason.RETRY_DELAY, until=until, detail=detail, retry_at=ends)
+        return Ineligible(IneligibleReason.RETRY_DELAY, until=until, detail=detail, retry_at=delay_end)
 
     @override
     def is_queued(self, item: Item) -> bool:
@@ -83,8 +72,9 @@ class RunEligibility(KindEligibility):
 
     @override
     def unevaluable(self, item: Item) -> tuple[str, str] | None:
-        """Return the reason and the detail why the filters cannot run, or None. A pool is named after its runtime."""
-        if item.fault is None and not item.pool.name:
+        """Return the reason and the detail why the filters cannot run, or None."""
+        runtime = item.pool.name
+        if item.fault is None and not runtime:
             return IneligibleReason.NO_RUNTIME.value, "spec.runtime is empty"
         return super().unevaluable(item)
 
@@ -109,24 +99,45 @@ class RunEligibility(KindEligibility):
         return self.is_unstarted(item)
 
 
+def _problem_with_fields(item: Item) -> Ineligible | Invalid | None:
+    """Return a reason if a field of the Run is missing, invalid, or unknown to this version of Berth."""
+    spec = parsed(item)
+    if not _names_a_runtime(spec):
+        return Ineligible(IneligibleReason.NO_RUNTIME, detail="spec.runtime is empty")
+    if item.stage is Stage.UNKNOWN:
+        detail = f"status.phase: this version does not support the value {shown(item.phase)}"
+        return Ineligible(IneligibleReason.UNSUPPORTED_FIELD, detail=detail)
+
+    fault = spec.fault
+    if isinstance(fault, UnsupportedField):
+        return Ineligible(IneligibleReason.UNSUPPORTED_FIELD, detail=fault.message)
+    if isinstance(fault, InvalidSpec):
+        return Invalid((Violation(fault.reason, fault.path, fault.message),))
+    return None
+
+
 def retry_ends(item: Item, *, wall: int, monotonic: float) -> float | None:
     """Return the monotonic time at which the item's retry delay ends, or None if the item is not being retried.
 
-    The delay is backoff * 2^(attempt-2), at most 60 s. With a backoff of 1 s, attempt 2 waits 1 s and attempt 4 waits 4
-    s. The delay starts when the condition Running became False, or when this server first saw the retry, whichever is
+    The delay starts when the condition Running became False, or when this server first saw the retry, whichever is
     earlier. So a timestamp from a clock that runs ahead cannot prolong the delay.
     """
     retry = retry_of(item)
     if retry is None:
         return None
-    spec = parsed(item)
+    seconds_since_condition = (wall - retry.since) / SECOND
+    delay_start = min(monotonic - seconds_since_condition, retry.seen)
+    return delay_start + _retry_delay_seconds(item)
+
+
+def _retry_delay_seconds(item: Item) -> float:
+    """Attempt 2 waits for the Run's backoff, and each later attempt twice as long as the one before, up to 60 s."""
     doublings = min(item.attempt - 2, 62)  # the power would overflow for a huge attempt number
-    delay = min(spec.retry_backoff_seconds * 2.0**doublings, MAX_RETRY_DELAY_SECONDS)
-    end_by_condition = monotonic + (retry.since - wall) / SECOND + delay
-    end_by_first_sight = retry.seen + delay
-    return min(end_by_condition, end_by_first_sight)
+    return min(parsed(item).retry_backoff_seconds * 2.0**doublings, MAX_RETRY_DELAY_SECONDS)
 
 
 def _names_a_runtime(spec: ParsedSpec) -> bool:
     """Return whether spec.runtime is set, even to a value that this version cannot read."""
-    return bool(spec.runtime) or (spec.fault is not None and spec.fault.path == "spec.runtime")
+    if spec.runtime:
+        return True
+    return spec.fault is not None and spec.fault.path == "spec.runtime"

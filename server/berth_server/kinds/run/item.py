@@ -28,7 +28,7 @@ _STAGE_OF_PHASE: Final = {
     "Timeout": Stage.TERMINAL,
     "Cancelled": Stage.TERMINAL,
 }
-_conditions = msgspec.json.Decoder(list[Condition])
+_CONDITIONS_DECODER: Final = msgspec.json.Decoder(list[Condition])
 
 
 @read_only
@@ -38,7 +38,7 @@ class Retry:
     since: int
     """When the condition Running became False, in wall-clock microseconds."""
     seen: float = field(default=0.0, compare=False)
-    """When this process first observed that transition, in monotonic seconds."""
+    """When this process first saw that transition, in monotonic seconds. It is used in case the clocks are skewed."""
 
 
 def retry_of(item: Item) -> Retry | None:
@@ -56,20 +56,28 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
     """Translate a Run. `before` is the previous version of the item with the same UID, if any."""
     metadata = run.metadata
     status = run.status or RunStatus()
-    attempt = 1 if status.attempt is None else status.attempt  # kruntimes counts executions from 1
     spec = _spec_of(run, before)
-    phase = status.phase or ""
-    conditions = b"" if status.conditions is None else bytes(status.conditions)
-    stage = stage_of(phase)
     pool = shared_pool(RUN, metadata.namespace, spec.runtime)
-    retry = _retry(conditions, attempt, monotonic, before) if stage is Stage.PENDING and attempt > 1 else None
+    annotations = metadata.annotations or {}
     labels = metadata.labels or {}
-    group = (metadata.annotations or {}).get(GROUP_ANNOTATION)
+    arrival = micros(metadata.creation_timestamp) or 0
+
+    phase = status.phase or ""
+    stage = stage_of(phase)
+    attempt = 1 if status.attempt is None else status.attempt  # kruntimes counts executions from 1
+    conditions = b"" if status.conditions is None else bytes(status.conditions)
     # Berth appends the suffix when it writes a diagnosis. With it, the stored message would never equal a new one.
     message = (status.message or "").removesuffix(WAITING_SUFFIX)
-    arrival = micros(metadata.creation_timestamp) or 0
-    # Until runtimed (the agent in a Runtime Pod) starts the Run, startTime belongs to an earlier execution attempt.
-    started = micros(status.start_time) if spec.timeout_seconds and phase in ("Running", "Ready") else None
+
+    retry = None
+    if stage is Stage.PENDING and attempt > 1:
+        retry = _retry_state(conditions, attempt, monotonic, before)
+
+    # Only a Run with a timeout needs its start. Until the Run is running, startTime is that of an earlier attempt.
+    started = None
+    if spec.timeout_seconds and phase in ("Running", "Ready"):
+        started = micros(status.start_time)
+
     return Item(
         uid=metadata.uid,
         kind=RUN,
@@ -89,7 +97,7 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
         cancelled=spec.cancel_requested,
         assigned_name=status.assigned_pod or "",
         assigned_uid=status.assigned_pod_uid or "",
-        group=group,
+        group=annotations.get(GROUP_ANNOTATION),
         terms=spec.required_anti,  # the rules through which a placed Run affects other Runs
         message=message,
         conditions=conditions,
@@ -107,21 +115,32 @@ def _spec_of(run: Run, before: Item | None) -> ParsedSpec:
     return parse_spec(run.spec or RunSpec())
 
 
-def _retry(raw_conditions: bytes, attempt: int, monotonic: float, before: Item | None) -> Retry | None:
-    """Return when the Run began to wait for a retry, or None unless its condition Running is False.
+def _retry_state(raw_conditions: bytes, attempt: int, monotonic: float, before: Item | None) -> Retry | None:
+    """Return when the Run began to wait for a retry, or None unless its condition Running is False."""
+    running = _running_condition(raw_conditions)
+    if running is None or running.status != "False":
+        return None
 
-    This server's own time is kept too, in case the clocks are skewed.
-    """
+    since = micros(running.last_transition_time)
+    if since is None:
+        since = NEVER  # the delay then counts only from when this process first saw the condition
+
+    # If this transition is already known, keep the time when it was first seen. Otherwise each update of the Run would
+    # restart the delay.
+    if before is not None and before.attempt == attempt:
+        known_retry = retry_of(before)
+        if known_retry is not None and known_retry.since == since:
+            return known_retry
+    return Retry(since=since, seen=monotonic)
+
+
+def _running_condition(raw_conditions: bytes) -> Condition | None:
+    """Return the last condition of the type Running, or None if there is none or the JSON is malformed."""
     try:
-        conditions = {condition.type: condition for condition in _conditions.decode(raw_conditions or b"[]") or ()}
+        conditions = _CONDITIONS_DECODER.decode(raw_conditions or b"[]")
     except msgspec.DecodeError:
         return None
-    running = conditions.get("Running", Condition())
-    if running.status != "False":
-        return None
-    since = micros(running.last_transition_time)
-    # If the condition has no time, the delay counts from when it was first observed.
-    retry = Retry(since=NEVER if since is None else since, seen=monotonic)
-    known = None if before is None or before.attempt != attempt else retry_of(before)
-    # The comparison ignores `seen`. Keep the older value, so that an update of the Run does not restart the delay.
-    return known if known == retry else retry
+    for condition in reversed(conditions):
+        if condition.type == "Running":
+            return condition
+    return None

@@ -18,18 +18,21 @@ from berth_server.kinds.run.candidate import candidate_of
 from berth_server.kinds.run.eligibility import RunEligibility
 from berth_server.kinds.run.item import item_of
 from berth_server.kinds.run.messages import MESSAGES
-from berth_server.kinds.run.objects import FOLLOWS, RUN, PersistentWorkspace, Run, RunStatus
+from berth_server.kinds.run.objects import FOLLOWS, RUN, RUNS, TOPOLOGY_KEY, PersistentWorkspace, Run, RunStatus
 from berth_server.kinds.run.plugins import PLUGINS
-from berth_server.kinds.run.spec import RUNS, TOPOLOGY_KEY
 from berth_server.kinds.run.workspace import workspace_of
 from berth_server.kinds.run.writes import RunWrites
 from berth_server.objects.admission import Admitted, TooCostlyError
 from berth_server.objects.candidate import Candidate, PoolKey
+from berth_server.objects.followed import Followed
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import whole_units
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import BaseNode, BasePod, Resource
 from berth_server.state.indexes import Indexes
+
+_MAX_REQUESTS: Final = 32
+"""The most requests in a Run's manifest. A simulation lists what each Runtime Pod lacks of each request."""
 
 
 def run_kind(*, required: bool = False) -> Kind:
@@ -47,21 +50,28 @@ def run_kind(*, required: bool = False) -> Kind:
 
 
 class _RunDecoding(KindDecoding):
-    """Translates Runs, Runtime Pods, Nodes and workspaces. `kept` adds the metadata that custom plugins read."""
+    """Translates Runs, Runtime Pods, Nodes and workspaces.
+
+    The base class provides `self.kept`, which copies to the result the metadata that custom plugins read.
+    """
 
     def __init__(self, *, required: bool) -> None:
-        # An `addon` is an API that the cluster may lack.
-        self.follows = [replace(api, addon=False) if required and api.kind == RUN else api for api in FOLLOWS]
+        self.follows = list(FOLLOWS)
+        if required:
+            self.follows = [_require_if_run_api(followed) for followed in FOLLOWS]
 
     @override
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
         if isinstance(resource, Run):
-            return self.kept.added_to(item_of(resource, monotonic=monotonic, before=before), resource)
+            item = item_of(resource, monotonic=monotonic, before=before)
+            return self.kept.added_to(item, resource)
         if isinstance(resource, BasePod):
             return self.kept.added_to(candidate_of(resource), resource)
         if isinstance(resource, BaseNode):
             return node_of(resource)
-        return workspace_of(resource) if isinstance(resource, PersistentWorkspace) else None
+        if isinstance(resource, PersistentWorkspace):
+            return workspace_of(resource)
+        return None
 
     @override
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
@@ -73,8 +83,11 @@ class _RunDecoding(KindDecoding):
         return status.assigned_pod == candidate.name
 
 
-_MAX_RESOURCES: Final = 32
-"""The most requests in a Run's manifest. They are limited because a result lists each lack of each Runtime Pod."""
+def _require_if_run_api(followed: Followed) -> Followed:
+    """An `addon` is an API that the cluster may lack. Without that mark, the server waits until the API is served."""
+    if followed.kind == RUN:
+        return replace(followed, addon=False)
+    return followed
 
 
 class _RunSimulation(KindSimulation):
@@ -84,11 +97,8 @@ class _RunSimulation(KindSimulation):
     def admit(
         self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Indexes
     ) -> Admitted:
-        # The manifest is accepted unchanged, unless it is a Run with too many requests.
-        match msgspec.json.decode(manifest) if resource == RUN else None:
-            case {"spec": {"resources": {"requests": dict(requests)}}} if len(requests) > _MAX_RESOURCES:
-                problem = f"spec.resources.requests has {len(requests):,} entries, and the limit is {_MAX_RESOURCES}"
-                raise TooCostlyError(f"{problem}: request fewer resources")
+        if resource == RUN:
+            _check_number_of_requests(manifest)
         return Admitted(manifest)
 
     @override
@@ -107,6 +117,14 @@ class _RunSimulation(KindSimulation):
     @override
     def units(self, resource: str, quantity: str) -> int | None:
         return whole_units(quantity)
+
+
+def _check_number_of_requests(run_manifest: bytes) -> None:
+    """Raise TooCostlyError if a Run requests too many different resources."""
+    match msgspec.json.decode(run_manifest):
+        case {"spec": {"resources": {"requests": dict(requests)}}} if len(requests) > _MAX_REQUESTS:
+            problem = f"spec.resources.requests has {len(requests):,} entries, and the limit is {_MAX_REQUESTS}"
+            raise TooCostlyError(f"{problem}: request fewer resources")
 
 
 def node_of(node: BaseNode) -> Related:

@@ -19,6 +19,10 @@ RUNTIME_LABEL: Final = "runtime"
 CAPACITY_PREFIX: Final = "kruntimes.io/capacity."
 RUNTIMED_READY: Final = "kruntimes.io/RuntimedReady"
 GROUP_ANNOTATION: Final = "berth.dev/pod-group-name"
+RUNS: Final = "runs"
+"""The resource that every Run requests. The default amount is 1."""
+TOPOLOGY_KEY: Final = "kruntimes.io/runtime-pod"
+"""The only topology key of a Run's affinity terms. Each Runtime Pod is a domain of its own."""
 
 
 class RunSpec(msgspec.Struct, frozen=True, rename="camel"):
@@ -55,14 +59,18 @@ class Run(Resource, frozen=True, rename="camel"):
     @override
     def detach(self) -> None:
         """Copies the raw conditions, which would otherwise keep the whole list response in memory."""
-        if self.status is not None and (raw := self.status.conditions):
-            check_conditions(raw)  # raises unless the JSON is a list of objects
-            # The struct is frozen, so a plain assignment would fail.
-            msgspec.structs.force_setattr(self.status, "conditions", raw.copy())
+        if self.status is None or not self.status.conditions:
+            return
+        conditions = self.status.conditions
+        check_conditions(conditions)  # raises unless the JSON is a list of objects
+        # The struct is frozen, so a plain assignment would fail.
+        msgspec.structs.force_setattr(self.status, "conditions", conditions.copy())
 
     @override
     def raw_conditions(self) -> bytes:
-        return b"" if self.status is None else bytes(self.status.conditions or b"")
+        if self.status is None or not self.status.conditions:
+            return b""
+        return bytes(self.status.conditions)
 
 
 class WorkspaceSpec(msgspec.Struct, frozen=True, rename="camel"):
@@ -89,7 +97,9 @@ class PersistentWorkspace(Resource, frozen=True, rename="camel"):
 
 def heartbeat_of(pod: BasePod) -> str | None:
     """Return the timestamp of the last heartbeat from runtimed, the agent in a Runtime Pod."""
-    for condition in (pod.status and pod.status.conditions) or ():
+    if pod.status is None:
+        return None
+    for condition in pod.status.conditions or ():
         if condition.type == RUNTIMED_READY:
             return condition.last_probe_time
     return None

@@ -32,28 +32,29 @@ class RunWrites(KindWrites):
     @override
     def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
         """Writes only the message. `reason` and `nominated` are for Pods: a Run's status has no place for them."""
-        # The suffix NO_CALLER tells a new leader that no caller waited in line for this Run. So a long message is
-        # cut before that suffix.
-        ending = NO_CALLER if message.endswith(NO_CALLER) else ""
+        # Other code looks for the endings of the message, so a long message is shortened before them.
+        ending = ""
+        if message.endswith(NO_CALLER):
+            ending = NO_CALLER  # a new leader learns from it that no caller waited in line for this Run
         text = message.removesuffix(ending)
         if _DIAGNOSIS.match(text):
-            ending += WAITING_SUFFIX  # the words that kruntimes' own tests wait for
-        return StatusPatch({"phase": "Pending", "message": _cut(text, ending)})
+            ending += WAITING_SUFFIX  # kruntimes' own tests wait for these words
+        return StatusPatch({"phase": "Pending", "message": _shorten(text, ending)})
 
     @override
     def end(self, reason: str, message: str) -> StatusPatch:
         """A cancelled Run ends as Cancelled, and any other Run as Failed."""
-        message = _cut(message)
-        phase = reason if reason == "Cancelled" else "Failed"
-        conditions = [OwnCondition(kind, "False", reason, message) for kind in ("Running", "Completed")]
-        return StatusPatch({"phase": phase, "message": message, "completionTime": NOW}, conditions)
+        text = _shorten(message)
+        phase = "Cancelled" if reason == "Cancelled" else "Failed"
+        conditions = [OwnCondition("Running", "False", reason, text), OwnCondition("Completed", "False", reason, text)]
+        return StatusPatch({"phase": phase, "message": text, "completionTime": NOW}, conditions)
 
     @override
     def unassigned(self, reason: str, message: str) -> StatusPatch:
         """The attempt number does not change, because the Run never started."""
-        message = _cut(message)
-        status = {"phase": "Pending", "assignedPod": None, "assignedPodUID": None, "message": message}
-        return StatusPatch(status, [OwnCondition("Scheduled", "False", reason, message)])
+        text = _shorten(message)
+        status = {"phase": "Pending", "assignedPod": None, "assignedPodUID": None, "message": text}
+        return StatusPatch(status, [OwnCondition("Scheduled", "False", reason, text)])
 
     @override
     def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:
@@ -62,12 +63,15 @@ class RunWrites(KindWrites):
         `cause` says why that assignment's outcome is unknown. `message` is not used for a Run.
         """
         # The message includes the version, because a patch that changes nothing would not bump it.
-        unknown = f"the outcome of an assignment at version {sent} was unknown" + (f" ({cause})" if cause else "")
-        return StatusPatch({"message": f"{unknown}: scheduling again"})
+        text = f"the outcome of an assignment at version {sent} was unknown"
+        if cause:
+            text += f" ({cause})"
+        return StatusPatch({"message": f"{text}: scheduling again"})
 
 
-def _cut(message: str, ending: str = "") -> str:
+def _shorten(message: str, ending: str = "") -> str:
     """Return `message` plus `ending`, with `message` shortened so that both fit into the limit."""
     bytes_left = _MAX_MESSAGE_BYTES - len(ending.encode())
+    kept_bytes = message.encode()[:bytes_left]
     # The cut may split a character, whose remaining bytes are then dropped.
-    return message.encode()[:bytes_left].decode(errors="ignore") + ending
+    return kept_bytes.decode(errors="ignore") + ending

@@ -12,8 +12,13 @@ those Pods. The filters:
 The scores:
 
 - `preferred_run_affinity`: prefers the Pods that satisfy the Run's preferred terms.
-- `least_loaded`: prefers the emptiest Pod. `load_order` compares loads exactly, and `rank_beside` finds the winner
-  without sorting when other scores count too.
+- `least_loaded`: prefers the emptiest Pod.
+
+The helpers of `least_loaded`:
+
+- `load_order`: orders Pods exactly by load, as `integer_loads` or as `float_loads`.
+- `exact_loads`: compares as Fractions the loads that those cannot tell apart.
+- `rank_beside`: finds the best Pod without sorting, when other scores count too.
 """
 
 from berth_server.framework.enabled_plugins import Factory

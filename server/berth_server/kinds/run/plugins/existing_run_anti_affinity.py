@@ -35,12 +35,12 @@ class ExistingRunAntiAffinity(Alike):
     @override
     def prepare(self, item: Item, view: View) -> Rows | None:
         """Find the rows with a Run whose anti-affinity selects this Run. Return None if there are none."""
-        if not view.bears:
-            return None  # no placed Run in the namespace has required anti-affinity
-        labels = item.labels
         # A placed Run "bears" its required anti-affinity terms, each of which is a selector.
-        rows = view.bearing(lambda selector: selector.matches(labels)).rows
-        return rows if len(rows) else None
+        has_placed_anti_affinity = view.bears
+        if not has_placed_anti_affinity:
+            return None
+        repelling_rows = view.bearing(lambda selector: selector.matches(item.labels)).rows
+        return repelling_rows if len(repelling_rows) else None
 
     @override
     def class_key(self, item: Item) -> Hashable:

@@ -9,22 +9,35 @@ which find the best row (the "leader") without ranking all rows.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
-from typing import Any, ClassVar
+from typing import ClassVar
 
 import numpy as np
 from numpy.typing import NDArray
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE
+from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE
 from berth_server.framework.fast_paths import Comparable, RowArgmaxScore
-from berth_server.kinds.run.plugins.load_order import LoadOrder
+from berth_server.kinds.run.plugins.float_loads import FloatLoadOrder
+from berth_server.kinds.run.plugins.integer_loads import IntegerLoadOrder, load_scale
+from berth_server.kinds.run.plugins.load_order import LoadOrder, Measures
 from berth_server.kinds.run.plugins.rank_beside import best_beside
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
-_MICRO = 1_000_000
+_MILLION = 1_000_000
 _MAX_RAW = 2**63 - 1
+
+
+def load_order_of(view: View, requests: tuple[tuple[str, int], ...]) -> LoadOrder:
+    """Compare loads as integers if the pool's capacities have a small common denominator, or else as floats."""
+    pool_cache = view.pool.derived
+    if "scale" not in pool_cache:
+        pool_cache["scale"] = load_scale(view.columns)
+    scale = pool_cache["scale"]
+    if scale is None:
+        return FloatLoadOrder(view, requests)
+    return IntegerLoadOrder(view, requests, scale)
 
 
 class LeastLoaded(Comparable, RowArgmaxScore):
@@ -37,7 +50,9 @@ class LeastLoaded(Comparable, RowArgmaxScore):
     @override
     def prepare(self, item: Item, view: View) -> LoadOrder | None:
         """Set up the exact comparison of loads for this pool."""
-        return LoadOrder(view, item.requests) if len(view.columns) else None
+        if not len(view.columns):
+            return None
+        return load_order_of(view, item.requests)
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -51,49 +66,47 @@ class LeastLoaded(Comparable, RowArgmaxScore):
 
     @override
     def normalize(self, keys: Int64s) -> Int64s:
-        """Convert ranks to scores. A single row scores 100.
+        """Convert ranks to scores. A row scores the percentage of the other rows whose load is no smaller.
 
-        Otherwise a row scores (n-1-s) * 100 // (n-1), where n counts all rows and s counts those with a smaller load.
+        For example, three rows with different loads score 100, 50 and 0. A single row scores 100.
         """
-        count = len(keys)
-        if count == 1:
+        other_row_count = len(keys) - 1
+        if other_row_count == 0:
             return np.array([MAX_NODE_SCORE], np.int64)
-        smaller_loads = np.searchsorted(np.sort(keys), keys, side="left")
-        return ((count - 1 - smaller_loads) * MAX_NODE_SCORE // (count - 1)).astype(np.int64)
+        rows_ahead = np.searchsorted(np.sort(keys), keys, side="left")
+        rows_behind = other_row_count - rows_ahead
+        return (rows_behind * MAX_NODE_SCORE // other_row_count).astype(np.int64)
 
     @override
     def raw(self, prepared: LoadOrder, view: View, row: int) -> int:
         """Return the largest utilization in millionths, rounded down and capped at 2^63-1."""
-        millionths = [units * _MICRO // capacity for units, capacity in prepared.utilizations(row)]
+        millionths = [units * _MILLION // capacity for units, capacity in prepared.exact_loads.utilizations(row)]
         return min(max(millionths, default=0), _MAX_RAW)
 
     @override
-    def measure(
-        self, prepared: LoadOrder, view: View, rows: Rows | slice, feasible: NDArray[np.bool_]
-    ) -> Sequence[NDArray[Any]]:
+    def measure(self, prepared: LoadOrder, view: View, rows: Rows | slice, feasible: NDArray[np.bool_]) -> Measures:
         """Return each row's largest utilization and its sum of utilizations. Infeasible rows sort last."""
-        return prepared.masked(rows, feasible)
+        return prepared.measure_feasible(rows, feasible)
 
     @override
     def measure_row(self, prepared: LoadOrder, view: View, row: int, code: int) -> Sequence[float]:
-        # Like `measure`, for one row. The filters' `code` is 0 for a feasible row.
-        return prepared.masked_row(row, feasible=not code)
+        return prepared.measure_row(row, feasible=code == FEASIBLE)
 
     @override
     def leader_beside(
-        self, prepared: LoadOrder, view: View, measures: Sequence[NDArray[Any]], others: Int64s, weight: int
+        self, prepared: LoadOrder, view: View, measures: Measures, others: Int64s, weight: int
     ) -> int | None:
         """Return the position of the best row once the `others` scores are added, or None if that needs a sort."""
-        loads = prepared.integers(measures)
+        loads = prepared.as_exact_integers(measures)
         return None if loads is None else best_beside(loads, others, weight)
 
     @override
     def comparables(self, prepared: LoadOrder, view: View, rows: Rows) -> list[Int64s] | None:
         """Return the loads as exact integers, or None if the pool's capacities or use are too large for that."""
-        loads = prepared.integers(prepared.measure(rows))
+        loads = prepared.as_exact_integers(prepared.measure(rows))
         return None if loads is None else list(loads)
 
     @override
-    def leader(self, prepared: LoadOrder, view: View, measures: Sequence[NDArray[Any]]) -> int:
-        """Return the least loaded feasible row, or -1 if no row is feasible."""
-        return prepared.first(measures)
+    def leader(self, prepared: LoadOrder, view: View, measures: Measures) -> int:
+        """Return the least loaded feasible row, or NO_ROW if no row is feasible."""
+        return prepared.least_loaded(measures)

@@ -30,14 +30,15 @@ class PreferredRunAffinity(Score):
         spec = parsed(item)
         if not spec.preferred_affinity and not spec.preferred_anti:
             return None
-        sums = None
-        for terms, attracts in ((spec.preferred_affinity, True), (spec.preferred_anti, False)):
-            for weight, selector in terms:
-                present = np.sign(view.counts(selector, item.namespace))  # 1 on rows with a matching Run, else 0
-                points = present if attracts else 1 - present
-                points *= weight
-                sums = points if sums is None else sums + points
-        return sums
+
+        weight_sums = np.zeros(len(view.columns), np.int64)
+        for weight, selector in spec.preferred_affinity:
+            has_matching_run = view.counts(selector, item.namespace) > 0
+            weight_sums += weight * has_matching_run
+        for weight, selector in spec.preferred_anti:
+            has_no_matching_run = view.counts(selector, item.namespace) == 0
+            weight_sums += weight * has_no_matching_run
+        return weight_sums
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -47,8 +48,9 @@ class PreferredRunAffinity(Score):
 
     @override
     def score(self, prepared: Int64s, view: View, rows: Rows) -> Int64s:
-        # `rows` is ascending, so if the lengths are equal it selects the whole array, which then needs no copy.
-        return prepared if len(rows) == len(prepared) else prepared[rows]
+        if len(rows) == len(prepared):
+            return prepared  # `rows` is ascending, so it selects the whole array, which needs no copy
+        return prepared[rows]
 
     @override
     def normalize(self, keys: Int64s) -> Int64s:

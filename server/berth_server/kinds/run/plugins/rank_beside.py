@@ -9,6 +9,8 @@ sort. But the other scores usually have few distinct sums, such as 100 with a pr
 2. Scores are rounded down, so rows of different ranks can share the best total. That tie must be broken by name, which
    is the order of the rows. So for each winning tier, find the largest load that still gets the winning score, and take
    the tier's first row whose load is no larger.
+
+Throughout, `item(argmax())` is used as a faster `max()`.
 """
 
 from typing import Final
@@ -16,87 +18,121 @@ from typing import Final
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE
+from berth_server.objects.frozen import Frozen
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 
 Loads = tuple[Int64s, Int64s]
 """The largest utilization and the sum of utilizations of each row, compared in that order."""
-_SEEN: Final = -1
-"""Replaces the other scores of the rows whose tier has been handled."""
+_VISITED: Final = -1
+"""Replaces the other scores of the rows whose tier has been visited. Real scores are at least 0."""
 _MAX_TIERS: Final = 24
 """With more tiers than this, sorting is cheaper."""
 
 
-def best_beside(loads: Loads, others: Int64s, weight: int) -> int | None:
+class _Tier(Frozen):
+    """The rows that have the same sum of the other scores."""
+
+    rows: Rows
+    best_load_score: int
+    """The LeastLoaded score of the tier's least loaded row."""
+    best_total: int
+    """The total score of that row."""
+
+
+def best_beside(loads: Loads, other_scores: Int64s, weight: int) -> int | None:
     """Return the first row with the highest total, or None if the caller should sort.
 
-    A row's total is its entry in `others`, which must be at least 0, plus `weight` times its LeastLoaded score.
+    A row's total is its entry in `other_scores` plus `weight` times its LeastLoaded score.
     """
-    count = len(others)
-    if count == 1:
+    if len(other_scores) == 1:
         return 0
-    best_total = -1
-    winners: list[tuple[int, Rows]] = []  # the other score and the rows of each tier that reaches `best_total`
-    unseen = others.copy()
-    for tiers_seen in range(count):
-        other_score = unseen.item(unseen.argmax())
-        if other_score == _SEEN:
+    winning_tiers = _find_winning_tiers(loads, other_scores, weight)
+    if winning_tiers is None:
+        return None
+
+    first_rows = []
+    for tier in winning_tiers:
+        # With the weight 0 the load does not matter, and every row of the tier has the best total.
+        needed_score = tier.best_load_score if weight else 0
+        first_rows.append(_first_row_with_score(loads, tier.rows, needed_score))
+    return min(first_rows)
+
+
+def _find_winning_tiers(loads: Loads, other_scores: Int64s, weight: int) -> list[_Tier] | None:
+    """Return the tiers that reach the highest total, or None if that takes a visit to too many tiers."""
+    winners: list[_Tier] = []
+    unvisited_scores = other_scores.copy()
+    for visited_count in range(len(other_scores)):
+        other_score = unvisited_scores.item(unvisited_scores.argmax())
+        if other_score == _VISITED:
             break  # no tier is left
-        if other_score + MAX_NODE_SCORE * weight < best_total:
+        if winners and other_score + weight * MAX_NODE_SCORE < winners[0].best_total:
             break  # not even the best LeastLoaded score would let this tier, or a later one, win
-        if tiers_seen == _MAX_TIERS:
+        if visited_count == _MAX_TIERS:
             return None
-        (tier_rows,) = (unseen == other_score).nonzero()
-        unseen[tier_rows] = _SEEN
-        total = other_score + weight * _score(_rank_of_least(loads, tier_rows), count)
-        if total > best_total:
-            best_total = total
-            winners = []
-        if total == best_total:
-            winners.append((other_score, tier_rows))
-    # In each winning tier, a row needs the LeastLoaded score that makes up the rest of `best_total`.
-    return min(
-        _first_with_score(loads, tier_rows, (best_total - other_score) // weight if weight else 0)
-        for other_score, tier_rows in winners
-    )
+
+        (rows,) = (unvisited_scores == other_score).nonzero()
+        unvisited_scores[rows] = _VISITED
+        load_score = _best_load_score(loads, rows)
+        tier = _Tier(rows, load_score, best_total=other_score + weight * load_score)
+
+        if not winners or tier.best_total > winners[0].best_total:
+            winners = [tier]
+        elif tier.best_total == winners[0].best_total:
+            winners.append(tier)
+    return winners
 
 
-def _score(rank: int, count: int) -> int:
-    """Return the LeastLoaded score of a rank among `count` rows, as `LeastLoaded.normalize` does."""
-    return (count - 1 - rank) * MAX_NODE_SCORE // (count - 1)
+def _best_load_score(loads: Loads, rows: Rows) -> int:
+    """Return the LeastLoaded score of the least loaded of `rows`. It depends on the rows of all tiers."""
+    largest, sums = loads
+    row = _least_loaded_row(loads, rows)
+    has_smaller_largest = largest < largest.item(row)
+    wins_tie_by_sum = (largest == largest.item(row)) & (sums < sums.item(row))
+    rank = int(np.count_nonzero(has_smaller_largest) + np.count_nonzero(wins_tie_by_sum))
+
+    # As in `LeastLoaded.normalize`, the score is the percentage of the other rows whose load is no smaller.
+    other_row_count = len(largest) - 1
+    return (other_row_count - rank) * MAX_NODE_SCORE // other_row_count
 
 
-def _rank_of_least(loads: Loads, tier: Rows) -> int:
-    """Count the rows, of all tiers, whose load is below the smallest load in this tier."""
-    largest, total = loads
-    row = tier.item(0)
-    if len(tier) > 1:
-        tier_largest = largest[tier]
-        ties = tier[tier_largest == tier_largest.item(tier_largest.argmin())]
-        row = ties.item(total[ties].argmin())
-    least_largest = largest.item(row)
-    least_total = total.item(row)
-    return int(
-        np.count_nonzero(largest < least_largest) + np.count_nonzero((largest == least_largest) & (total < least_total))
-    )
+def _least_loaded_row(loads: Loads, rows: Rows) -> int:
+    if len(rows) == 1:
+        return int(rows.item(0))
+    largest, sums = loads
+    largest_of_rows = largest[rows]
+    minimum = largest_of_rows.item(largest_of_rows.argmin())
+    tied_rows = rows[largest_of_rows == minimum]
+    return int(tied_rows.item(sums[tied_rows].argmin()))
 
 
-def _first_with_score(loads: Loads, tier: Rows, score: int) -> int:
-    """Return the first row of the tier whose LeastLoaded score is at least `score`."""
-    if len(tier) == 1:
-        return int(tier[0])
-    largest, total = loads
-    count = len(largest)
-    # `_score` is the percentage of the other rows that a row's rank leaves behind. Find how many rows that must be,
-    # rounded up, and from that the largest rank that still gets `score`.
-    other_rows = count - 1
-    rows_behind = (score * other_rows + MAX_NODE_SCORE - 1) // MAX_NODE_SCORE
-    worst_rank = other_rows - rows_behind
-    # Select the load at that rank: first its largest utilization, then its sum among the rows that tie in the first.
-    largest_bound = largest.min() if worst_rank == 0 else np.partition(largest, worst_rank)[worst_rank]
-    below = largest < largest_bound
-    ties = largest == largest_bound
-    rank_in_ties = worst_rank - int(np.count_nonzero(below))
-    total_bound = np.partition(total[ties], rank_in_ties)[rank_in_ties]
-    has_score = below | (ties & (total <= total_bound))
-    return int(tier[has_score[tier]][0])
+def _first_row_with_score(loads: Loads, rows: Rows, score: int) -> int:
+    """Return the first of `rows` whose LeastLoaded score is at least `score`."""
+    if len(rows) == 1:
+        return int(rows[0])
+    largest, sums = loads
+    worst_rank = _worst_rank_with_score(score, row_count=len(largest))
+
+    # Find the load at that rank: first its largest utilization, then its sum among the rows that tie in the largest.
+    largest_bound = largest.min() if worst_rank == 0 else _nth_smallest(largest, worst_rank)
+    is_below = largest < largest_bound
+    is_tied = largest == largest_bound
+    rank_among_tied = worst_rank - int(np.count_nonzero(is_below))
+    sum_bound = _nth_smallest(sums[is_tied], rank_among_tied)
+
+    has_score = is_below | (is_tied & (sums <= sum_bound))
+    rows_with_score = rows[has_score[rows]]
+    return int(rows_with_score[0])
+
+
+def _worst_rank_with_score(score: int, row_count: int) -> int:
+    """Return the largest rank that still gets `score`, which is the percentage of the other rows that are behind."""
+    other_row_count = row_count - 1
+    rows_behind = (score * other_row_count + MAX_NODE_SCORE - 1) // MAX_NODE_SCORE  # rounded up
+    return other_row_count - rows_behind
+
+
+def _nth_smallest(values: Int64s, index: int) -> int:
+    """Return `sorted(values)[index]`, in linear time."""
+    return int(np.partition(values, index)[index])

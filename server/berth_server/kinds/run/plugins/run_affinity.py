@@ -13,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Filter, Nearest
+from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes, Filter, Nearest
 from berth_server.kinds.run.spec import parsed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.frozen import Frozen
@@ -22,19 +22,21 @@ from berth_server.objects.selectors import Selector
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows, View
 
-# A filter returns a code for each row: 0 if the row is feasible, or else the position in REASONS, counted from 1.
+# A filter returns a code for each row: FEASIBLE, or else the position in REASONS, counted from 1.
 _AFFINITY = 1
 _ANTI_AFFINITY = 2
+_MAX_SELECTOR_LENGTH = 200
+"""A selector is cut to this many characters in a message."""
 
 
 class _Terms(Frozen):
     """The Run's required terms, evaluated on every row."""
 
-    attracted: NDArray[np.bool_]
-    """True for rows that satisfy all affinity terms."""
-    repelled: NDArray[np.bool_]
-    """True for rows that have a target of an anti-affinity term."""
-    targets: tuple[tuple[Selector, Rows], ...]
+    satisfies_affinity: NDArray[np.bool_]
+    """True for the rows that satisfy all affinity terms."""
+    violates_anti_affinity: NDArray[np.bool_]
+    """True for the rows that have a target of an anti-affinity term."""
+    target_rows: dict[Selector, Rows]
     """The affinity terms that this Run cannot seed, each with the rows that have a target."""
 
 
@@ -68,20 +70,19 @@ class RunAffinity(Filter):
         spec = parsed(item)
         if not spec.required_affinity and not spec.required_anti:
             return None
-        attracted = np.ones(len(view.columns), np.bool_)
-        targets = []
-        for selector in spec.required_affinity:
-            matching = view.targets(selector)
-            if not matching.anywhere and selector.matches(item.labels):
-                continue  # the Run seeds this term
-            has_target = np.zeros(len(view.columns), np.bool_)
-            has_target[matching.rows] = True
-            attracted &= has_target
-            targets.append((selector, matching.rows))
-        repelled = np.zeros(len(view.columns), np.bool_)
+        target_rows = _find_affinity_targets(item, view)
+
+        row_count = len(view.columns)
+        satisfies_affinity = np.ones(row_count, np.bool_)
+        for rows in target_rows.values():
+            has_target = np.zeros(row_count, np.bool_)
+            has_target[rows] = True
+            satisfies_affinity &= has_target
+
+        violates_anti_affinity = np.zeros(row_count, np.bool_)
         for selector in spec.required_anti:
-            repelled[view.targets(selector).rows] = True
-        return _Terms(attracted, repelled, tuple(targets))
+            violates_anti_affinity[view.targets(selector).rows] = True
+        return _Terms(satisfies_affinity, violates_anti_affinity, target_rows)
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -92,20 +93,17 @@ class RunAffinity(Filter):
 
     @override
     def filter(self, prepared: _Terms, view: View, rows: Rows | slice) -> Codes:
-        repelled = np.where(prepared.repelled[rows], np.uint8(_ANTI_AFFINITY), np.uint8(0))
-        return np.where(prepared.attracted[rows], repelled, np.uint8(_AFFINITY))
+        codes = np.where(prepared.violates_anti_affinity[rows], np.uint8(_ANTI_AFFINITY), np.uint8(FEASIBLE))
+        return np.where(prepared.satisfies_affinity[rows], codes, np.uint8(_AFFINITY))
 
     @override
     def detail(self, prepared: _Terms, view: View, row: int, code: int) -> str:
         """Explain which rule failed, and whether the pool has a target at all."""
         if code == _ANTI_AFFINITY:
             return "a Run on this Pod matches the anti-affinity"
-        lacks_target = any(not len(rows) for _, rows in prepared.targets)
-        return (
-            "no Run on a Pod of this runtime matches the affinity"
-            if lacks_target
-            else "the matching Runs are on other Pods"
-        )
+        if any(len(rows) == 0 for rows in prepared.target_rows.values()):
+            return "no Run on a Pod of this runtime matches the affinity"
+        return "the matching Runs are on other Pods"
 
     @override
     def nearest(self, prepared: _Terms, view: View, rows: Rows, code: int) -> Nearest | None:
@@ -115,12 +113,27 @@ class RunAffinity(Filter):
         """
         if code == _ANTI_AFFINITY:
             return None
-        rows_by_term = dict(prepared.targets)
-        selector = min(rows_by_term, key=lambda term: len(rows_by_term[term]))
-        targets = rows_by_term[selector]
-        where = (
-            f"{view.columns.names[targets[0]]} only"
-            if len(targets) == 1
-            else f"{len(targets) or 'none'} of the runtime pods"
-        )
-        return Nearest(row=-1, note=f"target {selector!s:.200} is on {where}")  # the selector is cut to 200 characters
+        target_rows = prepared.target_rows
+        rarest_term = min(target_rows, key=lambda selector: len(target_rows[selector]))
+        selector_text = str(rarest_term)[:_MAX_SELECTOR_LENGTH]
+        pods = _describe_pods(view, target_rows[rarest_term])
+        return Nearest(row=NO_ROW, note=f"target {selector_text} is on {pods}")
+
+
+def _find_affinity_targets(item: Item, view: View) -> dict[Selector, Rows]:
+    """Return the rows with a target of each required affinity term. The terms that the Run seeds are left out."""
+    target_rows = {}
+    for selector in parsed(item).required_affinity:
+        targets = view.targets(selector)
+        is_seeded = not targets.anywhere and selector.matches(item.labels)
+        if not is_seeded:
+            target_rows[selector] = targets.rows
+    return target_rows
+
+
+def _describe_pods(view: View, rows: Rows) -> str:
+    if len(rows) == 0:
+        return "none of the runtime pods"
+    if len(rows) == 1:
+        return f"{view.columns.names[rows[0]]} only"
+    return f"{len(rows)} of the runtime pods"

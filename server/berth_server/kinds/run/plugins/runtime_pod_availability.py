@@ -2,9 +2,8 @@
 
 Only requested resources are checked, so a Pod that is overcommitted in another resource still accepts the Run.
 
-A row is one Runtime Pod. The filter returns a code for each row: 0 if the Run fits, or else the position in REASONS,
-counted from 1. The first codes are the values of `Availability`. Capacity that is held for nominated items
-(`view.nominated`) does not count as free.
+A row is one Runtime Pod. The filter returns a code for each row: FEASIBLE if the Run fits, or else the position of the
+reason in REASONS, counted from 1. Capacity that is held for nominated Runs does not count as free.
 """
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
@@ -15,27 +14,31 @@ from msgspec import Struct
 from typing_extensions import override
 
 from berth.amounts import shortage
-from berth_server.framework.contracts import CapacityFilter, Codes, Lack, Nearest
+from berth_server.framework.contracts import FEASIBLE, CapacityFilter, Codes, Lack, Nearest
 from berth_server.framework.fast_paths import RowFilter
 from berth_server.kinds.run.messages import UNAVAILABLE, Availability
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
-from berth_server.state.pool import of_rows
+from berth_server.state.pool import NOT_ADVERTISED, of_rows
 from berth_server.state.view import Rows, View
 
-# The two codes that follow those of `Availability`.
-_NOT_ADVERTISED = len(Availability)
-_INSUFFICIENT = _NOT_ADVERTISED + 1
-_CAPACITY = QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL)
+# The first codes are the values of `Availability`, whose AVAILABLE equals FEASIBLE. These two follow.
+_RESOURCE_NOT_ADVERTISED = len(Availability)
+_INSUFFICIENT_CAPACITY = _RESOURCE_NOT_ADVERTISED + 1
+
+_BECAME_AVAILABLE = QueueingHint(ChangeKind.CANDIDATE_AVAILABLE, Scope.POOL)
+_CAPACITY_CHANGED = QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL)
+_CAPACITY_RELEASED = QueueingHint(ChangeKind.CAPACITY_RELEASED, Scope.POOL)
 
 
-class _Wanted(Struct, frozen=True):
-    """The Run's requests, with the position of each resource in the Pods' capacity and usage arrays."""
+class _RunRequests(Struct, frozen=True):
+    """What the Run requests."""
 
-    requests: tuple[tuple[str, int], ...]
-    indexes: list[int] | None
-    """Each request's index in the capacity matrix. None if some requested resource is not advertised by any Pod."""
+    by_name: tuple[tuple[str, int], ...]
+    """The name and amount of each resource."""
+    by_index: list[tuple[int, int]] | None
+    """The same, with each resource's index in the pool's arrays. None if no Pod advertises one of the resources."""
 
 
 class RuntimePodAvailability(CapacityFilter, RowFilter):
@@ -52,18 +55,21 @@ class RuntimePodAvailability(CapacityFilter, RowFilter):
 
     RESOLVABLE: ClassVar[tuple[str, ...]] = ("InsufficientCapacity",)
     HINTS: ClassVar[QueueingHints] = {
-        **dict.fromkeys(UNAVAILABLE, frozenset({ADDED, QueueingHint(ChangeKind.CANDIDATE_AVAILABLE, Scope.POOL)})),
-        "ResourceNotAdvertised": frozenset({ADDED, _CAPACITY}),
-        "InsufficientCapacity": frozenset({ADDED, _CAPACITY, QueueingHint(ChangeKind.CAPACITY_RELEASED, Scope.POOL)}),
+        **dict.fromkeys(UNAVAILABLE, frozenset({ADDED, _BECAME_AVAILABLE})),
+        "ResourceNotAdvertised": frozenset({ADDED, _CAPACITY_CHANGED}),
+        "InsufficientCapacity": frozenset({ADDED, _CAPACITY_CHANGED, _CAPACITY_RELEASED}),
     }
 
     @override
-    def prepare(self, item: Item, view: View) -> _Wanted:
+    def prepare(self, item: Item, view: View) -> _RunRequests:
         """Look up the array index of each requested resource."""
-        requests = item.requests
-        known = view.columns.resources
-        indexes = [known[resource] for resource, _ in requests if resource in known]
-        return _Wanted(requests, indexes if len(indexes) == len(requests) else None)
+        index_of_resource = view.columns.resources
+        by_index = []
+        for resource, amount in item.requests:
+            if resource not in index_of_resource:
+                return _RunRequests(item.requests, by_index=None)
+            by_index.append((index_of_resource[resource], amount))
+        return _RunRequests(item.requests, by_index)
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -71,96 +77,116 @@ class RuntimePodAvailability(CapacityFilter, RowFilter):
         return item.requests
 
     @override
-    def filter(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Codes:
-        """Return each row's code. Compares requests with free capacity, because usage plus requests may overflow."""
-        availability = view.columns.availability[rows]
-        if prepared.indexes is None:
-            # `availability` is 0 for an available Pod, and else the code of its reason, which takes precedence.
-            return np.where(availability, availability, np.uint8(_NOT_ADVERTISED))
-        capacity = of_rows(view.columns.capacity, rows)
-        used = of_rows(view.used, rows)
-        shortages = []  # for each resource that some row lacks: the rows with too little, and the rows without it
-        for index, (_, needs) in zip(prepared.indexes, prepared.requests, strict=True):
-            # A resource that is not advertised has capacity -1, so it is also insufficient.
-            free = capacity[index] - used[index]
-            if view.nominated is not None:
-                free = free - view.nominated[index, rows]
-            if len(free) and free.item(free.argmin()) < needs:
-                shortages.append((free < needs, capacity[index] < 0))
-        if not shortages:
-            return availability.copy()
-        is_short, is_not_advertised = np.logical_or.reduce(shortages)
-        capacity_codes = np.where(
-            is_not_advertised, np.uint8(_NOT_ADVERTISED), np.where(is_short, np.uint8(_INSUFFICIENT), np.uint8(0))
-        )
-        return np.where(availability, availability, capacity_codes)
+    def filter(self, prepared: _RunRequests, view: View, rows: Rows | slice) -> Codes:
+        """Return each row's code. A Pod that is unavailable gets that reason, whatever its capacity is."""
+        availability_codes = view.columns.availability[rows]
+        if prepared.by_index is None:
+            return np.where(availability_codes == FEASIBLE, np.uint8(_RESOURCE_NOT_ADVERTISED), availability_codes)
+
+        capacity_codes = _capacity_codes(prepared.by_index, view, rows)
+        if capacity_codes is None:
+            return availability_codes.copy()
+        return np.where(availability_codes == FEASIBLE, capacity_codes, availability_codes)
 
     @override
-    def filter_row(self, prepared: _Wanted, view: View, row: int) -> int:
+    def filter_row(self, prepared: _RunRequests, view: View, row: int) -> int:
         """Like `filter`, for one row and without numpy's overhead."""
-        availability = view.columns.availability.item(row)
-        if availability:
-            return int(availability)
-        if prepared.indexes is None:
-            return _NOT_ADVERTISED
-        capacity = view.columns.capacity
-        used = view.used
-        verdict = 0
-        for index, (_, needs) in zip(prepared.indexes, prepared.requests, strict=True):
-            advertised = capacity.item(index, row)
-            if advertised < 0:
-                return _NOT_ADVERTISED
-            held = 0 if view.nominated is None else view.nominated.item(index, row)
-            if advertised - used.item(index, row) - held < needs:
-                verdict = _INSUFFICIENT
-        return verdict
+        availability_code = view.columns.availability.item(row)
+        if availability_code != FEASIBLE:
+            return int(availability_code)
+        if prepared.by_index is None:
+            return _RESOURCE_NOT_ADVERTISED
+
+        code = FEASIBLE
+        for index, amount in prepared.by_index:
+            capacity = view.columns.capacity.item(index, row)
+            if capacity == NOT_ADVERTISED:
+                return _RESOURCE_NOT_ADVERTISED
+            if capacity - _taken_amount(view, index, row) < amount:
+                code = _INSUFFICIENT_CAPACITY  # go on, because a later resource may not be advertised at all
+        return code
 
     @override
-    def detail(self, prepared: _Wanted, view: View, row: int, code: int) -> str:
+    def detail(self, prepared: _RunRequests, view: View, row: int, code: int) -> str:
         """Name the first resource that is not advertised or is insufficient."""
-        if code == _NOT_ADVERTISED:
-            missing = [resource for resource, _ in prepared.requests if _capacity(view, resource, row) < 0]
+        if code == _RESOURCE_NOT_ADVERTISED:
+            missing = [resource for resource, _ in prepared.by_name if not _is_advertised(view, resource, row)]
             return f"{missing[0]}: not advertised"
-        if code == _INSUFFICIENT:
-            lack = next(_lacks(prepared, view, row))
+        if code == _INSUFFICIENT_CAPACITY:
+            lack = next(_find_lacks(prepared, view, row))
             return shortage(view.pool.key.kind, lack.resource, lack.needs, lack.free)
         return ""
 
     @override
-    def lacks(self, prepared: _Wanted, view: View, row: int, code: int) -> tuple[Lack, ...]:
-        return tuple(_lacks(prepared, view, row)) if code == _INSUFFICIENT else ()
+    def lacks(self, prepared: _RunRequests, view: View, row: int, code: int) -> tuple[Lack, ...]:
+        if code != _INSUFFICIENT_CAPACITY:
+            return ()
+        return tuple(_find_lacks(prepared, view, row))
 
     @override
-    def nearest(self, prepared: _Wanted, view: View, rows: Rows, code: int) -> Nearest | None:
-        """Return the Pod with the fewest insufficient resources. Ties go to the smallest total shortfall."""
-        if code != _INSUFFICIENT:
+    def nearest(self, prepared: _RunRequests, view: View, rows: Rows, code: int) -> Nearest | None:
+        if code != _INSUFFICIENT_CAPACITY:
             return None
-        # The result is only displayed, so float64 is precise enough.
-        columns = view.columns
-        asked = np.array([[needs] for _, needs in prepared.requests], np.float64)
-        indexes = prepared.indexes or []
-        free = columns.capacity[:, rows].astype(np.float64) - view.used[:, rows]
-        lack = np.maximum(asked - free[indexes], 0.0)
-        # `lexsort` sorts by its last key first.
-        order = np.lexsort((lack.sum(axis=0), (lack > 0).sum(axis=0)))
-        row = int(rows[order[0]])
-        return Nearest(row, lacks=tuple(_lacks(prepared, view, row)))
+        assert prepared.by_index is not None  # or the code would be _RESOURCE_NOT_ADVERTISED
+        row = _row_with_smallest_shortfall(prepared.by_index, view, rows)
+        return Nearest(row, lacks=tuple(_find_lacks(prepared, view, row)))
 
 
-def _lacks(wanted: _Wanted, view: View, row: int) -> Iterator[Lack]:
-    for resource, needs in wanted.requests:
-        free = _free(view, resource, row)
-        if needs > free:
-            yield Lack(resource, needs, max(free, 0))
+def _capacity_codes(requests: list[tuple[int, int]], view: View, rows: Rows | slice) -> Codes | None:
+    """Return each row's code by its capacity alone, or None in the usual case that the requests fit on every row."""
+    capacity = of_rows(view.columns.capacity, rows)
+    used = of_rows(view.used, rows)
+    short_masks = []
+    not_advertised_masks = []
+    for index, amount in requests:
+        # Compare the request with what is free, because the use plus the request could overflow int64.
+        free = capacity[index] - used[index]
+        if view.nominated is not None:
+            free -= view.nominated[index, rows]
+        # NOT_ADVERTISED is a negative capacity, so a row without the resource is short of it too.
+        if len(free) and free.item(free.argmin()) < amount:
+            short_masks.append(free < amount)
+            not_advertised_masks.append(capacity[index] == NOT_ADVERTISED)
+    if not short_masks:
+        return None
+
+    is_short = np.logical_or.reduce(short_masks)
+    lacks_a_resource = np.logical_or.reduce(not_advertised_masks)
+    codes = np.where(is_short, np.uint8(_INSUFFICIENT_CAPACITY), np.uint8(FEASIBLE))
+    return np.where(lacks_a_resource, np.uint8(_RESOURCE_NOT_ADVERTISED), codes)
 
 
-def _capacity(view: View, resource: str, row: int) -> int:
-    """Return a row's capacity of a resource, or -1 if the Pod does not advertise the resource."""
+def _row_with_smallest_shortfall(requests: list[tuple[int, int]], view: View, rows: Rows) -> int:
+    """Return the row with the fewest insufficient resources. Ties go to the smallest total shortfall."""
+    indexes = [index for index, _ in requests]
+    # The result is only displayed, so float64 is precise enough.
+    amounts = np.array([amount for _, amount in requests], np.float64)
+    free = view.columns.capacity[:, rows].astype(np.float64) - view.used[:, rows]
+    shortfalls = np.maximum(amounts[:, np.newaxis] - free[indexes], 0.0)
+
+    short_resource_counts = (shortfalls > 0).sum(axis=0)
+    total_shortfalls = shortfalls.sum(axis=0)
+    order = np.lexsort((total_shortfalls, short_resource_counts))  # `lexsort` sorts by its last key first
+    return int(rows[order[0]])
+
+
+def _find_lacks(requests: _RunRequests, view: View, row: int) -> Iterator[Lack]:
+    for resource, amount in requests.by_name:
+        index = view.columns.resources[resource]
+        free = view.columns.capacity.item(index, row) - _taken_amount(view, index, row)
+        if amount > free:
+            yield Lack(resource, amount, max(free, 0))
+
+
+def _taken_amount(view: View, resource_index: int, row: int) -> int:
+    """Return how much of a resource is in use on a row, or is held there for nominated Runs."""
+    used: int = view.used.item(resource_index, row)
+    if view.nominated is None:
+        return used
+    held: int = view.nominated.item(resource_index, row)
+    return used + held
+
+
+def _is_advertised(view: View, resource: str, row: int) -> bool:
     index = view.columns.resources.get(resource)
-    return -1 if index is None else int(view.columns.capacity[index, row])
-
-
-def _free(view: View, resource: str, row: int) -> int:
-    index = view.columns.resources[resource]
-    held = 0 if view.nominated is None else view.nominated.item(index, row)
-    return _capacity(view, resource, row) - view.used.item(index, row) - held
+    return index is not None and view.columns.capacity.item(index, row) != NOT_ADVERTISED

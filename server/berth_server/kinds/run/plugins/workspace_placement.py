@@ -6,7 +6,7 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Filter, Nearest
+from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes, Filter, Nearest
 from berth_server.kinds.run.objects import PersistentWorkspace
 from berth_server.kinds.run.spec import parsed
 from berth_server.kinds.run.workspace import Workspace
@@ -16,21 +16,30 @@ from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows, View
 
-# A filter returns a code for each row: 0 if the row is feasible, or else the position in REASONS, counted from 1.
-_MISMATCH, _LOST, _PINNED, _NOT_FOUND, _PENDING = range(1, 6)
-_NO_ROW = -1
+# A filter returns a code for each row: FEASIBLE, or else the position in REASONS, counted from 1.
+_MISMATCH = 1
+_LOST = 2
+_PINNED = 3
+_NOT_FOUND = 4
+_PENDING = 5
+
 _LOST_PHASES = frozenset({"Lost", "Released"})
+# The scope is the namespace, because the workspace may be bound to a Pod in another pool.
+_WORKSPACE_OR_POD_CHANGED = frozenset(
+    {
+        QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE),
+        QueueingHint(ChangeKind.CANDIDATE_ADDED, Scope.NAMESPACE),
+        QueueingHint(ChangeKind.CANDIDATE_REMOVED, Scope.NAMESPACE),
+    }
+)
 
 
 class _Filtered(Frozen):
-    """The filter result: every row (Runtime Pod) is rejected with `code`, except the row `pinned_to`.
-
-    `pinned_to` is _NO_ROW if all rows are rejected.
-    """
+    """The filter's result: every row (Runtime Pod) except `allowed_row` is rejected with `code`."""
 
     code: int
-    pinned_to: int
     detail: str
+    allowed_row: int = NO_ROW
 
 
 class WorkspacePlacement(Filter):
@@ -51,17 +60,10 @@ class WorkspacePlacement(Filter):
         "WorkspacePending",
     )
 
-    HINTS: ClassVar[QueueingHints] = dict.fromkeys(
-        REASONS,
-        # The scope is the namespace, because the workspace may be bound to a Pod in another pool.
-        frozenset(
-            QueueingHint(kind, Scope.NAMESPACE)
-            for kind in (ChangeKind.RELATED_CHANGED, ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED)
-        ),
-    )
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, _WORKSPACE_OR_POD_CHANGED)
 
     def __init__(self, unbound: str = "ignore") -> None:
-        self._wait = unbound == "wait"
+        self._waits_if_unbound = unbound == "wait"
 
     @override
     def prepare(self, item: Item, view: View) -> _Filtered | None:
@@ -70,16 +72,21 @@ class WorkspacePlacement(Filter):
         name = spec.workspace_name
         if name is None:
             return None
+
         workspace: Workspace | None = view.related(PersistentWorkspace.kind, item.namespace, name)
         if workspace is None:
-            return _Filtered(_NOT_FOUND, _NO_ROW, f"workspace {name} does not exist") if self._wait else None
+            return self._wait_or_ignore(_NOT_FOUND, f"workspace {name} does not exist")
         if workspace.runtime != spec.runtime:
-            return _Filtered(_MISMATCH, _NO_ROW, f"workspace {name} belongs to runtime {workspace.runtime or '(none)'}")
+            return _Filtered(_MISMATCH, f"workspace {name} belongs to runtime {workspace.runtime or '(none)'}")
         if workspace.phase in _LOST_PHASES:
-            return _Filtered(_LOST, _NO_ROW, f"workspace {name} is {workspace.phase}")
+            return _Filtered(_LOST, f"workspace {name} is {workspace.phase}")
         if workspace.phase != "Bound" or not workspace.bound_pod:
-            return _Filtered(_PENDING, _NO_ROW, f"workspace {name} is not bound yet") if self._wait else None
-        return _bound(workspace, view)
+            return self._wait_or_ignore(_PENDING, f"workspace {name} is not bound yet")
+        return _allow_only_bound_pod(workspace, view)
+
+    def _wait_or_ignore(self, code: int, detail: str) -> _Filtered | None:
+        """Apply the argument `unbound`: either reject every Pod, or do not restrict the Run."""
+        return _Filtered(code, detail) if self._waits_if_unbound else None
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -90,7 +97,7 @@ class WorkspacePlacement(Filter):
     @override
     def filter(self, prepared: _Filtered, view: View, rows: Rows | slice) -> Codes:
         row_numbers = np.arange(len(view.columns))[rows]
-        return np.where(row_numbers == prepared.pinned_to, np.uint8(0), np.uint8(prepared.code))
+        return np.where(row_numbers == prepared.allowed_row, np.uint8(FEASIBLE), np.uint8(prepared.code))
 
     @override
     def detail(self, prepared: _Filtered, view: View, row: int, code: int) -> str:
@@ -103,14 +110,14 @@ class WorkspacePlacement(Filter):
         return None
 
 
-def _bound(workspace: Workspace, view: View) -> _Filtered:
+def _allow_only_bound_pod(workspace: Workspace, view: View) -> _Filtered:
     """Accept only the Pod to which a bound workspace belongs. If that Pod is gone or replaced, accept none."""
-    candidate = view.candidate_named(workspace.bound_pod)
-    if candidate is None:
-        return _Filtered(_LOST, _NO_ROW, f"workspace {workspace.name} is bound to {workspace.bound_pod}, which is gone")
-    if workspace.bound_pod_uid and workspace.bound_pod_uid != candidate.uid:
-        return _Filtered(
-            _LOST, _NO_ROW, f"workspace {workspace.name} is bound to a previous Pod named {workspace.bound_pod}"
-        )
-    row = view.columns.row_of_uid.get(candidate.uid, _NO_ROW)  # the Pod may belong to another runtime
-    return _Filtered(_PINNED, row, f"workspace {workspace.name} is bound to {workspace.bound_pod}")
+    is_bound_to = f"workspace {workspace.name} is bound to"
+    pod = view.candidate_named(workspace.bound_pod)
+    if pod is None:
+        return _Filtered(_LOST, f"{is_bound_to} {workspace.bound_pod}, which is gone")
+    if workspace.bound_pod_uid and workspace.bound_pod_uid != pod.uid:
+        return _Filtered(_LOST, f"{is_bound_to} a previous Pod named {workspace.bound_pod}")
+
+    row = view.columns.row_of_uid.get(pod.uid, NO_ROW)  # the Pod may belong to another runtime
+    return _Filtered(_PINNED, f"{is_bound_to} {workspace.bound_pod}", allowed_row=row)
