@@ -96,26 +96,39 @@ __all__ = [
     "with_token_file",
 ]
 
-_MODULES = {
-    "Client": "berth.client",
-    "StreamClient": "berth.stream",
-    "SyncClient": "berth.sync",
-    **dict.fromkeys(("OfflineClient", "SyncOfflineClient"), "berth.offline"),
-    **dict.fromkeys(("BerthError", "FieldViolation"), "berth.errors"),
-    **dict.fromkeys(
-        ("composite_pod_group", "inline_group", "manifest", "pod", "pod_group", "ref", "run"), "berth.items"
+_EXPORTED_MODULES = ("errors", "listing", "whatif")
+_EXPORTS_BY_MODULE = {
+    "client": ("Client",),
+    "errors": ("BerthError", "FieldViolation"),
+    "items": ("composite_pod_group", "inline_group", "manifest", "pod", "pod_group", "ref", "run"),
+    "offline": ("OfflineClient", "SyncOfflineClient"),
+    "outcomes": (
+        "AlreadyAssigned",
+        "AlreadyReserved",
+        "Fits",
+        "Ineligible",
+        "Invalid",
+        "Outcome",
+        "Reserved",
+        "Unrecognized",
+        "Unschedulable",
+        "batch_results",
+        "outcome",
     ),
-    **dict.fromkeys(("tls_credentials", "with_token_file"), "berth.tokens"),
+    "stream": ("StreamClient",),
+    "sync": ("SyncClient",),
+    "tokens": ("tls_credentials", "with_token_file"),
 }
-"""The module that defines each exported name. The names that are not listed are in `berth.outcomes`."""
 
 
 def __getattr__(name: str) -> Any:
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    if name in ("errors", "listing", "whatif"):
+    """Import an exported name when it is used."""
+    if name in _EXPORTED_MODULES:
         return import_module(f"berth.{name}")
-    return getattr(import_module(_MODULES.get(name, "berth.outcomes")), name)
+    for module_name, exported_names in _EXPORTS_BY_MODULE.items():
+        if name in exported_names:
+            return getattr(import_module(f"berth.{module_name}"), name)
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
 def __dir__() -> list[str]:

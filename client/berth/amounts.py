@@ -8,12 +8,10 @@ from fractions import Fraction
 from math import ceil, floor
 from typing import Final
 
-# Each suffix with its value: ("Ki", 1024), ("Mi", 1024**2) and so on, then ("k", 1000), ("M", 1000**2) and so on.
-_UNITS: Final = (
-    *((f"{prefix}i", 1024**power) for power, prefix in enumerate("KMGTPE", 1)),
-    *((prefix, 1000**power) for power, prefix in enumerate("kMGTPE", 1)),
-)
-_SMALLEST_SCALED: Final = 10**6
+_BINARY_UNITS: Final = {"Ki": 2**10, "Mi": 2**20, "Gi": 2**30, "Ti": 2**40, "Pi": 2**50, "Ei": 2**60}
+_DECIMAL_UNITS: Final = {"k": 10**3, "M": 10**6, "G": 10**9, "T": 10**12, "P": 10**15, "E": 10**18}
+_ALL_UNITS: Final = _BINARY_UNITS | _DECIMAL_UNITS
+_SMALLEST_WITH_UNIT: Final = 10**6
 """Smaller amounts are usually counts, and nobody writes 1Ki GPUs or 1k Pods."""
 _MAX_DIGITS: Final = 4
 """A request with more digits than this is rounded."""
@@ -21,18 +19,22 @@ _MAX_DIGITS: Final = 4
 
 def amount(value: int) -> str:
     """Format an amount exactly, as the shortest quantity: 16Gi for 17179869184, 16G for 16000000000, 12 for 12."""
-    if value < _SMALLEST_SCALED:
+    if value < _SMALLEST_WITH_UNIT:
         return str(value)
-    exact = [f"{value // unit}{suffix}" for suffix, unit in _UNITS if value % unit == 0]
-    # The "i" does not count towards the length, so that a binary unit wins a tie.
-    return min(exact, key=lambda text: len(text.removesuffix("i")), default=str(value))
+    exact_texts = []
+    for suffix, unit in _ALL_UNITS.items():
+        if value % unit == 0:
+            exact_texts.append(f"{value // unit}{suffix}")
+    # The binary units come first, so that they win a tie in the number of digits.
+    return min(exact_texts, key=_count_digits, default=str(value))
 
 
 def of_item(kind: str, resource: str, value: int) -> str:
     """Format an amount of a resource for an item of `kind` (Run or Pod). For a Pod's cpu, `value` is in millicores."""
-    if kind == "Pod" and resource == "cpu":
-        return f"{value // 1000}" if value % 1000 == 0 else f"{value}m"
-    return amount(value)
+    if not _is_in_millicores(kind, resource):
+        return amount(value)
+    cores, millicores = divmod(value, 1000)
+    return f"{value}m" if millicores else f"{cores}"
 
 
 def rounded(kind: str, resource: str, value: int) -> str:
@@ -42,26 +44,41 @@ def rounded(kind: str, resource: str, value: int) -> str:
     """
     if value < 0:  # an overcommitted candidate; rounding a negative amount down rounds its size up
         return f"-{needed(kind, resource, -value)}"
-    return _scaled(value, floor) if _is_large(kind, resource, value) else of_item(kind, resource, value)
+    if _may_be_rounded(kind, resource, value):
+        return _in_binary_unit(value, round_to_integer=floor)
+    return of_item(kind, resource, value)
 
 
 def needed(kind: str, resource: str, value: int) -> str:
     """Format a request. It stays exact so that its author recognizes it, unless it is long: then it is rounded up."""
-    exact = of_item(kind, resource, value)
-    is_long = sum(map(str.isdigit, exact)) > _MAX_DIGITS
-    return _scaled(value, ceil) if is_long and _is_large(kind, resource, value) else exact
+    exact_text = of_item(kind, resource, value)
+    if _count_digits(exact_text) > _MAX_DIGITS and _may_be_rounded(kind, resource, value):
+        return _in_binary_unit(value, round_to_integer=ceil)
+    return exact_text
 
 
-def _is_large(kind: str, resource: str, value: int) -> bool:
-    return value >= _SMALLEST_SCALED and (kind, resource) != ("Pod", "cpu")
+def _is_in_millicores(kind: str, resource: str) -> bool:
+    return kind == "Pod" and resource == "cpu"
 
 
-def _scaled(value: int, to_integer: Callable[[Fraction], int]) -> str:
+def _may_be_rounded(kind: str, resource: str, value: int) -> bool:
+    return value >= _SMALLEST_WITH_UNIT and not _is_in_millicores(kind, resource)
+
+
+def _count_digits(text: str) -> int:
+    return sum(character.isdigit() for character in text)
+
+
+def _in_binary_unit(value: int, round_to_integer: Callable[[Fraction], int]) -> str:
     """Format an amount in its largest binary unit: `2Gi` if that is exact, or else with one decimal, as in `2.0Gi`."""
-    unit, suffix = max((unit, suffix) for suffix, unit in _UNITS if suffix.endswith("i") and unit <= value)
+    fitting_suffixes = [suffix for suffix, unit in _BINARY_UNITS.items() if unit <= value]
+    suffix = fitting_suffixes[-1]
+    unit = _BINARY_UNITS[suffix]
     if value % unit == 0:
         return f"{value // unit}{suffix}"
-    whole, tenths = divmod(to_integer(Fraction(10 * value, unit)), 10)
+
+    in_tenths = round_to_integer(Fraction(10 * value, unit))
+    whole, tenths = divmod(in_tenths, 10)
     return f"{whole}.{tenths}{suffix}"
 
 
@@ -72,7 +89,10 @@ def listed(amounts: Mapping[str, int], kind: str = "Run") -> str:
 
 def requested(requests: Mapping[str, int], kind: str) -> str:
     """Format the requests of an item like `listed`, without the `pods=1` that every Pod has."""
-    return listed({name: value for name, value in requests.items() if (kind, name) != ("Pod", "pods")}, kind)
+    shown_requests = dict(requests)
+    if kind == "Pod":
+        shown_requests.pop("pods", None)
+    return listed(shown_requests, kind)
 
 
 def shortage(kind: str, resource: str, needs: int, free: int) -> str:

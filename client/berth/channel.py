@@ -67,7 +67,9 @@ def open_channel(
     `credentials` enable TLS; see `grpc.ssl_channel_credentials`. A Unix socket never uses TLS. This needs a running
     event loop, and the channel connects on the first call.
     """
-    merged = list({**dict(OPTIONS), **dict(options)}.items())
+    options_by_name: dict[str, Any] = dict(OPTIONS)
+    options_by_name.update(options)
+    all_options = list(options_by_name.items())
     if credentials is None or target.startswith("unix:"):
-        return grpc.aio.insecure_channel(target, options=merged)
-    return grpc.aio.secure_channel(target, credentials, options=merged)
+        return grpc.aio.insecure_channel(target, options=all_options)
+    return grpc.aio.secure_channel(target, credentials, options=all_options)

@@ -3,8 +3,8 @@
 This is the only SDK module that imports the server's package, which must be installed.
 """
 
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, contextmanager
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
@@ -49,31 +49,18 @@ async def running(
     files, such as which were skipped; by default they are logged.
     """
     server = _server_module("server")
-    async with AsyncExitStack() as stack:
-        try:
-            served = await stack.enter_async_context(
-                server.serving(
-                    cluster,
-                    *more,
-                    driver=driver,
-                    config=config,
-                    scheduler_config=scheduler_config,
-                    progress=progress,
-                    note=note,
-                )
-            )
-        except server.StartError as error:
-            raise EmbeddedError(str(error)) from None
+    lifetime = server.serving(
+        cluster, *more, driver=driver, config=config, scheduler_config=scheduler_config, progress=progress, note=note
+    )
+    async with _start(server, lifetime) as served:
         yield served
 
 
 def context_namespace(kubeconfig: str, context: str) -> str:
     """Return the namespace of a kubeconfig context, or "" if it has none. Raises EmbeddedError."""
     server = _server_module("kubernetes")
-    try:
+    with _convert_start_errors(server):
         return str(server.namespace_of(kubeconfig, context))
-    except server.StartError as error:
-        raise EmbeddedError(str(error)) from None
 
 
 async def is_cluster_of(kubeconfig: str, context: str, *, api_server: str, uid: str) -> bool:
@@ -101,11 +88,15 @@ async def snapshot(
         kubeconfig: The kubeconfig file; empty for the one that kubectl would use.
         context: The kubeconfig context; empty for the current one.
         namespace: The namespace to list instead if the user may not list a resource cluster-wide; empty for none.
-        subjects: What the caller will query. `Run`, `Pod` and `members` (of a group) mean their placement; `runs`,
-            `pods` and `groups` mean a list; `causes` accepts what one namespace shows of why Pods wait; `KIND/NAME`
-            limits the questions to explanations and previews of those Pods or workloads of `namespace`, so that less
-            is listed; `*/NAME` means any kind, and `*/*` all of the namespace.
-            Raises EmbeddedError if the user lacks a permission that one needs.
+        subjects: What the caller will ask about. This decides what is listed, and which permissions the user needs.
+
+            - `Run`, `Pod` or `members` (of a group): where they would be placed.
+            - `runs`, `pods` or `groups`: a list of them.
+            - `causes`: why Pods wait. If the user may list only one namespace, what that shows is enough.
+            - `KIND/NAME`: only explanations and previews of that Pod or workload in `namespace`, so that less is
+              listed. `*/NAME` means any kind, and `*/*` everything in the namespace.
+
+            Raises EmbeddedError if the user lacks a permission that a subject needs.
         seconds: The timeout of each list request.
         progress: Called with a line that describes the current step, or with "" to clear that line.
         config: A server configuration file, whose profiles and preemption settings are used.
@@ -114,7 +105,7 @@ async def snapshot(
         as_groups: The groups to impersonate.
     """
     server = _server_module("kubernetes")
-    opened = server.serving(
+    lifetime = server.serving(
         kubeconfig,
         context,
         namespace=namespace,
@@ -126,11 +117,7 @@ async def snapshot(
         as_user=as_user,
         as_groups=as_groups,
     )
-    async with AsyncExitStack() as stack:
-        try:
-            served = await stack.enter_async_context(opened)
-        except server.StartError as error:
-            raise EmbeddedError(str(error)) from None
+    async with _start(server, lifetime) as served:
         yield served
 
 
@@ -149,14 +136,11 @@ async def try_release(
     `force` is Helm's --force-conflicts. `connected` is called with the name of the cluster, such as "context staging".
     """
     server = _server_module("helm")
-    try:
-        return list(
-            await server.try_release(
-                release, kubeconfig, context, as_user=as_user, as_groups=as_groups, force=force, connected=connected
-            )
+    with _convert_start_errors(server):
+        tried_objects = await server.try_release(
+            release, kubeconfig, context, as_user=as_user, as_groups=as_groups, force=force, connected=connected
         )
-    except server.StartError as error:
-        raise EmbeddedError(str(error)) from None
+        return list(tried_objects)
 
 
 async def replay(
@@ -172,8 +156,24 @@ async def replay(
     version of Berth wrote the dump. Raises EmbeddedError.
     """
     server = _server_module("dumps")
-    try:
+    with _convert_start_errors(server):
         return list(await server.replay_file(dump, config, progress, warn))
+
+
+@asynccontextmanager
+async def _start(server: Any, lifetime: AbstractAsyncContextManager[Any]) -> AsyncIterator[Any]:
+    """Enter a server's `lifetime`. Only an error of the start is converted, not one of the caller's block."""
+    async with AsyncExitStack() as stack:
+        with _convert_start_errors(server):
+            served = await stack.enter_async_context(lifetime)
+        yield served
+
+
+@contextmanager
+def _convert_start_errors(server: Any) -> Iterator[None]:
+    """Raise the server's StartError as an EmbeddedError, so that callers need not import the server."""
+    try:
+        yield
     except server.StartError as error:
         raise EmbeddedError(str(error)) from None
 

@@ -49,8 +49,9 @@ class BerthError(Exception):
 
     def __new__(cls, code: grpc.StatusCode, *_args: object, **_kwargs: object) -> "BerthError":  # noqa: PYI034 - may be a subclass
         """Choose the subclass for the status code."""
-        # A subclass that is constructed directly, such as NotPlacedError, keeps its class.
-        return super().__new__(_CLASSES.get(code, cls) if cls is BerthError else cls)
+        if cls is not BerthError:
+            return super().__new__(cls)  # the caller has asked for a particular subclass, such as NotPlacedError
+        return super().__new__(_CLASSES.get(code, cls))
 
     def __init__(
         self,
@@ -84,8 +85,8 @@ class BerthError(Exception):
     @classmethod
     def from_rpc_error(cls, error: grpc.aio.AioRpcError) -> "BerthError":
         """Convert a gRPC error. Missing or unreadable details leave their attributes empty."""
-        raw = next((value for key, value in error.trailing_metadata() or () if key == DETAILS_KEY), b"")
-        return cls._with_details(error.code(), error.details() or error.code().name, raw)
+        message = error.details() or error.code().name
+        return cls._with_details(error.code(), message, _serialized_status(error))
 
     @classmethod
     def from_status(cls, code: int, message: str, details: bytes) -> "BerthError":
@@ -99,14 +100,15 @@ class BerthError(Exception):
         return cls(code, failure.message, reason=failure.reason, metadata=failure.metadata)
 
     @classmethod
-    def _with_details(cls, code: grpc.StatusCode, message: str, raw: Any) -> "BerthError":
+    def _with_details(cls, code: grpc.StatusCode, message: str, serialized_status: Any) -> "BerthError":
         failure = cls(code, message)
         with suppress(DecodeError):
-            for packed in status_pb2.Status.FromString(raw).details:
-                failure._read(packed)
+            status = status_pb2.Status.FromString(serialized_status)
+            for packed_detail in status.details:
+                failure._read_detail(packed_detail)
         return failure
 
-    def _read(self, packed: Any) -> None:
+    def _read_detail(self, packed: Any) -> None:
         """Copy one packed detail of a google.rpc.Status into the attributes. A detail of another type is ignored."""
         info = details_pb.ErrorInfo()
         request = details_pb.BadRequest()
@@ -121,6 +123,15 @@ class BerthError(Exception):
             )
         elif packed.Unpack(retry):
             self.retry_after = retry.retry_delay.ToNanoseconds() / 1e9
+
+
+def _serialized_status(error: grpc.aio.AioRpcError) -> str | bytes:
+    """Return the google.rpc.Status that the server has sent with an error. Empty bytes decode to an empty Status."""
+    for key, value in error.trailing_metadata() or ():
+        if key == DETAILS_KEY:
+            serialized: str | bytes = value
+            return serialized
+    return b""
 
 
 def is_passing(code: grpc.StatusCode, reason: str, metadata: Mapping[str, str]) -> bool:

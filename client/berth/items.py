@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, cast
+from typing import Any, Final
 
 from google.protobuf.struct_pb2 import Struct
 
@@ -17,6 +17,8 @@ ItemLike = str | Mapping[str, Any] | Model | pb.Item | inspection_pb.PodSummary 
 """What `to_item` accepts: a name, a manifest, a model of the `kubernetes` client, an Item, or a row of a list."""
 GroupLike = str | pb.Item | inspection_pb.GroupSummary | queue_pb.PoppedItem | group_pb.PlanGroupRequest
 """What `to_group` accepts. An Item stands for the tree of groups that it is a member of."""
+_MAX_MANIFEST_LEVELS: Final = 30
+"""protobuf decodes messages 100 levels deep, and each mapping of a Struct takes three."""
 
 
 def run(name: str, *, namespace: str = "", uid: str = "", min_resource_version: str = "") -> pb.Item:
@@ -38,15 +40,26 @@ def ref(stored: Mapping[str, Any] | Model) -> pb.Item:
 
     A call with this item waits until Berth has seen that version. Raises ValueError for any other object.
     """
-    # Convert a model of the `kubernetes` client, or the result of its `to_dict()`, which has snake_case keys.
-    if not isinstance(stored, Mapping) or is_snake_case(stored):
-        stored = as_json(stored)
-    kind = stored.get("kind")
-    metadata = stored.get("metadata") or {}
-    if kind not in ("Run", "Pod") or not all(metadata.get(key) for key in ("name", "uid", "resourceVersion")):
+    content = _as_camel_case_mapping(stored)
+    kind = content.get("kind")
+    metadata = content.get("metadata") or {}
+    if kind not in ("Run", "Pod") or not _has_identity(metadata):
         raise ValueError("berth.ref needs a stored Run or Pod: kind, metadata.name, .uid and .resourceVersion")
-    key = _key(metadata["name"], metadata.get("namespace") or "", metadata["uid"], metadata["resourceVersion"])
+
+    namespace = metadata.get("namespace") or ""
+    key = _key(metadata["name"], namespace, metadata["uid"], metadata["resourceVersion"])
     return pb.Item(run=key) if kind == "Run" else pb.Item(pod=key)
+
+
+def _as_camel_case_mapping(stored: Mapping[str, Any] | Model) -> Mapping[str, Any]:
+    """Convert a model of the `kubernetes` client, or the result of its `to_dict()`, which has snake_case keys."""
+    if isinstance(stored, Mapping) and not is_snake_case(stored):
+        return stored
+    return as_json(stored)
+
+
+def _has_identity(metadata: Mapping[str, Any]) -> bool:
+    return all(metadata.get(field) for field in ("name", "uid", "resourceVersion"))
 
 
 def pod_group(
@@ -72,9 +85,13 @@ def inline_group(
     ValueError for a value that JSON cannot represent.
     """
     request = group_pb.PlanGroupRequest(inline_group=group_pb.InlineGroup())
+    inline_objects = request.inline_group.objects
     for given in objects:
-        content, count = given if isinstance(given, tuple) else (given, 0)  # 0 leaves the field `count` unset
-        request.inline_group.objects.add(manifest=manifest(content).manifest, count=count)
+        if isinstance(given, tuple):
+            content, count = given
+            inline_objects.add(manifest=manifest(content).manifest, count=count)
+        else:
+            inline_objects.add(manifest=manifest(given).manifest, count=0)  # 0 leaves the field unset
     return request
 
 
@@ -86,11 +103,15 @@ def to_group(group: GroupLike) -> group_pb.PlanGroupRequest:
             return pod_group(name, namespace=namespace)
         case pb.Item():
             return group_pb.PlanGroupRequest(member=group)
-        # A PoppedItem has a key for each kind of group, and the key of the other kind has no name.
-        case inspection_pb.GroupSummary(kind="PodGroup", key=key) | queue_pb.PoppedItem(pod_group=key) if key.name:
-            return group_pb.PlanGroupRequest(pod_group=key)
-        case inspection_pb.GroupSummary(key=key) | queue_pb.PoppedItem(composite_pod_group=key):
-            return group_pb.PlanGroupRequest(composite_pod_group=key)
+        case inspection_pb.GroupSummary():
+            if group.kind == "PodGroup" and group.key.name:
+                return group_pb.PlanGroupRequest(pod_group=group.key)
+            return group_pb.PlanGroupRequest(composite_pod_group=group.key)
+        case queue_pb.PoppedItem():
+            # A PoppedItem has a key for each kind of group, and the key of the other kind has no name.
+            if group.pod_group.name:
+                return group_pb.PlanGroupRequest(pod_group=group.pod_group)
+            return group_pb.PlanGroupRequest(composite_pod_group=group.composite_pod_group)
         case _:
             request = group_pb.PlanGroupRequest()
             request.CopyFrom(group)
@@ -104,47 +125,62 @@ def manifest(content: Mapping[str, Any] | Model) -> pb.Item:
     Numbers are sent as doubles, so write integers of 2^53 or more as strings. Raises ValueError for a value that JSON
     cannot represent, and for more than 30 levels of nesting. A Pod given as a dict is sent without `managedFields`.
     """
-    match content:
-        # A Struct is a Mapping too, but lacks the `get` that a mapping pattern calls.
-        case dict({"kind": "Pod", "metadata": dict({"managedFields": _, **metadata})}):
-            # `managedFields` are half of the values of a stored Pod, and nothing reads them.
-            content = {**cast("Mapping[str, Any]", content), "metadata": metadata}
-    most_levels = 30  # protobuf decodes messages 100 deep, and each mapping of a Struct takes three
-    if is_deeper(content, most_levels):
-        raise ValueError(f"nests deeper than the limit of {most_levels} levels; remove the deepest fields")
-    if isinstance(content, Mapping) and not is_snake_case(content):
-        with suppress(ValueError):  # most manifests need no conversion
-            return _manifest(content)
-    return _manifest(as_json(content))
+    trimmed = _without_managed_fields(content)
+    if is_deeper(trimmed, _MAX_MANIFEST_LEVELS):
+        raise ValueError(f"nests deeper than the limit of {_MAX_MANIFEST_LEVELS} levels; remove the deepest fields")
+
+    # Most manifests are plain JSON already. Convert only the others, such as a model or a dict that contains a date.
+    if isinstance(trimmed, Mapping) and not is_snake_case(trimmed):
+        with suppress(ValueError):
+            return _item_from_json(trimmed)
+    return _item_from_json(as_json(trimmed))
 
 
-def _manifest(content: Mapping[str, Any]) -> pb.Item:
+def _without_managed_fields(content: Mapping[str, Any] | Model) -> Mapping[str, Any] | Model:
+    """Drop the `managedFields` of a Pod that is a dict. They are half of its values, and nothing reads them."""
+    if not isinstance(content, dict) or content.get("kind") != "Pod":
+        return content
+    metadata = content.get("metadata")
+    if not isinstance(metadata, dict) or "managedFields" not in metadata:
+        return content
+    trimmed_metadata = dict(metadata)
+    del trimmed_metadata["managedFields"]
+    return {**content, "metadata": trimmed_metadata}
+
+
+def _item_from_json(content: Mapping[str, Any]) -> pb.Item:
     item = pb.Item()
     try:
-        _fill(item.manifest, content)
+        _fill_struct(item.manifest, content)
     except UnicodeEncodeError:
-        path = half_of_a_pair(content)  # of the string that UTF-8 cannot encode
-        raise ValueError(f"{path}: a lone surrogate is not a valid character") from None
+        path_of_bad_string = half_of_a_pair(content)
+        raise ValueError(f"{path_of_bad_string}: a lone surrogate is not a valid character") from None
     except OverflowError as error:
         raise ValueError("a number in the manifest is too large; write it as a string") from error
     return item
 
 
-def _fill(struct: Struct, content: Mapping[str, Any]) -> None:
-    """Copy `content` like `Struct.update`, with a fast path for strings, objects and lists of objects."""
+def _fill_struct(struct: Struct, content: Mapping[str, Any]) -> None:
+    """Copy `content` like `Struct.update`, with a fast path for strings, objects and lists of objects.
+
+    An empty object or list takes the slow path, because filling in nothing would leave the value without a type.
+    """
     fields = struct.fields
     for key, value in content.items():
         if type(value) is str:
             fields[key].string_value = value
-        # An empty object or list takes the slow path, because filling in nothing would leave the value without a type.
         elif type(value) is dict and value:
-            _fill(fields[key].struct_value, value)
-        elif type(value) is list and value and all(type(entry) is dict and entry for entry in value):
+            _fill_struct(fields[key].struct_value, value)
+        elif type(value) is list and value and _are_nonempty_objects(value):
             entries = fields[key].list_value.values
             for entry in value:
-                _fill(entries.add().struct_value, entry)
+                _fill_struct(entries.add().struct_value, entry)
         else:
             struct[key] = value
+
+
+def _are_nonempty_objects(entries: list[Any]) -> bool:
+    return all(type(entry) is dict and entry for entry in entries)
 
 
 def to_item(item: ItemLike) -> pb.Item:
@@ -156,13 +192,19 @@ def to_item(item: ItemLike) -> pb.Item:
     if isinstance(item, pb.Item):
         return item
     if isinstance(item, str):
-        namespace, _, name = item.removeprefix("pod/").rpartition("/")
-        return (pod if item.startswith("pod/") else run)(name, namespace=namespace)
+        return _item_from_name(item)
     if isinstance(item, inspection_pb.PodSummary):
         return pb.Item(pod=item.key)
     if isinstance(item, inspection_pb.RunSummary):
         return pb.Item(run=item.key)
     return manifest(item)
+
+
+def _item_from_name(text: str) -> pb.Item:
+    namespace, _, name = text.removeprefix("pod/").rpartition("/")
+    if text.startswith("pod/"):
+        return pod(name, namespace=namespace)
+    return run(name, namespace=namespace)
 
 
 def _key(name: str, namespace: str, uid: str, min_resource_version: str) -> pb.ObjectKey:

@@ -35,7 +35,7 @@ def runs(
     label_selector: str = "",
 ) -> "AsyncIterator[inspection_pb.RunSummary]":
     """Yield Runs, ordered by namespace and name. An empty filter selects all."""
-    return _rows(
+    return _rows_of_all_pages(
         lambda token: client.list_runs(
             namespace=namespace,
             phases=phases,
@@ -57,7 +57,7 @@ def pods(
     label_selector: str = "",
 ) -> "AsyncIterator[inspection_pb.PodSummary]":
     """Yield Pods, ordered by namespace and name. An empty filter selects all."""
-    return _rows(
+    return _rows_of_all_pages(
         lambda token: client.list_pods(
             namespace=namespace,
             phases=phases,
@@ -74,7 +74,7 @@ def groups(
     client: "Client", *, namespace: str = "", names: Sequence[str] = (), label_selector: str = ""
 ) -> "AsyncIterator[inspection_pb.GroupSummary]":
     """Yield PodGroups and CompositePodGroups, ordered by namespace and name. An empty filter selects all."""
-    return _rows(
+    return _rows_of_all_pages(
         lambda token: client.list_groups(
             namespace=namespace, names=names, label_selector=label_selector, page_size=PAGE, page_token=token
         ),
@@ -92,7 +92,7 @@ def candidates(
     label_selector: str = "",
 ) -> "AsyncIterator[inspection_pb.CandidateSummary]":
     """Yield Runtime Pods, or Nodes if `kind` is "Pod", ordered by namespace and name. An empty filter selects all."""
-    return _rows(
+    return _rows_of_all_pages(
         lambda token: client.list_candidates(
             namespace=namespace,
             runtime=runtime,
@@ -108,7 +108,7 @@ def candidates(
 
 def reservations(client: "Client", *, namespace: str = "", label_selector: str = "") -> "AsyncIterator[pb.Reservation]":
     """Yield reservations, oldest first. An empty `namespace` selects all."""
-    return _rows(
+    return _rows_of_all_pages(
         lambda token: client.list_reservations(
             namespace=namespace, label_selector=label_selector, page_size=PAGE, page_token=token
         ),
@@ -120,7 +120,7 @@ def pending(
     client: "Client", *, namespace: str = "", label_selector: str = "", include_unqueued: bool = False
 ) -> "AsyncIterator[inspection_pb.PendingItem]":
     """Yield the entries of the scheduling queue, next first. See `Client.list_pending`."""
-    return _rows(
+    return _rows_of_all_pages(
         lambda token: client.list_pending(
             namespace=namespace,
             label_selector=label_selector,
@@ -139,13 +139,15 @@ def verdicts(
 
     Raises BerthError with the reason STALE_EPOCH if a candidate is added or removed between two pages.
     """
-    return _rows(
+    return _rows_of_all_pages(
         lambda token: client.filter(item, all_plugins=all_plugins, profile=profile, page_size=PAGE, page_token=token),
         lambda page: page.rows,
     )
 
 
-async def _rows(fetch_page: Callable[[str], Awaitable[P]], rows_of: Callable[[P], Sequence[T]]) -> AsyncIterator[T]:
+async def _rows_of_all_pages(
+    fetch_page: Callable[[str], Awaitable[P]], rows_of: Callable[[P], Sequence[T]]
+) -> AsyncIterator[T]:
     """Yield the rows of all pages. `fetch_page` takes a page token, and `rows_of` returns the rows of a response."""
     token = ""
     while True:

@@ -22,19 +22,19 @@ class LoopThread:
         self._thread = Thread(target=self._loop.run_forever, name=name, daemon=True)
         self._thread.start()
         self._is_open = True
-        self._gate = RLock()
-        """Keeps work from arriving after `close` has collected the last tasks. The submitter would wait forever."""
+        self._submit_lock = RLock()
+        """Keeps work from arriving after `close` has collected the last tasks. Such work would never finish."""
 
     def run(self, work: Coroutine[Any, Any, R]) -> R:
         """Wait for the result of `work`. If the wait is interrupted, as by Ctrl-C, the work is cancelled.
 
         Raises NotOpenError after `close`.
         """
-        waiting = self._submit(work)
+        future = self._submit(work)
         try:
-            return waiting.result()
+            return future.result()
         except BaseException:
-            waiting.cancel()
+            future.cancel()
             raise
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
@@ -43,7 +43,7 @@ class LoopThread:
             self._submit(work)
 
     def _submit(self, work: Coroutine[Any, Any, R]) -> Future[R]:
-        with self._gate:
+        with self._submit_lock:
             if self._is_open:
                 return asyncio.run_coroutine_threadsafe(work, self._loop)
         work.close()  # or Python would warn that the coroutine was never awaited
@@ -51,7 +51,7 @@ class LoopThread:
 
     def close(self) -> None:
         """Stop the loop after its remaining tasks finish, so that waiting threads get their results."""
-        with self._gate:
+        with self._submit_lock:
             draining = self._submit(_drain())
             self._is_open = False
         draining.result()
