@@ -24,7 +24,8 @@ from typing import Final, NamedTuple, Self
 from berth_server.framework.advice import Ladder, Proposal
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.inspection.remedies import search
-from berth_server.inspection.simulate.forecast.rehearsal import Participant, Rehearsal
+from berth_server.inspection.simulate.forecast.participant import Participant
+from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
 from berth_server.inspection.simulate.forecast.survey import Survey
 from berth_server.inspection.simulate.forecast.templates import NEW, pod_manifest
 from berth_server.kinds.pod.controllers.base import ControllerModel

@@ -9,7 +9,7 @@ move the Pods of a drained one.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from itertools import count, islice
@@ -41,7 +41,7 @@ class Editor:
         """The items that are to leave the drained candidates. They are still in the fork."""
         self.drained: set[str] = set()
         """The names of the drained candidates."""
-        self.removed_later: list[str] = []
+        self.remove_after_drain: list[str] = []
         """The UIDs of the candidates to delete once they are drained."""
         self.daemons: list[tuple[Item, list[str]]] = []
         """Each DaemonSet item of a copied candidate, with the UIDs of the copies that still need it."""
@@ -51,77 +51,109 @@ class Editor:
         self._fork = fork
         self._pause = pause
         self._pools = pools
-        self._created = 0
+        self._created_bytes = 0
         """The bytes of the related objects of all added candidates."""
 
     async def apply(self, change: Change, target: CandidateKey | Item | Group) -> None:
         """Apply one change; `target` is the object that it names."""
         await self._pause()
-        match change, target:
-            case Add() as add, _:
-                await self._add(add)
-            case Resize() as resize, _:
-                self._fork.set_candidate(self._resized(self._named(resize.what), resize))
-            case Cordon(what=key), _:
-                self._fork.set_candidate(self._kinds[key.kind].simulation.cordoned(self._named(key)))
-            case Drain(what=key), _:
-                self._drain(self._named(key))
-            # The remaining change is `Without`, which removes its target.
-            case _, CandidateKey() as key:
-                self._remove(self._named(key))
-            case _, Item(uid=uid):
-                self._fork.delete(uid)
-            case _, Group() as group:
-                await self._delete_tree(group)
+        match change:
+            case Add():
+                await self._add(change)
+            case Resize():
+                self._fork.set_candidate(self._resized(self._find_candidate(change.what), change))
+            case Cordon():
+                self._cordon(self._find_candidate(change.what))
+            case Drain():
+                self._drain(self._find_candidate(change.what))
+            case Without():
+                await self._remove(target)
 
     async def _add(self, change: Add) -> None:
-        """Add copies of a candidate, such as `n1-new-1` and `n1-new-2`, each with its own related objects."""
-        fork = self._fork
-        key = change.what
-        like = self._resized(self._named(key) if key.name else self._typical(change), change)
-        if like.capacity is None:
-            raise invalid_field(f"{change.field}.like", f"the capacity of {like.name} can't be read: name another one")
-        daemons = [item for item in self._items_on(like) if item.is_daemon and not item.terminating]
-        self.added.append(Added(like.name, change.count, len(daemons)))
-        names = (f"{like.name}-new-{number}" for number in count(1))
-        unused = (name for name in names if fork.candidate_named(like.pool, name) is None)
+        """Add copies of a candidate, such as `n1-new-1` and `n1-new-2`, and note the DaemonSet items that they need."""
+        model = self._model_for(change)
+        daemons = [item for item in self._items_on(model) if item.is_daemon and not item.terminating]
+        self.added.append(Added(model.name, change.count, len(daemons)))
+        new_uids = await self._add_copies(model, change)
+        self.daemons += [(daemon, new_uids) for daemon in daemons]
+
+    def _model_for(self, change: Add) -> Candidate:
+        """Return the candidate to copy, with the capacity that the change asks for."""
+        original = self._find_candidate(change.what) if change.what.name else self._typical_candidate(change)
+        model = self._resized(original, change)
+        if model.capacity is None:
+            raise invalid_field(f"{change.field}.like", f"the capacity of {model.name} can't be read: name another one")
+        return model
+
+    async def _add_copies(self, model: Candidate, change: Add) -> list[str]:
+        """Add the copies to the fork, each with its own related objects. Return their UIDs."""
+        simulation = self._kinds[change.what.kind].simulation
+        source = model
+        source_objects = dict(self._fork.related)
         uids: list[str] = []
-        # All DaemonSets share this list, which the loop below fills.
-        self.daemons += [(daemon, uids) for daemon in daemons]
-        model = like
-        related = dict(fork.related)
-        async for name in self._pause.each(islice(unused, change.count)):
-            new, made = self._kinds[key.kind].simulation.replica(model, name, related)
-            copies = {thing.key: thing async for thing in self._pause.each(made)}
+        async for name in self._pause.each(islice(self._unused_names(model), change.count)):
+            copy, lazy_objects = simulation.replica(source, name, source_objects)
+            objects_of_copy = {related.key: related async for related in self._pause.each(lazy_objects)}
             is_first_copy = not uids
             if is_first_copy:
-                await self._count_related(copies.values(), change)
+                await self._check_size_of_copies(objects_of_copy.values(), change)
                 # The others are copies of the first, so that the cluster's related objects are searched only once.
-                model = new
-                related = copies
-            uid = f"added:{key.namespace}/{name}"
-            fork.set_candidate(replace(new, uid=uid, unavailable=0))  # available, even if its model is not
-            async for thing in self._pause.each(copies.values()):
-                fork.put_related(thing)
-            uids.append(uid)
+                source = copy
+                source_objects = objects_of_copy
 
-    async def _count_related(self, of_one_copy: Iterable[Related], change: Add) -> None:
+            uid = f"added:{change.what.namespace}/{name}"
+            self._fork.set_candidate(replace(copy, uid=uid, unavailable=0))  # available, even if its model is not
+            async for related in self._pause.each(objects_of_copy.values()):
+                self._fork.put_related(related)
+            uids.append(uid)
+        return uids
+
+    def _unused_names(self, model: Candidate) -> Iterator[str]:
+        for number in count(1):
+            name = f"{model.name}-new-{number}"
+            if self._fork.candidate_named(model.pool, name) is None:
+                yield name
+
+    async def _check_size_of_copies(self, of_one_copy: Iterable[Related], change: Add) -> None:
         """Refuse a request whose copies would bring too many bytes of related objects.
 
         A request can give a Node thousands of ResourceSlices, and then copy the Node thousands of times.
         """
-        async for thing in self._pause.each(of_one_copy):
-            self._created += change.count * size_of(repr(thing.value).encode())
-        check_created(self._created, f"{change.field}.count")
+        async for related in self._pause.each(of_one_copy):
+            self._created_bytes += change.count * size_of(repr(related.value).encode())
+        check_created(self._created_bytes, f"{change.field}.count")
 
-    def _remove(self, candidate: Candidate) -> None:
+    async def _remove(self, target: CandidateKey | Item | Group) -> None:
+        match target:
+            case CandidateKey():
+                self._remove_candidate(self._find_candidate(target))
+            case Item():
+                self._fork.delete(target.uid)
+            case Group():
+                await self._remove_tree(target)
+
+    def _remove_candidate(self, candidate: Candidate) -> None:
         if candidate.name in self.drained:  # its items must still move
-            self.removed_later.append(candidate.uid)
+            self.remove_after_drain.append(candidate.uid)
         else:
             self._fork.delete(candidate.uid)
 
+    async def _remove_tree(self, root: Group) -> None:
+        fork = self._fork
+        remaining_groups = [root]
+        while remaining_groups:
+            group = remaining_groups.pop()
+            fork.remove_group(group.uid)
+            remaining_groups += fork.groups.children(group)
+            async for uid in self._pause.each(fork.groups.members(group)):
+                fork.delete(uid)
+
+    def _cordon(self, candidate: Candidate) -> None:
+        simulation = self._kinds[candidate.pool.kind].simulation
+        self._fork.set_candidate(simulation.cordoned(candidate))
+
     def _drain(self, candidate: Candidate) -> None:
-        self._fork.set_candidate(self._kinds[candidate.pool.kind].simulation.cordoned(candidate))
+        self._cordon(candidate)
         self.drained.add(candidate.name)
         self.evicted += [item for item in self._items_on(candidate) if not item.is_daemon]
 
@@ -129,28 +161,22 @@ class Editor:
         items = (self._fork.items.get(uid) for uid in self._fork.occupancy.ledger.items_on(candidate.uid))
         return [item for item in items if item is not None]
 
-    async def _delete_tree(self, top: Group) -> None:
-        fork = self._fork
-        left = [top]
-        while left:
-            group = left.pop()
-            fork.remove_group(group.uid)
-            left += fork.groups.children(group)
-            async for uid in self._pause.each(fork.groups.members(group)):
-                fork.delete(uid)
-
     def _resized(self, candidate: Candidate, change: Add | Resize) -> Candidate:
+        """Return the candidate with the quantities that the change names. Its other resources stay."""
+        if not change.capacity:
+            return candidate
+        kind = self._kinds[change.what.kind]
         capacity = dict(candidate.capacity or {})
         for resource, quantity in change.capacity.items():
-            units = self._kinds[change.what.kind].simulation.units(resource, quantity)
+            units = kind.simulation.units(resource, quantity)
             if units is None:
-                member = self._kinds[change.what.kind].messages.describe(candidate.pool)
+                member = kind.messages.describe(candidate.pool)
                 fault = f"{member} can't have {shown(quantity)} of it: check the name, and use a value like 8 or 64Gi"
                 raise invalid_field(f"{change.field}.capacity[{resource}]", fault)
             capacity[resource] = min(units, MAX_UNITS)
-        return replace(candidate, capacity=capacity) if change.capacity else candidate
+        return replace(candidate, capacity=capacity)
 
-    def _named(self, key: CandidateKey) -> Candidate:
+    def _find_candidate(self, key: CandidateKey) -> Candidate:
         # A name is unique within a kind and a namespace, so the pool's own name is left empty.
         candidate = self._fork.candidate_named(PoolKey(key.kind, key.namespace, ""), key.name)
         if candidate is None:
@@ -162,34 +188,38 @@ class Editor:
             )
         return candidate
 
-    def _typical(self, change: Add) -> Candidate:
-        """Return the first healthy worker with the most common capacity, for a request that names none to copy.
+    def _typical_candidate(self, change: Add) -> Candidate:
+        """Return the first healthy worker with the most common capacity, for a request that names none to copy."""
+        pool = self._fork.pools[self._pool_to_extend(change)]
+        models = self._best_models(change.what, pool.candidates())
+        capacities = [frozenset((candidate.capacity or {}).items()) for candidate in models]
+        most_common_capacity, _count = Counter(capacities).most_common(1)[0]
+        return models[capacities.index(most_common_capacity)]
 
-        The steps must use exactly one pool.
-        """
+    def _pool_to_extend(self, change: Add) -> PoolKey:
+        """Return the pool that the steps use. Raises PlacementError unless there is exactly one, with candidates."""
         key = change.what
-        field = f"{change.field}.like.name"
-        candidates = self._kinds[key.kind].messages.candidates
-        pools = [pool for pool in self._pools if (pool.kind, pool.namespace) == (key.kind, key.namespace)]
-        # A request without steps, such as a drain, uses no pool. Nodes have no namespace and just one pool, so take
-        # that.
+        pools = [pool for pool in self._pools if pool.kind == key.kind and pool.namespace == key.namespace]
         if not self._pools and not key.namespace:
+            # A request without steps, such as a drain, uses no pool. Nodes have just one pool, without a namespace.
             pools = [PoolKey(key.kind, "", "")]
+
+        field = f"{change.field}.like.name"
+        noun = self._kinds[key.kind].messages.candidates
         if len(pools) != 1:
-            raise invalid_field(field, f"the steps use {len(pools)} pools of {candidates}: name the one to copy")
+            raise invalid_field(field, f"the steps use {len(pools)} pools of {noun}: name the one to copy")
         if pools[0] not in self._fork.pools:
-            raise invalid_field(field, f"the pool has no {candidates} to copy")
-        models = self._best_models(key, self._fork.pools[pools[0]].candidates())
-        shapes = [frozenset((candidate.capacity or {}).items()) for candidate in models]
-        most_common, _ = Counter(shapes).most_common(1)[0]
-        return models[shapes.index(most_common)]
+            raise invalid_field(field, f"the pool has no {noun} to copy")
+        return pools[0]
 
     def _best_models(self, key: CandidateKey, candidates: Sequence[Candidate]) -> list[Candidate]:
-        """Return the candidates that their kind ranks best for copying. A leaving one does not get the best rank, 0."""
-        simulation = self._kinds[key.kind].simulation
-        ranks = []
-        for candidate in candidates:
-            is_leaving = replace(key, name=candidate.name) in self._leaving
-            ranks.append(max(simulation.replica_rank(candidate), 1 if is_leaving else 0))
-        best = min(ranks)
-        return [candidate for candidate, rank in zip(candidates, ranks, strict=True) if rank == best]
+        """Return the candidates that are the best to copy."""
+        ranks = [self._rank_as_model(key, candidate) for candidate in candidates]
+        best_rank = min(ranks)
+        return [candidate for candidate, rank in zip(candidates, ranks, strict=True) if rank == best_rank]
+
+    def _rank_as_model(self, key: CandidateKey, candidate: Candidate) -> int:
+        """Return 0 for the best models, such as healthy workers. One that the request takes away ranks at least 1."""
+        rank = self._kinds[key.kind].simulation.replica_rank(candidate)
+        is_leaving = replace(key, name=candidate.name) in self._leaving
+        return max(rank, 1) if is_leaving else rank

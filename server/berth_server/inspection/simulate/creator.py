@@ -42,12 +42,14 @@ class Creator:
         limits = self._limits
         reset_quotas = self.admission.checkpoint()
         ordinals = self._ordinals.copy()
-        counts = (limits.placed, limits.created)
+        placed = limits.placed
+        created = limits.created
 
         def reset() -> None:
             reset_quotas()
             self._ordinals = ordinals.copy()
-            limits.placed, limits.created = counts
+            limits.placed = placed
+            limits.created = created
 
         return reset
 
@@ -60,13 +62,14 @@ class Creator:
 
     async def replica(self, what: HypotheticalItem, field: str, index: int) -> Item:
         """Create copy number `index` with its claims, even if an item of that name runs."""
-        return self.copy(await self._with_claims(what, field, index), field)
+        return self.copy(await self._create_claims(what, field, index), field)
 
     def copy(self, what: HypotheticalItem, field: str) -> Item:
         """Create an item without its claims. Its size counts against the limit, with what admission has added."""
         item = self._reader.hypothetical(what, field, is_copy=True)
         assert item.admitted is not None  # every item from a manifest has the result of its admission
-        self._limits.created += max(item.admitted.size, _INDEXED_LABEL * len(item.labels))
+        size_of_label_index = _INDEXED_LABEL * len(item.labels)
+        self._limits.created += max(item.admitted.size, size_of_label_index)
         return item
 
     async def tree(self, inline: InlineGroup) -> InlineGroup:
@@ -76,28 +79,36 @@ class Creator:
         """
         objects: list[InlineObject] = []
         for given in inline.objects:
-            if not given.what.has_claims:
+            if given.what.has_claims:
+                objects += await self._replicas_with_claims(given)
+            else:
                 objects.append(given)
-                continue
-            copies = 1 if given.copies is None else given.copies
-            check_replicas(given.what, copies, given.field)
-            for _ in range(copies):
-                await self._limits.check()
-                replica = await self._next_replica(given.what, given.field)
-                self._limits.created += size_of(replica.manifest)
-                objects.append(InlineObject(given.field, replica))
         return replace(inline, objects=tuple(objects))
+
+    async def _replicas_with_claims(self, given: InlineObject) -> list[InlineObject]:
+        """Create the claims for each copy of a member of a tree, and return a manifest for each copy."""
+        count = 1 if given.copies is None else given.copies
+        check_replicas(given.what, count, given.field)
+        replicas = []
+        for _ in range(count):
+            await self._limits.check()
+            replica = await self._next_replica(given.what, given.field)
+            self._limits.created += size_of(replica.manifest)
+            replicas.append(InlineObject(given.field, replica))
+        return replicas
 
     async def _next_replica(self, what: HypotheticalItem, field: str) -> HypotheticalItem:
         """Create the claims of the next ordinal, and return its Pod. Skip running Pods, whose claims are taken."""
         while True:
-            manifest = await self._with_claims(what, field, self._ordinals[field])
+            manifest = await self._create_claims(what, field, self._ordinals[field])
             self._ordinals[field] += 1
-            # Past a limit nothing is placed any more, so any ordinal will do.
-            if self._limits.limit() or not self._is_running(self._reader.translate(manifest, field)):
+            if self._limits.exceeded_limit():
+                return manifest  # nothing is placed any more, so any ordinal will do
+            pod = self._reader.translate(manifest, field)
+            if not self._is_running(pod):
                 return manifest
 
-    async def _with_claims(self, what: HypotheticalItem, field: str, index: int) -> HypotheticalItem:
+    async def _create_claims(self, what: HypotheticalItem, field: str, index: int) -> HypotheticalItem:
         """Create the missing claims of copy number `index`, and return the manifest of that copy."""
         assert what.numbered is not None
         await self._limits.pause()
@@ -110,4 +121,6 @@ class Creator:
 def check_replicas(what: HypotheticalItem, count: int, field: str) -> None:
     """Raise PlacementError if `count` numbered copies are too large. For callers that create all before placing any."""
     if what.numbered is not None:
-        check_created(count * sum(size_of(part.manifest) for part in what.numbered(0)), field)
+        pod_and_claims = what.numbered(0)
+        bytes_per_copy = sum(size_of(part.manifest) for part in pod_and_claims)
+        check_created(count * bytes_per_copy, field)

@@ -65,16 +65,21 @@ class ExistingPods:
         """Note which object each step comes from. Call this before the other methods."""
         async for step in self._limits.pause.each(steps):
             for what, path in self._manifests(step):
-                # `owner` is the `Kind/name` of a custom resource, if the step stands in for one. `source` is that of
-                # the manifest's own workload.
-                key = what.namespace, step.owner or what.source
-                # Two manifests without a name are two workloads, but the steps of a custom object are one.
-                workload = self._by_owner.get(key) if step.owner else None
-                workload = workload or self._workloads.setdefault(step.field, _Workload())
-                workload.manifests.append((what, path))
-                self._by_owner.setdefault(key, workload)
-                for name in step.deployments:  # those that the custom resource's operator has created
-                    self._by_owner.setdefault((what.namespace, f"Deployment/{name}"), workload)
+                self._add_manifest(step, what, path)
+
+    def _add_manifest(self, step: Step, what: HypotheticalItem, path: str) -> None:
+        custom_resource = step.owner  # its `Kind/name`, if the step stands in for one
+        owner = (what.namespace, custom_resource or what.source)
+        if custom_resource and owner in self._by_owner:
+            # The steps of a custom resource are one workload. Other steps stay apart, even two without a name.
+            workload = self._by_owner[owner]
+        else:
+            workload = self._workloads.setdefault(step.field, _Workload())
+
+        workload.manifests.append((what, path))
+        self._by_owner.setdefault(owner, workload)
+        for name in step.deployments:  # those that the custom resource's operator has created
+            self._by_owner.setdefault((what.namespace, f"Deployment/{name}"), workload)
 
     def owns(self, item: Item) -> bool:
         """Whether the item belongs to one of the workloads."""
@@ -82,43 +87,53 @@ class ExistingPods:
 
     async def find_existing(self, *, updates: bool) -> None:
         """Collect the items of each workload, before any step is placed. `updates` is True for an update."""
-        pause = self._limits.pause
         if not self._by_owner:
             return
-        async for item in pause.each(list(self._fork.items.values())):
-            if item.stage is not Stage.TERMINAL and (workload := self._workload_of(item)):
-                workload.existing.append(item)
-        for workload in self._workloads.values():
-            if not (updates or workload.existing):
+        async for item in self._limits.pause.each(list(self._fork.items.values())):
+            if item.stage is Stage.TERMINAL:
                 continue
-            async for what, path in pause.each(workload.manifests):
-                workload.templates.append(self._creator.copy(what, path))
-                check_created(self._limits.created, path)
+            if workload := self._workload_of(item):
+                workload.existing.append(item)
+
+        for workload in self._workloads.values():
+            if updates or workload.existing:
+                await self._create_templates(workload)
+
+    async def _create_templates(self, workload: _Workload) -> None:
+        async for what, path in self._limits.pause.each(workload.manifests):
+            workload.templates.append(self._creator.copy(what, path))
+            check_created(self._limits.created, path)
 
     def with_existing(self, result: StepResult) -> StepResult:
-        """Add to the result of a step that is no update how many running Pods its workload has besides."""
+        """For a step that is no update, add to the result how many Pods of its workload were running already."""
         workload = self._workloads.get(result.step.field)
         is_already_placed = result.last.code is VerdictCode.PLACED  # the step names a running Pod, and adds none
         if workload is None or is_already_placed:
             return result
         # The existing members of the step's own groups are left out, because the result of a tree counts them.
-        groups = {template.group for template in workload.templates} - {None}
-        return replace(result, existing=sum(item.group not in groups for item in workload.running))
+        own_groups = {template.group for template in workload.templates if template.group is not None}
+        other_pods = [item for item in workload.running if item.group not in own_groups]
+        return replace(result, existing=len(other_pods))
 
     def has_rollout(self, step: Step) -> bool:
         """Whether Berth has a model of the step's controller: that of a built-in kind whose Pods have no group."""
         is_built_in = isinstance(step.what, HypotheticalItem) and step.update is not None and not step.owner
-        return is_built_in and not self._workloads[step.field].templates[0].group
+        if not is_built_in:
+            return False
+        template = self._workloads[step.field].templates[0]
+        return not template.group
 
     async def remove(self, step: Step) -> None:
         """Remove from the fork, and from the quotas, the existing items of an updated step that has no rollout."""
-        workload = self._workloads.get(step.field) or _Workload()
+        workload = self._workloads.get(step.field)
+        if workload is None:
+            return
         async for item in self._limits.pause.each(workload.existing):
             self._creator.admission.release(item, workload.templates)
             self._fork.delete(item.uid)
 
     def as_replacement(self, result: StepResult) -> StepResult:
-        """Add to the result of a step whose items `remove` took how many running Pods it has replaced, and caveats."""
+        """After `remove`, add to the step's result how many running Pods it has replaced, and the caveats."""
         workload = self._workloads.get(result.step.field)
         if result.step.may_lack_deployments and not result.fits:
             result = replace(result, caveats=[*result.caveats, _UNREAD_DEPLOYMENTS])
@@ -133,22 +148,28 @@ class ExistingPods:
         """Return the manifests of a step's items, each with its path in the request."""
         if isinstance(step.what, InlineGroup):
             return [(given.what, given.field) for given in step.what.objects if given.what.kind in self._reader.kinds]
-        return [(step.what, step.manifest_field)] if isinstance(step.what, HypotheticalItem) else []
+        if isinstance(step.what, HypotheticalItem):
+            return [(step.what, step.manifest_field)]
+        return []
 
     def _workload_of(self, item: Item) -> _Workload | None:
-        owners = (*item.owners, f"{item.kind}/{item.name}", *self._owner_of_controller(item))
-        workloads = (self._by_owner.get((item.namespace, owner)) for owner in owners)
-        return next(filter(None, workloads), None)
+        possible_owners = [*item.owners, f"{item.kind}/{item.name}"]  # a bare Pod is a workload itself
+        if owner_of_controller := self._owner_of_controller(item):
+            possible_owners.append(owner_of_controller)
+        for owner in possible_owners:
+            if workload := self._by_owner.get((item.namespace, owner)):
+                return workload
+        return None
 
-    def _owner_of_controller(self, item: Item) -> list[str]:
-        """Return the `Kind/name` that owns the item's controller, as a list of at most one.
+    def _owner_of_controller(self, item: Item) -> str | None:
+        """Return the `Kind/name` that owns the item's controller, if any.
 
         A Pod names only its StatefulSet, while the request has the Prometheus resource that owns the StatefulSet.
         """
         if not item.owners:
-            return []
+            return None
         kind, _, name = direct_owner(item.owners).partition("/")
         controller = self._fork.related.get((item.kind, kind, item.namespace, name))
         if controller is None or controller.parent is None:
-            return []
-        return [f"{controller.parent.kind}/{controller.parent.name}"]
+            return None
+        return f"{controller.parent.kind}/{controller.parent.name}"

@@ -27,18 +27,20 @@ class SimulationLimits(Mutable):
     created: int = 0
     """The bytes of the items and claims that were created from templates."""
 
-    def limit(self) -> str:
-        """Return a message if the simulation has reached a limit, otherwise ""."""
+    def exceeded_limit(self) -> str | None:
+        """Return a message if the simulation has reached a limit, otherwise None."""
         if self.placed >= MAX_PLACED:
             return f"a simulation places at most {MAX_PLACED} items"
         if self.created > MAX_CREATED_BYTES:
             return f"a simulation creates at most {MAX_CREATED_BYTES // 2**20} MiB of Pods and claims"
-        return "the simulation ran out of time" if self.clock.monotonic() >= self.until else ""
+        if self.clock.monotonic() >= self.until:
+            return "the simulation ran out of time"
+        return None
 
     async def check(self) -> bool:
         """Raise LimitReachedError at a limit. Otherwise yield to the event loop if due, and return whether it did."""
-        if limit := self.limit():
-            raise LimitReachedError(limit)
+        if message := self.exceeded_limit():
+            raise LimitReachedError(message)
         return await self.pause()
 
 

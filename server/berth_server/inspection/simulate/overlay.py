@@ -15,6 +15,7 @@ from berth_server.kinds.pod.simulation.changes import applied_over
 from berth_server.objects.admission import APPLIED, Admitted
 from berth_server.objects.followed import Role
 from berth_server.objects.related import Related, RelatedKey
+from berth_server.objects.resources import Resource
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.updates import hooks_of
 from berth_server.placement.context.reader import Reader
@@ -33,24 +34,42 @@ async def apply_objects(
     This also fills `earlier` with what each object has replaced, or None for a new object. Helm's pre-upgrade hooks run
     in that earlier state. An object that is such a hook itself gets no entry, so the other hooks see it.
     """
-    state = reader.state
-    followed = reader.kinds.followed  # the kinds of objects that Berth reads
     refused = []
-    known = [(f"objects[{index}]", what) for index, what in enumerate(objects) if what.kind in followed]
-    # Claims go last, because their admission reads the classes, LimitRanges and quotas of the request.
-    known.sort(key=_claims_last)
-    async for field, what in pause.each(known):
-        for admitted, new in _admitted(reader, what, field):
+    async for field, what in pause.each(_in_order_of_admission(reader, objects)):
+        for admitted, new in _admit(reader, what, field):
             if refusal := admission.refusal(items=(), others=[admitted]):
-                refused.append(StepResult(Step(field, what), StepName(new.kind, new.namespace, new.name), last=refusal))
+                name = StepName(new.kind, new.namespace, new.name)
+                refused.append(StepResult(Step(field, what), name, last=refusal))
                 continue
             admission.charge((), [admitted])  # counts the object, and no item, against the quotas
-            before = state.related.get(new.key)
-            if "pre-upgrade" not in hooks_of(msgspec.json.decode(what.manifest)):
+            before = reader.state.related.get(new.key)
+            if not _is_pre_upgrade_hook(what):
                 earlier.setdefault(new.key, before)
-            state.put_related(new if before is None else applied_over(new, before))
-    state.take_events()  # drops the events, because a fork has no queue to wake
+            reader.state.put_related(new if before is None else applied_over(new, before))
+    reader.state.take_events()  # drops the events, because a fork has no queue to wake
     return refused
+
+
+def _in_order_of_admission(reader: Reader, objects: Sequence[HypotheticalItem]) -> list[tuple[str, HypotheticalItem]]:
+    """Return the objects of the kinds that Berth reads, each with its path in the request.
+
+    Claims go last, because their admission reads the classes, LimitRanges and quotas of the request.
+    """
+    claims = []
+    others = []
+    for index, what in enumerate(objects):
+        if what.kind not in reader.kinds.followed:
+            continue
+        entry = (f"objects[{index}]", what)
+        if what.kind.endswith("Claim"):
+            claims.append(entry)
+        else:
+            others.append(entry)
+    return [*others, *claims]
+
+
+def _is_pre_upgrade_hook(what: HypotheticalItem) -> bool:
+    return "pre-upgrade" in hooks_of(msgspec.json.decode(what.manifest))
 
 
 async def create_missing(
@@ -60,7 +79,7 @@ async def create_missing(
     state = reader.state
     created = []
     async for what in pause.each(objects):
-        for admitted, new in _admitted(reader, what, field):
+        for admitted, new in _admit(reader, what, field):
             if new.key not in state.related:
                 state.put_related(new)
                 created.append(admitted.of_part(f"{new.kind} {new.name}"))
@@ -68,12 +87,7 @@ async def create_missing(
     return tuple(created)
 
 
-def _claims_last(entry: tuple[str, HypotheticalItem]) -> bool:
-    _path, what = entry
-    return what.kind.endswith("Claim")
-
-
-def _admitted(reader: Reader, what: HypotheticalItem, field: str) -> Iterator[tuple[Admitted, Related]]:
+def _admit(reader: Reader, what: HypotheticalItem, field: str) -> Iterator[tuple[Admitted, Related]]:
     """Yield the object's admission and its form in the state, once for each kind of item that reads such objects."""
     if what.kind not in reader.kinds.followed:
         return
@@ -82,12 +96,18 @@ def _admitted(reader: Reader, what: HypotheticalItem, field: str) -> Iterator[tu
         if role is not Role.RELATED:
             continue
         admitted = reader.admit(kind, what, field)
-        resource = reader.decode(HypotheticalItem(what.kind, admitted.manifest), field)
-        namespace = what.namespace if reader.kinds.followed[what.kind].api.namespaced else ""
-        # A manifest has no UID, so it gets a made-up one.
-        uid = f"{APPLIED}{what.kind}/{namespace}/{resource.metadata.name}"
-        metadata = msgspec.structs.replace(resource.metadata, namespace=namespace, uid=uid, resource_version="")
+        resource = _as_stored(reader, what, admitted, field)
         # Translate the object as if a watch had just shown it for the first time.
-        new = kind.decoding.translate(msgspec.structs.replace(resource, metadata=metadata), monotonic=0.0, before=None)
+        new = kind.decoding.translate(resource, monotonic=0.0, before=None)
         if isinstance(new, Related):
             yield admitted, new
+
+
+def _as_stored(reader: Reader, what: HypotheticalItem, admitted: Admitted, field: str) -> Resource:
+    """Decode an admitted manifest, and add what a stored object has: its namespace, and a made-up UID."""
+    resource = reader.decode(HypotheticalItem(what.kind, admitted.manifest), field)
+    is_namespaced = reader.kinds.followed[what.kind].api.namespaced
+    namespace = what.namespace if is_namespaced else ""
+    uid = f"{APPLIED}{what.kind}/{namespace}/{resource.metadata.name}"
+    metadata = msgspec.structs.replace(resource.metadata, namespace=namespace, uid=uid, resource_version="")
+    return msgspec.structs.replace(resource, metadata=metadata)

@@ -15,7 +15,6 @@ from itertools import count
 import numpy as np
 
 from berth_server.api.requests import HypotheticalItem
-from berth_server.api.results import Diagnosis
 from berth_server.api.simulation import Step, StepName, StepResult
 from berth_server.api.verdict import FITS, Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
@@ -57,50 +56,149 @@ class Placer:
         self._limits = limits
         self._preemptor = preemptor
 
+    # --- the steps of a simulation --------------------------------------------------------------------------------
+
     async def run(self, step: Step, subject: Item) -> StepResult:
-        """Place what the step asks for, up to the first copy that does not fit."""
-        fork = self._fork
-        kind = self._reader.kind(subject)
-        if isinstance(step.what, HypotheticalItem):
-            item = await self._creator.item(step.what, step.manifest_field, is_copy=step.copies)
-        else:
-            # An item of the cluster is placed itself, unless the step wants copies or a change has removed the item.
-            stored = None if step.copies else fork.items.get(subject.uid)
-            item = stored or kind.simulation.recreated(subject)
-        of_admission = () if item.admitted is None else item.admitted.caveats
-        result = StepResult(step, StepName.of(subject), [item.pool], items=step.requested, caveats=of_admission)
+        """Place what the step asks for, up to the first copy that does not fit. `subject` is the item that it names."""
+        item = await self._first_item(step, subject)
+        result = StepResult(
+            step, StepName.of(subject), [item.pool], items=step.requested, caveats=_admission_caveats(item)
+        )
+
         # An obstacle is a verdict that does not depend on the candidates: the item has a place already, is invalid, or
         # is refused by the API server.
         obstacle = self.evaluation(item).obstacle()
         if obstacle is not None and obstacle.code is VerdictCode.PLACED:
-            return replace(result, placed=1, items_placed=1, last=self._already_placed(item))
+            return replace(result, placed=1, items_placed=1, last=self._verdict_already_placed(item))
         # A refusal is left to the loop over copies, because a DaemonSet that selects no Node creates nothing.
         if obstacle is not None and obstacle.code is not VerdictCode.REFUSED:
             return replace(result, last=obstacle)
+
         # An item without a UID that is no copy takes the place of the subject, as when a change has removed that.
-        removed = None if step.copies or item.uid else subject
-        return await self._place_all(await self.with_scheduling_caveats(result, item), item, removed)
+        replaces_subject = not step.copies and not item.uid
+        result = await self.with_scheduling_caveats(result, item)
+        return await self._place_all(result, item, replaced=subject if replaces_subject else None)
 
-    async def with_scheduling_caveats(self, result: StepResult, item: Item) -> StepResult:
-        """Prepare for placing copies of an item, and add its caveats to the result."""
+    async def _first_item(self, step: Step, subject: Item) -> Item:
+        """Return the first item to place: one made from a manifest, the subject itself, or a pending copy of it."""
+        if isinstance(step.what, HypotheticalItem):
+            return await self._creator.item(step.what, step.manifest_field, is_copy=step.copies)
+        is_in_fork = subject.uid in self._fork.items  # False if a change has removed it
+        if is_in_fork and not step.copies:
+            return self._fork.items[subject.uid]
+        return self._reader.kind(subject).simulation.recreated(subject)
+
+    def _verdict_already_placed(self, item: Item) -> Verdict:
+        candidate_uid = seat_of(self._fork, item)
+        candidate = self._fork.candidates.get(candidate_uid) if candidate_uid else None
+        name = item.assigned_name if candidate is None else candidate.name
+        return Verdict(VerdictCode.PLACED, ASSIGNED, f"{item.title} is already placed on {name}.")
+
+    async def _place_all(self, result: StepResult, item: Item, replaced: Item | None) -> StepResult:
+        """Place a step's copies. A limit, or a failing custom plugin, ends only this step. The earlier copies stay."""
+        placements = Counter[str]()  # by candidate name; the methods below fill it
+        try:
+            if result.step.per_candidate:
+                rows = self._daemon_rows(result.step, item)
+                result = replace(result, step=replace(result.step, count=len(rows)), items=len(rows))
+                result = await self._place_on_each_row(result, item, rows, placements)
+            else:
+                result = await self._place_copies(result, item, replaced, placements)
+        except CustomPluginError as error:
+            result = replace(result, last=Verdict(VerdictCode.FAILED, SCHEDULER_ERROR, str(error)))
+        except LimitReachedError as error:
+            result = replace(result, last=limit_reached(str(error)))
+        return replace(result, placed=placements.total(), items_placed=placements.total(), placements=placements)
+
+    async def _place_copies(
+        self, result: StepResult, item: Item, replaced: Item | None, placements: Counter[str]
+    ) -> StepResult:
+        """Place copies until the step has enough or one does not fit."""
+        step = result.step
+        copy_numbers = count() if step.fill else range(step.requested)
+        verdict = FITS
+        for number in copy_numbers:
+            if number > 0:
+                item = await self._next_copy(step, item)
+            await self._limits.check()
+            evaluation = self.evaluation(item)
+            if obstacle := evaluation.obstacle():
+                return replace(result, last=obstacle)
+
+            verdict = evaluation.by_filters()
+            if not verdict.is_negative:
+                placed = _reserve_on_row(evaluation.cycle, evaluation.row)
+            elif placed_by_preemption := await self._preempt(result, item):
+                placed = placed_by_preemption
+                verdict = self.verdict_if_placed(item)
+            else:
+                return self._rejected_everywhere(result, item, has_preempted=self._preemptor is not None)
+
+            candidate = self._fork.candidates[placed.candidate]
+            placements[candidate.name] += 1
+            self._record_placement(placed, replaced)
+        return replace(result, last=verdict)
+
+    async def _preempt(self, result: StepResult, item: Item) -> Placed | None:
+        """Evict for an item that does not fit, if the request asks for that. Return None if nothing was evicted."""
         await self._limits.pause()
-        await self._reader.warm_up(item)  # the plugins' slow preparations
-        caveats = self.evaluation(item).caveats()
-        of_admission = () if item.admitted is None else item.admitted.caveats
-        return replace(result, diagnosis=replace(EMPTY_DIAGNOSIS, caveats=caveats), caveats=of_admission)
+        if self._preemptor is None:
+            return None
+        return await self._preemptor.for_item(result, item)
 
-    def verdict_if_placed(self, item: Item) -> Verdict:
-        """Return the verdict on an item that has a place: FITS, or NOT_JUDGED if it has unsupported constraints."""
-        return self.evaluation(item).if_unjudged() or FITS
+    async def _next_copy(self, step: Step, item: Item) -> Item:
+        """Return the copy that follows `item`. Only numbered copies differ, such as the Pods of a StatefulSet."""
+        if isinstance(step.what, HypotheticalItem) and step.what.numbered is not None:
+            return await self._creator.item(step.what, step.manifest_field)
+        return item
 
-    def explained(self, result: StepResult, item: Item, rows: Sequence[int], *, has_preempted: bool) -> StepResult:
-        """Add to the result why an item fits on none of the `rows` or, if `rows` is empty, on no candidate at all."""
-        evaluation = self.evaluation(item)
-        if obstacle := evaluation.obstacle():
-            return replace(result, last=obstacle)
-        if rows:
-            return self._rejected_on(result, evaluation, rows)
-        return self._rejected(result, item, has_preempted=has_preempted)
+    def _record_placement(self, placed: Placed, replaced: Item | None = None) -> None:
+        """Record a placement in the fork and in the quotas.
+
+        An item that takes the place of a `replaced` one gets the identity of that, so that later steps find it.
+        """
+        uid = placed.item.uid if replaced is None else replaced.uid
+        if replaced is not None and replaced.holds_capacity:
+            self._fork.move(replace(replaced, terms=placed.item.terms), placed.candidate, placed.assumed)
+        elif uid:
+            self._fork.place(replace(placed.item, uid=uid), placed.candidate, placed.assumed)
+        else:
+            # No later step can refer to a copy without a UID, so it is stored in a cheaper form.
+            self._fork.place_copy(presence_of(placed.item), placed.candidate, placed.assumed)
+        self._creator.admission.charge([placed.item])
+        self._limits.placed += 1
+
+    # --- DaemonSets -----------------------------------------------------------------------------------------------
+
+    def _daemon_rows(self, step: Step, item: Item) -> Sequence[int]:
+        """Return the rows that a DaemonSet selects. Its controller selects before admission applies a RuntimeClass."""
+        if isinstance(step.what, HypotheticalItem):
+            before_admission = self._reader.translate(step.what, step.manifest_field)
+        else:
+            before_admission = item
+        return daemon_candidates(before_admission, self._fork.view(before_admission))
+
+    async def _place_on_each_row(
+        self, result: StepResult, item: Item, rows: Sequence[int], placements: Counter[str]
+    ) -> StepResult:
+        """Place one copy on each of the rows that a DaemonSet selects."""
+        rejected_rows = []
+        for row in rows:
+            await self._limits.check()
+            evaluation = self.evaluation(item)
+            if obstacle := evaluation.obstacle():
+                return replace(result, last=obstacle)
+            if evaluation.codes[row]:  # a filter rejects this candidate
+                rejected_rows.append(row)
+                continue
+            candidate_name = evaluation.cycle.view.columns.names[row]
+            placements[candidate_name] = 1
+            self._record_placement(_reserve_on_row(evaluation.cycle, row))
+            item = await self._next_copy(result.step, item)
+
+        if rejected_rows:
+            return _rejected_on_rows(result, self.evaluation(item), rejected_rows)
+        return replace(result, last=self.verdict_if_placed(item))
 
     async def place_daemon(self, daemon: Item, candidates: Sequence[str]) -> None:
         """Put a copy of a DaemonSet's item on each added candidate, with the volumes and devices that it can get."""
@@ -109,14 +207,19 @@ class Placer:
         item = self._reader.kind(daemon).simulation.recreated(daemon)
         await self._limits.pause()
         await self._reader.warm_up(item)
+
         presence = presence_of(item)  # what the item uses, and how it affects other items
         needs_volumes_or_devices = bool(engine.cycle(item, fork.view(item)).reservers())
-        async for uid in self._limits.pause.each(candidate for candidate in candidates if candidate in fork.candidates):
+        remaining_uids = (uid for uid in candidates if uid in fork.candidates)  # a later change may have removed some
+        async for uid in self._limits.pause.each(remaining_uids):
             if needs_volumes_or_devices:
                 cycle = engine.cycle(item, fork.view(item))
-                fork.place_copy(presence, uid, cycle.reserve_if_possible(cycle.view.columns.row_of_uid[uid]))
+                row = cycle.view.columns.row_of_uid[uid]
+                fork.place_copy(presence, uid, cycle.reserve_if_possible(row))
             else:
                 fork.place_copy(presence, uid)
+
+    # --- verdicts and explanations, also for the Pods of a forecast -----------------------------------------------
 
     def evaluation(self, item: Item) -> Evaluation:
         """Start the evaluation of an item on the fork."""
@@ -124,124 +227,54 @@ class Placer:
         cycle = engine.cycle(item, self._fork.view(item))
         return Evaluation(self._reader, cycle, engine=engine, admission=self._creator.admission)
 
-    def _already_placed(self, item: Item) -> Verdict:
-        candidate = self._fork.candidates.get(seat_of(self._fork, item) or "")
-        name = item.assigned_name if candidate is None else candidate.name
-        return Verdict(VerdictCode.PLACED, ASSIGNED, f"{item.title} is already placed on {name}.")
+    async def with_scheduling_caveats(self, result: StepResult, item: Item) -> StepResult:
+        """Prepare for placing copies of an item, and add its caveats to the result."""
+        await self._limits.pause()
+        await self._reader.warm_up(item)  # the plugins' slow preparations
+        diagnosis = replace(EMPTY_DIAGNOSIS, caveats=self.evaluation(item).caveats())
+        return replace(result, diagnosis=diagnosis, caveats=_admission_caveats(item))
 
-    async def _place_all(self, result: StepResult, item: Item, removed: Item | None) -> StepResult:
-        """Place a step's copies. A limit, or a failing custom plugin, ends only this step. The earlier copies stay."""
-        placements = Counter[str]()
-        try:
-            if result.step.per_candidate:
-                rows = self._daemon_rows(result.step, item)
-                result = replace(result, step=replace(result.step, count=len(rows)), items=len(rows))
-                result = await self._place_on_each(result, item, rows, placements)
-            else:
-                result = await self._place_copies(result, item, removed, placements)
-        except CustomPluginError as error:
-            result = replace(result, last=Verdict(VerdictCode.FAILED, SCHEDULER_ERROR, str(error)))
-        except LimitReachedError as error:
-            result = replace(result, last=limit_reached(str(error)))
-        return replace(result, placed=placements.total(), items_placed=placements.total(), placements=placements)
+    def verdict_if_placed(self, item: Item) -> Verdict:
+        """Return the verdict on an item that has a place: FITS, or NOT_JUDGED if it has unsupported constraints."""
+        return self.evaluation(item).if_unjudged() or FITS
 
-    async def _place_copies(
-        self, result: StepResult, item: Item, removed: Item | None, placements: Counter[str]
+    def explain_rejection(
+        self, result: StepResult, item: Item, rows: Sequence[int], *, has_preempted: bool
     ) -> StepResult:
-        """Place copies until the step has enough or one does not fit. Count them in `placements`, by candidate name.
+        """Add to the result why an item fits on none of the `rows` or, if `rows` is empty, on no candidate at all."""
+        evaluation = self.evaluation(item)
+        if obstacle := evaluation.obstacle():
+            return replace(result, last=obstacle)
+        if rows:
+            return _rejected_on_rows(result, evaluation, rows)
+        return self._rejected_everywhere(result, item, has_preempted=has_preempted)
 
-        If `item` replaces an item that a change has `removed`, it gets that identity, so that later steps find it.
-        """
-        step = result.step
-        verdict = FITS
-        for number in count() if step.fill else range(step.requested):
-            if number:
-                item = await self._next_copy(step, item)
-            await self._limits.check()
-            evaluation = self.evaluation(item)
-            if obstacle := evaluation.obstacle():
-                return replace(result, last=obstacle)
-            verdict = evaluation.by_filters()
-            if verdict.is_negative:
-                await self._limits.pause()
-                placed = None if self._preemptor is None else await self._preemptor.for_item(result, item)
-                if placed is None:
-                    return self._rejected(result, item, has_preempted=self._preemptor is not None)
-                verdict = self.verdict_if_placed(item)
-            else:
-                placed = _reserved_on(evaluation.cycle, evaluation.row)
-            placements[self._fork.candidates[placed.candidate].name] += 1
-            self._place(placed, removed)
-        return replace(result, last=verdict)
-
-    def _rejected(self, result: StepResult, item: Item, *, has_preempted: bool) -> StepResult:
+    def _rejected_everywhere(self, result: StepResult, item: Item, *, has_preempted: bool) -> StepResult:
         """Add to the result why an item fits nowhere, and hints at what would help."""
         evaluation = self.evaluation(item)
-        kind = evaluation.kind
-        cycle = evaluation.cycle
         diagnosis = evaluation.diagnosis()
-        # A simulation that preempts has no caveat about preemption. Those of admission are in the result already.
+        # The diagnosis may have a caveat that preemption was not tried, which is wrong for a simulation that preempts.
         caveats = evaluation.caveats() if has_preempted else diagnosis.caveats
-        diagnosis = replace(diagnosis, caveats=tuple(caveat for caveat in caveats if caveat not in result.caveats))
-        would_fit_if = hints(self._fork, kind, cycle)
-        return replace(result, last=unschedulable(kind, diagnosis), diagnosis=diagnosis, would_fit_if=would_fit_if)
+        new_caveats = tuple(caveat for caveat in caveats if caveat not in result.caveats)
+        diagnosis = replace(diagnosis, caveats=new_caveats)
 
-    def _daemon_rows(self, step: Step, item: Item) -> Sequence[int]:
-        """Return the rows that a DaemonSet selects. Its controller selects before admission applies a RuntimeClass."""
-        if isinstance(step.what, HypotheticalItem):
-            item = self._reader.translate(step.what, step.manifest_field)
-        return daemon_candidates(item, self._fork.view(item))
-
-    async def _place_on_each(
-        self, result: StepResult, item: Item, rows: Sequence[int], placements: Counter[str]
-    ) -> StepResult:
-        """Place one copy on each of the rows that a DaemonSet selects."""
-        failed = []
-        for row in rows:
-            await self._limits.check()
-            evaluation = self.evaluation(item)
-            if obstacle := evaluation.obstacle():
-                return replace(result, last=obstacle)
-            if evaluation.codes[row]:  # a filter rejects this candidate
-                failed.append(row)
-                continue
-            placements[evaluation.cycle.view.columns.names[row]] = 1
-            self._place(_reserved_on(evaluation.cycle, row))
-            item = await self._next_copy(result.step, item)
-        if not failed:
-            return replace(result, last=self.verdict_if_placed(item))
-        return self._rejected_on(result, self.evaluation(item), failed)
-
-    def _rejected_on(self, result: StepResult, evaluation: Evaluation, rows: Sequence[int]) -> StepResult:
-        diagnosis = replace(_diagnose_rows(evaluation, rows), caveats=evaluation.caveats())
-        return replace(result, last=unschedulable(evaluation.kind, diagnosis), diagnosis=diagnosis)
-
-    async def _next_copy(self, step: Step, item: Item) -> Item:
-        """Return the copy that follows `item`."""
-        if isinstance(step.what, HypotheticalItem) and step.what.numbered is not None:
-            return await self._creator.item(step.what, step.manifest_field)
-        return item
-
-    def _place(self, placed: Placed, removed: Item | None = None) -> None:
-        """Record a placement in the fork and in the quotas.
-
-        A copy without a UID is stored in a cheaper form, to which no later step can refer.
-        """
-        # A removed item that had a place moves to the new one. Any other item with a UID is placed under that UID.
-        if removed is not None and removed.holds_capacity:
-            self._fork.move(replace(removed, terms=placed.item.terms), placed.candidate, placed.assumed)
-        elif uid := (removed or placed.item).uid:
-            self._fork.place(replace(placed.item, uid=uid), placed.candidate, placed.assumed)
-        else:
-            self._fork.place_copy(presence_of(placed.item), placed.candidate, placed.assumed)
-        self._creator.admission.charge([placed.item])
-        self._limits.placed += 1
+        would_fit_if = hints(self._fork, evaluation.kind, evaluation.cycle)
+        verdict = unschedulable(evaluation.kind, diagnosis)
+        return replace(result, last=verdict, diagnosis=diagnosis, would_fit_if=would_fit_if)
 
 
-def _diagnose_rows(evaluation: Evaluation, rows: Sequence[int]) -> Diagnosis:
-    indexes = np.array(rows)
-    return diagnose_rows(evaluation.cycle, indexes, evaluation.codes[indexes], evaluation.kind)
+def _rejected_on_rows(result: StepResult, evaluation: Evaluation, rows: Sequence[int]) -> StepResult:
+    """Add to the result why the filters reject these rows."""
+    row_array = np.array(rows)
+    diagnosis = diagnose_rows(evaluation.cycle, row_array, evaluation.codes[row_array], evaluation.kind)
+    diagnosis = replace(diagnosis, caveats=evaluation.caveats())
+    return replace(result, last=unschedulable(evaluation.kind, diagnosis), diagnosis=diagnosis)
 
 
-def _reserved_on(cycle: Cycle, row: int) -> Placed:
+def _admission_caveats(item: Item) -> Sequence[str]:
+    """Return what Berth could not evaluate of the admission of a manifest. An item of the cluster has none."""
+    return () if item.admitted is None else item.admitted.caveats
+
+
+def _reserve_on_row(cycle: Cycle, row: int) -> Placed:
     return Placed(cycle.item, cycle.view.columns.uids[row], cycle.reserve(row))

@@ -8,7 +8,7 @@ in a forecast, where their controllers replace them.
 """
 
 from collections import Counter
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Mapping, Sequence
 from copy import copy
 from dataclasses import replace
 
@@ -49,21 +49,23 @@ class Preemptor:
         """Whether the scheduler really evicts."""
         self.is_overdue = planner.is_overdue
         """Tells whether a terminating item should have gone long ago."""
-        in_flight = planner.in_flight()  # the real preemptions that are under way
-        self._spent = Counter(in_flight.spent)
-        """The real and simulated evictions that count against each budget, by (its UID, its version)."""
-        # The planner must use the simulation's engines, so it gets a reader of its own.
-        reader = copy(reader)
-        self._reader = reader
-        reader.default_engines = engines
-        self._planner = replace(planner, reader=reader, in_flight=lambda: replace(in_flight, spent=self._spent))
         self._fork = fork
         self._engines = engines
         self._limits = limits
         self._summaries: dict[str, EvictionSummary] = {}
-        """The evictions for all copies of a step, by `_key`."""
+        """The evictions for all copies of a step, by `result_key`."""
         self._priorities: dict[str, int] = {}
-        """The priority with which each step preempts, by `_key`."""
+        """The priority with which each step preempts, by `result_key`."""
+
+        real_preemptions = planner.in_flight()
+        self._spent = Counter(real_preemptions.spent)
+        """The real and simulated evictions that count against each budget, by (its UID, its version)."""
+        # The planner must use the simulation's engines, so it gets a reader of its own.
+        self._reader = copy(reader)
+        self._reader.default_engines = engines
+        self._planner = replace(
+            planner, reader=self._reader, in_flight=lambda: replace(real_preemptions, spent=self._spent)
+        )
 
     def checkpoint(self) -> Callable[[], None]:
         """Return a function that forgets all simulated evictions. Call `checkpoint` before the first eviction."""
@@ -86,89 +88,117 @@ class Preemptor:
 
         `by_defaults` ignores Berth's preemption settings, for a Pod that another scheduler places.
         """
-        flight = self._planner.in_flight()
-        sparing = replace(flight, protects=lambda victim: victim.uid in spared or flight.protects(victim))
+        in_flight = self._planner.in_flight()
+
+        def is_protected(victim: Item) -> bool:
+            return victim.uid in spared or in_flight.protects(victim)
+
+        with_spared = replace(in_flight, protects=is_protected)
         config = PreemptionConfig() if by_defaults else self._planner.config
-        planner = replace(self._planner, config=config, in_flight=lambda: sparing)
+        planner = replace(self._planner, config=config, in_flight=lambda: with_spared)
         # The planner identifies the preemptor by its UID, which a copy lacks.
-        return await planner.for_item(replace(item, uid=item.uid or "simulation:preemptor"), pause=self._limits.check)
+        preemptor = replace(item, uid=item.uid or "simulation:preemptor")
+        return await planner.for_item(preemptor, pause=self._limits.check)
 
     async def carry_out(self, step: StepResult, item: Item, plan: Preemption | NoPreemption) -> Placed | None:
         """Evict the victims of a plan, and return the item's placement. Without a plan, only note the reason."""
-        if not self._record_plan(step, item.priority, plan):
+        self._record_plan(step, item.priority, plan)
+        if isinstance(plan, NoPreemption):
             return None
-        assert isinstance(plan, Preemption)
-        cycle = self._without(plan).cycle(item)
-        candidate = plan.placed[0].candidate
-        placed = Placed(item, candidate, cycle.reserve(cycle.view.columns.row_of_uid[candidate]))
+
+        cycle = self._context_without_victims(plan).cycle(item)
+        candidate_uid = plan.placed[0].candidate
+        row = cycle.view.columns.row_of_uid[candidate_uid]
+        placed = Placed(item, candidate_uid, cycle.reserve(row))
         await self._evict(step, plan)
         return placed
 
     async def for_tree(self, step: StepResult, ready: ReadyTree, before: Outcome, explain: Explain) -> Outcome:
         """Evict for the members that `before` does not place. Return the outcome of the whole tree afterwards."""
-        # No eviction helps after an error, or against a rejection such as a taint.
-        if before.verdict in (OutcomeCode.ERROR, OutcomeCode.UNRESOLVABLE):
-            return before
-        pending_count = sum(len(leaf.pending) for leaf in leaves(ready.tree))
-        if len(before.placed) == pending_count:
+        if not _evictions_may_help(ready.tree, before):
             return before
         plan = await self._planner.for_tree(ready, pause=self._limits.check, after=before)
-        if not self._record_plan(step, ready.objects[ready.tree.uid].priority, plan):
+        root = ready.objects[ready.tree.uid]
+        self._record_plan(step, root.priority, plan)
+        if isinstance(plan, NoPreemption):
             return before
-        assert isinstance(plan, Preemption)
+
         # As in a real preemption, the members are nominated, and an ordinary evaluation then places them.
-        names = {
-            member.item.uid: self._fork.candidates[member.candidate].name for member in (*before.placed, *plan.placed)
-        }
-        nominated = _with_members(ready.tree, lambda item: replace(item, nominated=names.get(item.uid, "")))
-        after = await evaluate(self._without(plan), nominated, explain)
+        nominated_tree = self._nominate_members(ready.tree, [*before.placed, *plan.placed])
+        after = await evaluate(self._context_without_victims(plan), nominated_tree, explain)
         if len(after.placed) <= len(before.placed):
             return before
         await self._evict(step, plan)
         return after
 
-    def described(self, step: StepResult, snapshot: SnapshotInfo) -> StepResult:
+    def _nominate_members(self, tree: Tree, placements: Sequence[Placed]) -> Tree:
+        """Return the tree with each pending member nominated to its candidate among the `placements`, or to none."""
+        name_by_uid = {placed.item.uid: self._fork.candidates[placed.candidate].name for placed in placements}
+
+        def nominate(member: Item) -> Item:
+            return replace(member, nominated=name_by_uid.get(member.uid, ""))
+
+        return _map_pending_members(tree, nominate)
+
+    def with_preemptions(self, step: StepResult, snapshot: SnapshotInfo) -> StepResult:
         """Add the preemptions of a step to its result, if it needed any."""
-        summary = self._summaries.get(key := _key(step))
+        key = result_key(step)
+        summary = self._summaries.get(key)
         if summary is None:
             return step
-        # `describe` keeps this outcome only if nothing had to go. FITS is for a tree that has reached its minimum
-        # anyway.
-        outcome = PreviewOutcome.FITS if step.fits and step.group is not None else PreviewOutcome.UNSCHEDULABLE
-        preview = summary.describe(PreviewResult(snapshot, step.name.title, outcome, priority=self._priorities[key]))
-        preview = replace(preview, verdict=step.verdict)
-        if preview.evictions.victims and not all(self._planner.knows_budgets(pool.kind) for pool in step.pools):
-            step = replace(step, caveats=(*step.caveats, NO_BUDGETS))
+
+        # A tree may have reached its minimum although no eviction could help its other members.
+        is_fitting_tree = step.fits and step.group is not None
+        outcome_without_victims = PreviewOutcome.FITS if is_fitting_tree else PreviewOutcome.UNSCHEDULABLE
+        empty_preview = PreviewResult(
+            snapshot, step.name.title, outcome_without_victims, priority=self._priorities[key]
+        )
+        preview = replace(summary.describe(empty_preview), verdict=step.verdict)
+
+        if preview.evictions.victims and not self._knows_budgets(step):
+            return replace(step, preemption=preview, caveats=(*step.caveats, NO_BUDGETS))
         return replace(step, preemption=preview)
 
-    def _record_plan(self, step: StepResult, priority: int, plan: Preemption | NoPreemption) -> bool:
-        """Return whether `plan` can be carried out. If not, note the reason for the step's result."""
-        self._priorities[_key(step)] = priority
-        summary = self._summaries.setdefault(_key(step), EvictionSummary())
-        summary.refusal = plan if isinstance(plan, NoPreemption) else None
-        return summary.refusal is None
+    def _knows_budgets(self, step: StepResult) -> bool:
+        return all(self._planner.knows_budgets(pool.kind) for pool in step.pools)
 
-    def _without(self, plan: Preemption) -> PlacementContext:
+    def _record_plan(self, step: StepResult, priority: int, plan: Preemption | NoPreemption) -> None:
+        """Note for the step's result that it has tried to preempt and, if there is no plan, why."""
+        key = result_key(step)
+        self._priorities[key] = priority
+        summary = self._summaries.setdefault(key, EvictionSummary())
+        summary.refusal = plan if isinstance(plan, NoPreemption) else None
+
+    def _context_without_victims(self, plan: Preemption) -> PlacementContext:
         """Return a context without the victims, which stay in the fork until the placement is certain."""
         # Treat as gone: the victims, the terminating items that the plan awaits, and the ended items whose devices and
         # volumes are not released yet.
-        trial = Trial(self._fork, (item.uid for item in (*plan.items, *plan.awaited)), plan.departed)
+        leaving_uids = [item.uid for item in (*plan.items, *plan.awaited)]
+        trial = Trial(self._fork, leaving_uids, plan.departed)
         return PlacementContext(self._fork, self._engines, self._reader.kinds, trial, self._limits.check)
 
     async def _evict(self, step: StepResult, plan: Preemption) -> None:
         """Delete the victims and the terminating items that the plan awaits. Charge the victims' budgets."""
-        await self._summaries[_key(step)].add(self._fork, plan, self._limits.pause)
+        await self._summaries[result_key(step)].add(self._fork, plan, self._limits.pause)
         self._spent.update({(use.budget.uid, use.budget.version): use.evictions for use in plan.budgets})
         async for item in self._limits.pause.each([*plan.items, *plan.awaited]):
             self._fork.delete(item.uid)
 
 
-def _key(step: StepResult) -> str:
+def result_key(step: StepResult) -> str:
     """Identify a step by its path in the request. The items that a drain evicts have none, so their title serves."""
     return step.step.field or step.name.title
 
 
-def _with_members(tree: Tree, change: Callable[[Item], Item]) -> Tree:
+def _evictions_may_help(tree: Tree, outcome: Outcome) -> bool:
+    # No eviction helps after an error, or against a rejection such as a taint.
+    if outcome.verdict in (OutcomeCode.ERROR, OutcomeCode.UNRESOLVABLE):
+        return False
+    pending_count = sum(len(leaf.pending) for leaf in leaves(tree))
+    return len(outcome.placed) != pending_count
+
+
+def _map_pending_members(tree: Tree, change: Callable[[Item], Item]) -> Tree:
     if isinstance(tree, Leaf):
         return replace(tree, pending=tuple(map(change, tree.pending)))
-    return replace(tree, children=tuple(_with_members(child, change) for child in tree.children))
+    return replace(tree, children=tuple(_map_pending_members(child, change) for child in tree.children))

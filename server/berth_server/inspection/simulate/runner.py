@@ -34,6 +34,7 @@ from berth_server.state.fork import Fork
 
 Subject = Item | Group | IncompleteTree | InlineGroup
 """The object that a step places. An item that is not in the cluster has no UID."""
+_Steps = Sequence[tuple[Step, Subject]]
 
 
 class _PlacedSteps(NamedTuple):
@@ -41,7 +42,14 @@ class _PlacedSteps(NamedTuple):
 
     results: list[StepResult]
     fits: bool
-    rounds: int
+    fitting_rounds: int
+
+
+class _Rounds(NamedTuple):
+    """The results of the last round over the steps, and how many rounds have fitted."""
+
+    last_results: list[StepResult]
+    fitting_count: int
 
 
 class Runner:
@@ -64,11 +72,11 @@ class Runner:
         creator = Creator(reader, limits, fork.is_running)
         self._preemptor = Preemptor(planner, reader, fork, engines, limits)
         preemptor = self._preemptor if request.preempt else None
-        self._items = Placer(reader, fork, engines, creator, limits, preemptor)
-        self._trees = TreePlacer(reader, fork, engines, creator, limits, snapshot, read, preemptor)
+        self._placer = Placer(reader, fork, engines, creator, limits, preemptor)
+        self._tree_placer = TreePlacer(reader, fork, engines, creator, limits, snapshot, read, preemptor)
         self._existing = ExistingPods(reader, fork, creator, limits)
         self.survey = Survey(
-            reader, fork, creator, self._items, self._preemptor, limits, always_preempts=request.preempt
+            reader, fork, creator, self._placer, self._preemptor, limits, always_preempts=request.preempt
         )
         self._reader = reader
         self._admission = creator.admission
@@ -83,97 +91,124 @@ class Runner:
             self._reader, objects, self._admission, self._limits.pause, self.survey.objects_before_request
         )
 
-    async def run(
-        self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], editor: Editor
-    ) -> SimulateResult:
+    async def run(self, request: SimulateRequest, steps: _Steps, editor: Editor) -> SimulateResult:
         """Place everything. With `request.copies` or `fill`, repeat the steps that are not DaemonSets."""
-        existing = self._existing
-        each = self._limits.pause.each
-        # Repeated steps place new copies, which have no Pods in the cluster.
-        await existing.name_workloads([] if request.repeats else [step for step, _ in steps])
-        of_daemons = await self._place_daemons(request, steps, editor)
-        await existing.find_existing(updates=request.update)
-        forecasts = await self._forecast(request, steps, editor) if request.update or editor.evicted else []
-        # A result without a path in the request is about the evicted items of one owner.
-        moved = [result for result in forecasts if not result.step.field]
-        for uid in editor.removed_later:  # the candidates that the request first drains, and then removes
+        if not request.repeats:  # repeated steps place new copies, which have no Pods in the cluster
+            await self._existing.name_workloads([step for step, _ in steps])
+        await self._place_daemons_on_added_nodes(request, editor)
+        daemon_results = {} if request.update else await self._place_daemon_steps(steps)
+        await self._existing.find_existing(updates=request.update)
+
+        forecasts = []
+        if request.update or editor.evicted:
+            forecasts = await self._forecast(request, steps, editor)
+        for uid in editor.remove_after_drain:
             self.survey.fork.delete(uid)
+
         if request.update:
-            by_path = {result.step.field: result for result in forecasts}
-            ordered = [by_path[step.field] for step, _ in steps]
-            fits = all(result.passes for result in ordered)
-            copies = 0
+            placed = _steps_from_forecasts(steps, forecasts)
         else:
-            ordered, fits, copies = await self._place_others(request, steps, of_daemons)
-        fits = fits and all(result.passes for result in moved) and not self._refused
-        # Add to each result the victims of its preemptions.
-        ordered = [self._preemptor.described(result, self._snapshot) async for result in each(ordered)]
-        moved = [self._preemptor.described(result, self._snapshot) async for result in each(moved)]
-        return SimulateResult(
-            self._snapshot, ordered, fits, moved, copies=copies if request.repeats else 0, refused=self._refused
-        )
+            placed = await self._place_other_steps(request, steps, daemon_results)
+        # A result without a path in the request is about the evicted items of one owner.
+        drain_results = [result for result in forecasts if not result.step.field]
+        return await self._summarize(request, placed, drain_results)
 
-    async def _place_daemons(
-        self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], editor: Editor
-    ) -> dict[str, StepResult]:
-        """Place the DaemonSet Pods of added Nodes, and the DaemonSet steps. Return the steps' results by `field`."""
-        for daemon, candidates in editor.daemons:
+    async def _place_daemons_on_added_nodes(self, request: SimulateRequest, editor: Editor) -> None:
+        for daemon, candidate_uids in editor.daemons:
             # A DaemonSet that the request updates gets its Pods on the new Nodes in the forecast.
-            if not (request.update and self._existing.owns(daemon)):
-                await self._items.place_daemon(daemon, candidates)
-        if request.update:
-            return {}
-        return {step.field: await self._step(step, subject) for step, subject in steps if step.per_candidate}
+            is_updated = request.update and self._existing.owns(daemon)
+            if not is_updated:
+                await self._placer.place_daemon(daemon, candidate_uids)
 
-    async def _place_others(
-        self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], of_daemons: dict[str, StepResult]
-    ) -> _PlacedSteps:
-        """Place the steps that are not DaemonSets, and join their results with those `of_daemons`."""
-        others = [(step, subject) for step, subject in steps if not step.per_candidate]
-        last, copies = await self._rounds(request, others)
-        daemons_fit = all(result.fits for result in of_daemons.values())
-        # `fill` goes on until a round fails, so it succeeds if any round has fitted.
-        others_fit = copies > 0 if request.fill else all(result.fits for result in last)
-        results = of_daemons | {result.step.field: result for result in last}
-        each = self._limits.pause.each
-        ordered = [self._existing.with_existing(results[step.field]) async for step, _ in each(steps)]
-        return _PlacedSteps(ordered, daemons_fit and others_fit, copies)
+    async def _place_daemon_steps(self, steps: _Steps) -> dict[str, StepResult]:
+        """Place the steps that are DaemonSets. Return their results by their path in the request."""
+        results = {}
+        for step, subject in steps:
+            if step.per_candidate:
+                results[step.field] = await self._place_step(step, subject)
+        return results
 
-    async def _rounds(
-        self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]]
-    ) -> tuple[list[StepResult], int]:
-        """Place the steps as often as the request asks. Return the last results, and how many rounds fitted."""
-        copies = 0
-        while True:
-            self._trees.forget_results()
-            last = [await self._step(step, subject) for step, subject in steps]
-            fits = all(result.fits for result in last)
-            copies += fits
-            has_enough = copies == request.rounds
-            # With `fill`, a round that fits and places nothing would repeat for ever.
-            placed_nothing = not any(result.items_placed for result in last)
-            if not fits or has_enough or placed_nothing:
-                return last, copies
-
-    async def _step(self, step: Step, subject: Subject) -> StepResult:
-        await self._limits.pause()
-        return await (self._items.run(step, subject) if isinstance(subject, Item) else self._trees.run(step, subject))
-
-    async def _forecast(
-        self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], editor: Editor
-    ) -> list[StepResult]:
+    async def _forecast(self, request: SimulateRequest, steps: _Steps, editor: Editor) -> list[StepResult]:
         """Play the drain, and then the steps if the request is an update. Return the results of both."""
         existing = self._existing
-        release = steps if request.update else []
-        # Berth has no model of the controllers of these steps, so it replaces all their Pods at once.
-        others = [(step, subject) for step, subject in release if not existing.has_rollout(step)]
+        updated_steps = steps if request.update else []
+        rollouts = [step for step, _ in updated_steps if existing.has_rollout(step)]
+        # Berth has no model of the controllers of the other steps, so it replaces all their Pods at once.
+        others = [(step, subject) for step, subject in updated_steps if not existing.has_rollout(step)]
         for step, _ in others:
             await existing.remove(step)
 
         async def place_others() -> list[StepResult]:
-            self._trees.forget_results()
-            return [existing.as_replacement(await self._step(step, subject)) for step, subject in others]
+            self._tree_placer.forget_results()
+            return [existing.as_replacement(await self._place_step(step, subject)) for step, subject in others]
 
         self.survey.placed_by_steps = {subject.uid for _, subject in steps if isinstance(subject, Item)}
-        rollouts = [step for step, _ in release if existing.has_rollout(step)]
         return await Forecaster(self.survey, editor, rollouts, place_others).forecast()
+
+    async def _place_other_steps(
+        self, request: SimulateRequest, steps: _Steps, daemon_results: dict[str, StepResult]
+    ) -> _PlacedSteps:
+        """Place the steps that are not DaemonSets, and return the results of all steps."""
+        others = [(step, subject) for step, subject in steps if not step.per_candidate]
+        rounds = await self._place_in_rounds(request, others)
+
+        daemons_fit = all(result.fits for result in daemon_results.values())
+        last_round_fits = all(result.fits for result in rounds.last_results)
+        # `fill` goes on until a round fails, so it succeeds if any round has fitted.
+        others_fit = rounds.fitting_count > 0 if request.fill else last_round_fits
+
+        by_path = daemon_results | _by_path(rounds.last_results)
+        each_step = self._limits.pause.each(steps)
+        results = [self._existing.with_existing(by_path[step.field]) async for step, _ in each_step]
+        return _PlacedSteps(results, daemons_fit and others_fit, rounds.fitting_count)
+
+    async def _place_in_rounds(self, request: SimulateRequest, steps: _Steps) -> _Rounds:
+        """Place the steps as often as the request asks, or until a round does not fit."""
+        fitting_count = 0
+        while True:
+            self._tree_placer.forget_results()
+            results = [await self._place_step(step, subject) for step, subject in steps]
+            if not all(result.fits for result in results):
+                return _Rounds(results, fitting_count)
+
+            fitting_count += 1
+            # With `fill`, a round that fits and places nothing would repeat for ever.
+            placed_nothing = not any(result.items_placed for result in results)
+            if fitting_count == request.rounds or placed_nothing:
+                return _Rounds(results, fitting_count)
+
+    async def _place_step(self, step: Step, subject: Subject) -> StepResult:
+        await self._limits.pause()
+        if isinstance(subject, Item):
+            return await self._placer.run(step, subject)
+        return await self._tree_placer.run(step, subject)
+
+    async def _summarize(
+        self, request: SimulateRequest, placed: _PlacedSteps, drain_results: Sequence[StepResult]
+    ) -> SimulateResult:
+        drain_passes = all(result.passes for result in drain_results)
+        fits = placed.fits and drain_passes and not self._refused
+        return SimulateResult(
+            self._snapshot,
+            await self._with_preemptions(placed.results),
+            fits,
+            await self._with_preemptions(drain_results),
+            copies=placed.fitting_rounds if request.repeats else 0,
+            refused=self._refused,
+        )
+
+    async def _with_preemptions(self, results: Sequence[StepResult]) -> list[StepResult]:
+        """Add to each result the victims of its preemptions."""
+        each_result = self._limits.pause.each(results)
+        return [self._preemptor.with_preemptions(result, self._snapshot) async for result in each_result]
+
+
+def _steps_from_forecasts(steps: _Steps, forecasts: Sequence[StepResult]) -> _PlacedSteps:
+    """Return the results of an update, whose forecast has placed all steps."""
+    by_path = _by_path(forecasts)
+    results = [by_path[step.field] for step, _ in steps]
+    return _PlacedSteps(results, fits=all(result.passes for result in results), fitting_rounds=0)
+
+
+def _by_path(results: Sequence[StepResult]) -> dict[str, StepResult]:
+    return {result.step.field: result for result in results}

@@ -96,10 +96,10 @@ class Simulator:
         read = request.read
         await self._reader.require_view(read)  # raises unless the copy of the cluster is fit to answer from
         pause = ShortSteps(self._reader.clock)
-        given = map(_as_copy, request.steps) if request.repeats else request.steps
-        steps = [await self._resolved(step, read) async for step in pause.each(given)]
-        targets = [await self._target(change, read) for change in request.changes]
-        subjects = [subject for _, subject in steps]
+        given_steps = map(_as_copy, request.steps) if request.repeats else request.steps
+        steps = [await self._find_subject(step, read) async for step in pause.each(given_steps)]
+        targets = [await self._find_target(change, read) for change in request.changes]
+
         async with self._slots:
             with closing(Fork()) as fork:
                 # Check again, because the wait for a slot may have been long.
@@ -107,27 +107,36 @@ class Simulator:
                 snapshot = self._reader.snapshot_of_all()
                 reader = self._reader.on(fork)
                 reader.kinds = self._kinds
-                limits = SimulationLimits(reader.clock, pause, self._until(read))
+                limits = SimulationLimits(reader.clock, pause, self._stop_time(read))
                 runner = Runner(reader, fork, snapshot, request, limits, self._planner())
-                namespaces = set(_namespaces([*subjects, *targets]))
-                # The copy is made by a generator, which yields only so that other tasks can run.
-                async for _ in pause.each(fork.copy_from(self._reader.state, namespaces, only)):
-                    pass
+
+                subjects = [subject for _, subject in steps]
+                await self._copy_state(fork, [*subjects, *targets], only, pause)
                 await runner.apply(request.objects)
-                pools = {pool async for pool in pause.each(self._pools(subjects))}
+
+                pools = {pool async for pool in pause.each(self._pools_of(subjects))}
                 editor = Editor(reader.kinds, fork, pause, pools, request.changes)
                 for change, target in zip(request.changes, targets, strict=True):
                     await editor.apply(change, target)
                 yield Simulation(fork, reader, steps, request, runner, editor)
 
-    async def _resolved(self, step: Step, read: ReadOptions) -> tuple[Step, Subject]:
+    async def _copy_state(
+        self, fork: Fork, named: Sequence[Subject | CandidateKey], only: Sequence[str] | None, pause: ShortSteps
+    ) -> None:
+        """Fill the fork with the part of the live state that can affect the `named` objects."""
+        copying = fork.copy_from(self._reader.state, set(_namespaces_of(named)), only)
+        # The generator does the work, and yields only so that other tasks can run.
+        async for _ in pause.each(copying):
+            pass
+
+    async def _find_subject(self, step: Step, read: ReadOptions) -> tuple[Step, Subject]:
         """Look up the subject of a step. For a group member, the subject is its whole tree."""
         reader = self._reader
         what = step.what
         if isinstance(what, InlineGroup):
             return step, what
         if isinstance(what, HypotheticalItem):
-            return self._of_manifest(step, what)
+            return self._subject_of_manifest(step, what)
         if isinstance(what, ExistingItem):
             reader.check_kind(what.kind, f"{step.field}.item")
             item = await reader.locate(what, read)
@@ -137,7 +146,7 @@ class Simulator:
             raise invalid_field(f"{step.field}.count", "copies of a group or of its members need their manifests")
         return step, await self._trees.find(what, read)
 
-    def _of_manifest(self, step: Step, what: HypotheticalItem) -> tuple[Step, Subject]:
+    def _subject_of_manifest(self, step: Step, what: HypotheticalItem) -> tuple[Step, Subject]:
         """Return the step and the subject for an item's manifest. Copies of a group's member become one group step."""
         reader = self._reader
         field = step.manifest_field
@@ -151,7 +160,7 @@ class Simulator:
         # The count has moved into the group, which is placed once.
         return replace(step, count=None, per_candidate=False), inline
 
-    async def _target(self, change: Change, read: ReadOptions) -> CandidateKey | Item | Group:
+    async def _find_target(self, change: Change, read: ReadOptions) -> CandidateKey | Item | Group:
         """Look up the item or group that a change names. A candidate is looked up later, on the fork."""
         reader = self._reader
         what = change.what
@@ -162,18 +171,30 @@ class Simulator:
         reader.check_kind(what.kind, change.field)
         return what if isinstance(what, CandidateKey) else await reader.locate(what, read)
 
-    def _pools(self, subjects: Sequence[Subject]) -> Iterator[PoolKey]:
+    def _pools_of(self, subjects: Sequence[Subject]) -> Iterator[PoolKey]:
         """Yield the pools that the steps use."""
         for subject in subjects:
             if isinstance(subject, Item):
                 yield subject.pool
             elif isinstance(subject, InlineGroup):
-                members = (member for member in subject.objects if member.what.kind in self._reader.kinds)
-                yield from (self._reader.hypothetical(member.what, member.field).pool for member in members)
-            elif (root := self._trees.root(subject)) is not None:
-                yield from {self._reader.state.items[uid].pool for uid in members_below(self._reader.state, root)}
+                yield from self._pools_of_manifests(subject)
+            else:
+                yield from self._pools_of_existing_tree(subject)
 
-    def _until(self, read: ReadOptions) -> float:
+    def _pools_of_manifests(self, inline: InlineGroup) -> Iterator[PoolKey]:
+        for given in inline.objects:
+            is_item = given.what.kind in self._reader.kinds  # a Pod or a Run, and not a group
+            if is_item:
+                yield self._reader.hypothetical(given.what, given.field).pool
+
+    def _pools_of_existing_tree(self, subject: Group | IncompleteTree) -> set[PoolKey]:
+        state = self._reader.state
+        root = self._trees.root(subject)
+        if root is None:
+            return set()
+        return {state.items[uid].pool for uid in members_below(state, root)}
+
+    def _stop_time(self, read: ReadOptions) -> float:
         """Return the monotonic time at which the simulation must stop."""
         now = self._reader.clock.monotonic()
         left = MAX_SECONDS if read.deadline is None else (read.deadline - now) * SHARE_OF_DEADLINE
@@ -185,7 +206,7 @@ def _as_copy(step: Step) -> Step:
     return step if step.copies else replace(step, count=1)
 
 
-def _namespaces(things: Sequence[Subject | CandidateKey]) -> Iterator[str]:
+def _namespaces_of(things: Sequence[Subject | CandidateKey]) -> Iterator[str]:
     """Yield the namespaces of the pools that can affect these objects. The Node pool's namespace is empty."""
     for thing in things:
         if isinstance(thing, Item):

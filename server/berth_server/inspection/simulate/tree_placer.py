@@ -7,7 +7,7 @@ copies. A `Draft` is the tree with those of its groups and members that exist on
 
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 
 from berth_server.api.errors import invalid_field
 from berth_server.api.group_results import PlanGroupResult
@@ -36,6 +36,20 @@ from berth_server.state.occupancy import presence_of
 from berth_server.state.trial import Trial
 
 
+@dataclass
+class _CopiesOfTree:
+    """The tree of a step, and what has become of its copies so far."""
+
+    ready: ReadyTree
+    draft: Draft
+    fitting_count: int = 0
+    placements: Counter[str] = field(default_factory=Counter)
+    """The number of placed members, by candidate name."""
+    last_outcome: Outcome | None = None
+    """None until a copy has been evaluated."""
+    last_verdict: Verdict = field(default_factory=lambda: FITS)
+
+
 class TreePlacer:
     """Places the trees of one simulation. Each sees the placements of the earlier steps."""
 
@@ -62,101 +76,117 @@ class TreePlacer:
         self._trees = Trees(reader)
         self._planner = GroupPlanner(reader, self._trees)
         # How many members and topology domains the results so far describe.
-        self._described = 0
-        self._domains = 0
+        self._described_members = 0
+        self._described_domains = 0
 
     def forget_results(self) -> None:
         """Allow detailed results again, because the caller has dropped the earlier ones."""
-        self._described = 0
-        self._domains = 0
+        self._described_members = 0
+        self._described_domains = 0
 
     async def run(self, step: Step, subject: Group | IncompleteTree | InlineGroup) -> StepResult:
         """Place what the step asks for, up to the first copy that does not fit."""
         try:
-            ready, draft = await self._assembled(subject)
+            ready, draft = await self._assemble(subject)
         except LimitReachedError as error:
             return StepResult(step, StepName("Group"), last=limit_reached(str(error)))
-        caveats = draft.caveats()
-        if not isinstance(ready, ReadyTree):  # the tree is incomplete or invalid, so no copy is tried
-            name = StepName.of(subject) if isinstance(subject, Group) else StepName("Group")
-            result = StepResult(step, name, items=len(draft.new_members) * step.requested, caveats=caveats)
-            plan = replace(self._planner.not_evaluated(ready), snapshot=self._snapshot)
-            return replace(result, group=plan, last=self._refusal(draft) or plan.verdict)
-        name = StepName.of(ready.objects[ready.tree.uid])
-        if step.copies and any(self._fork.groups.get(uid) is not None for uid in ready.objects):
-            raise invalid_field(f"{step.field}.count", f"{name.title} exists: give its copies another name")
-        pending = [item for leaf in leaves(ready.tree) for item in leaf.pending]
-        pools = sorted({item.pool for item in pending})
-        items = max(len(pending), len(draft.new_members))
-        result = StepResult(step, name, pools, items=items * step.requested, caveats=caveats)
-        return await self._copies(result, ready, draft)
+        if not isinstance(ready, ReadyTree):
+            return self._result_of_unready_tree(step, subject, ready, draft)
 
-    async def _assembled(
+        result = self._begin_result(step, ready, draft)
+        copies = _CopiesOfTree(ready, draft)
+        try:
+            await self._place_copies(result, copies)
+        except LimitReachedError as error:
+            copies.last_verdict = limit_reached(str(error))
+        return self._finish_result(result, copies)
+
+    async def _assemble(
         self, subject: Group | IncompleteTree | InlineGroup
     ) -> tuple[ReadyTree | IncompleteTree | InvalidTree, Draft]:
         """Collect the groups and members of a tree. For manifests, also create the claims of one copy."""
         if isinstance(subject, InlineGroup):
-            return await self._trees.resolved(await self._creator.tree(subject), self._read, self._limits.pause)
-        return await self._trees.assembled_in_steps(subject, self._limits.pause), Draft(self._fork, subject)
+            with_claims = await self._creator.tree(subject)
+            return await self._trees.resolved(with_claims, self._read, self._limits.pause)
+        tree = await self._trees.assembled_in_steps(subject, self._limits.pause)
+        return tree, Draft(self._fork, subject)
 
-    async def _copies(self, result: StepResult, ready: ReadyTree, draft: Draft) -> StepResult:
-        """Place copies of the tree until the step has enough, a copy places no member, or a limit is reached."""
-        fork = self._fork
+    def _result_of_unready_tree(
+        self,
+        step: Step,
+        subject: Group | IncompleteTree | InlineGroup,
+        tree: IncompleteTree | InvalidTree,
+        draft: Draft,
+    ) -> StepResult:
+        """Return the result for a tree that is incomplete or invalid, of which no copy is tried."""
+        name = StepName.of(subject) if isinstance(subject, Group) else StepName("Group")
+        result = StepResult(step, name, items=len(draft.new_members) * step.requested, caveats=draft.caveats())
+        plan = replace(self._planner.not_evaluated(tree), snapshot=self._snapshot)
+        return replace(result, group=plan, last=self._refusal(draft) or plan.verdict)
+
+    def _begin_result(self, step: Step, ready: ReadyTree, draft: Draft) -> StepResult:
+        """Return a result with what the step asks for. Raises PlacementError for copies of an existing group."""
+        root = ready.objects[ready.tree.uid]
+        name = StepName.of(root)
+        if step.copies and any(self._fork.groups.get(uid) is not None for uid in ready.objects):
+            raise invalid_field(f"{step.field}.count", f"{name.title} exists: give its copies another name")
+
+        pending = [item for leaf in leaves(ready.tree) for item in leaf.pending]
+        pools = sorted({item.pool for item in pending})
+        members_per_copy = max(len(pending), len(draft.new_members))
+        return StepResult(step, name, pools, items=members_per_copy * step.requested, caveats=draft.caveats())
+
+    async def _place_copies(self, result: StepResult, copies: _CopiesOfTree) -> None:
+        """Place copies until the step has enough, or one is refused or places no member. Raises LimitReachedError."""
         step = result.step
-        limits = self._limits
-        inline = step.what if isinstance(step.what, InlineGroup) else None
-        placed = 0
-        placements = Counter[str]()
-        outcome = None
-        verdict = FITS
-        try:
-            while step.fill or placed < step.requested:
-                await limits.check()
-                if placed and inline is not None and any(given.what.has_claims for given in inline.objects):
-                    again, draft = await self._assembled(inline)  # each copy needs claims of its own
-                    ready = again if isinstance(again, ReadyTree) else ready
-                if refusal := self._refusal(draft):
-                    verdict = refusal
-                    break
-                context = PlacementContext(fork, self._engines, self._reader.kinds, Trial(fork), limits.check)
-                is_first_copy = outcome is None
-                if is_first_copy and inline is not None:
-                    await check_size(context, ready.tree, step.field)
-                outcome = await self._decide(context, result, ready)
-                verdict = await self._planner.verdict(ready, outcome, self._read.profile, limits.pause)
-                fits = not verdict.is_negative
-                placed += int(fits)
-                if not outcome.placed:
-                    break
-                await self._keep(ready, outcome, as_copy=step.copies)
-                self._creator.admission.charge(draft.new_members, draft.new_groups)
-                placements.update(fork.candidates[member.candidate].name for member in outcome.placed)
-        except LimitReachedError as error:
-            verdict = limit_reached(str(error))
-        result = replace(result, placed=placed, items_placed=placements.total(), placements=placements, last=verdict)
-        return result if outcome is None else replace(result, group=self._described_plan(ready, outcome, draft))
+        while step.fill or copies.fitting_count < step.requested:
+            await self._limits.check()
+            if copies.fitting_count > 0:
+                await self._renew_claims(step, copies)
+            if refusal := self._refusal(copies.draft):
+                copies.last_verdict = refusal
+                return
+
+            outcome = await self._evaluate_copy(result, copies)
+            copies.last_outcome = outcome
+            copies.last_verdict = await self._planner.verdict(
+                copies.ready, outcome, self._read.profile, self._limits.pause
+            )
+            if not copies.last_verdict.is_negative:
+                copies.fitting_count += 1
+            if not outcome.placed:
+                return
+
+            await self._apply_to_fork(copies.ready, outcome, as_copy=step.copies)
+            self._creator.admission.charge(copies.draft.new_members, copies.draft.new_groups)
+            copies.placements.update(self._fork.candidates[member.candidate].name for member in outcome.placed)
+
+    async def _renew_claims(self, step: Step, copies: _CopiesOfTree) -> None:
+        """Assemble the tree again if its manifests have claims, because each copy needs claims of its own."""
+        if isinstance(step.what, InlineGroup) and any(given.what.has_claims for given in step.what.objects):
+            tree, copies.draft = await self._assemble(step.what)
+            if isinstance(tree, ReadyTree):
+                copies.ready = tree
 
     def _refusal(self, draft: Draft) -> Verdict | None:
         """Return why the API server would refuse the tree. A quota must admit all members, even unplaced ones."""
         return self._creator.admission.refusal(draft.new_members, draft.new_groups)
 
-    def _described_plan(self, ready: ReadyTree, outcome: Outcome, draft: Draft) -> PlanGroupResult:
-        """Describe an outcome in full, or briefly once the response has many members or domains of earlier trees."""
-        in_full = self._described < MAX_MEMBERS and self._domains < MAX_DOMAINS
-        self._domains += _domains_in(outcome)
-        self._described += sum(draft.state.groups.size(group) for group in ready.objects.values())
-        planner = self._planner
-        profile = self._read.profile
-        plan = planner.evaluated(ready, outcome, profile, draft.state) if in_full else planner.briefly(ready, outcome)
-        return replace(plan, snapshot=self._snapshot)
-
-    async def _decide(self, context: PlacementContext, result: StepResult, ready: ReadyTree) -> Outcome:
+    async def _evaluate_copy(self, result: StepResult, copies: _CopiesOfTree) -> Outcome:
         """Evaluate one copy of the tree, and preempt for it if the request asks for that."""
-        outcome = await evaluate(context, ready.tree, self._planner.explain)
-        explain = self._planner.explain
-        return outcome if self._preemptor is None else await self._preemptor.for_tree(result, ready, outcome, explain)
+        fork = self._fork
+        ready = copies.ready
+        context = PlacementContext(fork, self._engines, self._reader.kinds, Trial(fork), self._limits.check)
+        is_first_copy = copies.last_outcome is None
+        if is_first_copy and isinstance(result.step.what, InlineGroup):
+            await check_size(context, ready.tree, result.step.field)
 
-    async def _keep(self, ready: ReadyTree, outcome: Outcome, *, as_copy: bool) -> None:
+        outcome = await evaluate(context, ready.tree, self._planner.explain)
+        if self._preemptor is None:
+            return outcome
+        return await self._preemptor.for_tree(result, ready, outcome, self._planner.explain)
+
+    async def _apply_to_fork(self, ready: ReadyTree, outcome: Outcome, *, as_copy: bool) -> None:
         """Apply a decision to the fork. Unless `as_copy` is set, add the groups too, so later steps can join them."""
         if not as_copy:
             for group in ready.objects.values():
@@ -170,7 +200,30 @@ class TreePlacer:
                 self._fork.place(member.item, member.candidate, member.assumed)
         self._limits.placed += len(outcome.placed)
 
+    def _finish_result(self, result: StepResult, copies: _CopiesOfTree) -> StepResult:
+        counted = replace(
+            result,
+            placed=copies.fitting_count,
+            items_placed=copies.placements.total(),
+            placements=copies.placements,
+            last=copies.last_verdict,
+        )
+        if copies.last_outcome is None:
+            return counted
+        return replace(counted, group=self._describe_plan(copies.ready, copies.last_outcome, copies.draft))
 
-def _domains_in(outcome: Outcome) -> int:
+    def _describe_plan(self, ready: ReadyTree, outcome: Outcome, draft: Draft) -> PlanGroupResult:
+        """Describe an outcome in full, or briefly once the response has many members or domains of earlier trees."""
+        response_is_small = self._described_members < MAX_MEMBERS and self._described_domains < MAX_DOMAINS
+        self._described_domains += _count_domains(outcome)
+        self._described_members += sum(draft.state.groups.size(group) for group in ready.objects.values())
+        if response_is_small:
+            plan = self._planner.evaluated(ready, outcome, self._read.profile, draft.state)
+        else:
+            plan = self._planner.briefly(ready, outcome)
+        return replace(plan, snapshot=self._snapshot)
+
+
+def _count_domains(outcome: Outcome) -> int:
     """Count the topology domains that were tried for a tree and all its descendants."""
-    return len(outcome.tried) + sum(map(_domains_in, outcome.children))
+    return len(outcome.tried) + sum(map(_count_domains, outcome.children))

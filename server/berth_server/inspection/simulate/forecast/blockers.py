@@ -14,7 +14,8 @@ from typing import Final
 from berth_server.api.simulation import Completion, StepForecast, StepResult
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.inspection.simulate.forecast.new_nodes import NO_ZONE, zones_for_new_node
-from berth_server.inspection.simulate.forecast.rehearsal import UNKNOWN_ROW, Participant, Rehearsal
+from berth_server.inspection.simulate.forecast.participant import UNKNOWN_ROW, Participant, exists_in_cluster
+from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
 from berth_server.inspection.simulate.forecast.survey import Survey
 from berth_server.kinds.pod.advice.rejections import OF_CLAIMS, VOLUME_REACH
 from berth_server.kinds.pod.controllers.base import OwnedPod
@@ -37,15 +38,6 @@ _FOR_CLAIMS: Final = (
 """The kinds of objects that a Pod's volume claims and device claims may need."""
 
 
-def _exists_in_cluster(pod: OwnedPod) -> bool:
-    """Whether it is a real Pod. A Pod that the rehearsal has created has no UID."""
-    return bool(pod.item.uid)
-
-
-def _stuck(reason: str, message: str, fix: str) -> StepForecast:
-    return StepForecast(Completion.STUCK, Verdict(VerdictCode.UNSCHEDULABLE, reason, message), fix)
-
-
 def of_refusal(problem: str, fix: str) -> StepForecast:
     """Explain a rollout that does not start, because the API server refuses the new manifest."""
     return _stuck("UpdateRefused", f"the API server refuses the update: {problem}", fix)
@@ -60,31 +52,44 @@ def of_controller(rehearsal: Rehearsal, owner: Participant) -> StepForecast:
     if isinstance(model, StatefulSetModel) and model.is_looping:
         message = "the StatefulSet keeps creating a Pod from its earlier template, and deleting it again"
         return _stuck("OutdatedPod", message, "set updateStrategy.rollingUpdate.partition to 0")
-    pod = model.awaited()  # the Pod that the controller waits for, or None if all its Pods are available
-    # A pause holds back an update, but not the replacement of an evicted Pod. So in a drain, an unavailable Pod has
-    # another cause than the pause.
-    is_updated = owner.result.step.update is not None
-    pause_may_be_cause = is_updated or pod is None
-    if model.policy.is_paused and pause_may_be_cause:
+
+    awaited_pod = model.awaited()  # None if all its Pods are available
+    if _is_stuck_by_pause(owner, awaited_pod):
         return _stuck("Paused", "the Deployment is paused", "set spec.paused to false")
-    if pod is None:
+    if awaited_pod is None:
         message = "the Deployment cannot follow a change of its replicas while its last rollout is unfinished"
         return _stuck("UnfinishedRollout", message, "apply this release with the present replicas first")
-    # A Pod on a dead Node does not go away when it is deleted, and a terminating Pod is deleted already.
-    deleting_can_help = _exists_in_cluster(pod) and pod.node not in rehearsal.dead and not pod.is_terminating
-    if deleting_can_help and model.must_be_deleted(pod):
-        state = "not ready" if pod.node else "Pending"
-        message = f"{_title(pod)} is {state} with an earlier template, and its controller does not replace it"
-        return _stuck("OutdatedPod", message, f"delete {_title(pod)} once the new template is applied")
-    return of_pod(rehearsal, pod)
+    if _can_be_deleted(rehearsal, awaited_pod) and model.must_be_deleted(awaited_pod):
+        return _of_outdated_pod(awaited_pod)
+    return of_pod(rehearsal, awaited_pod)
+
+
+def _is_stuck_by_pause(owner: Participant, awaited_pod: OwnedPod | None) -> bool:
+    if not owner.model.policy.is_paused:
+        return False
+    # A pause holds back an update, but not the replacement of an evicted Pod. So in a drain, an unavailable Pod has
+    # another cause than the pause.
+    is_update = owner.result.step.update is not None
+    return is_update or awaited_pod is None
+
+
+def _can_be_deleted(rehearsal: Rehearsal, pod: OwnedPod) -> bool:
+    """Whether a user could get rid of the Pod. One on a dead Node stays, and a terminating one is deleted already."""
+    return exists_in_cluster(pod) and pod.node not in rehearsal.dead and not pod.is_terminating
+
+
+def _of_outdated_pod(pod: OwnedPod) -> StepForecast:
+    state = "not ready" if pod.node else "Pending"
+    message = f"{_title(pod)} is {state} with an earlier template, and its controller does not replace it"
+    return _stuck("OutdatedPod", message, f"delete {_title(pod)} once the new template is applied")
 
 
 def of_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
     """Explain why a Pod is not available."""
     title = _title(pod)
-    owner = rehearsal.owners[pod]
     if pod.node in rehearsal.dead:
-        message = f"{title} cannot {'stop' if pod.is_terminating else 'run'}, because its Node does not respond"
+        verb = "stop" if pod.is_terminating else "run"
+        message = f"{title} cannot {verb}, because its Node does not respond"
         return _stuck("NodeUnreachable", message, "bring that Node back, or delete it once it is shut down")
     if pod.is_terminating:
         return _stuck("PodNotReady", f"{title} is stuck terminating", "check its finalizers and its kubelet")
@@ -94,28 +99,35 @@ def of_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
         return _stuck("VolumeInUse", message, "use a ReadWriteMany volume, or a StatefulSet with a claim for each Pod")
     if pod.node:
         return _stuck("PodNotReady", f"{title} is not ready", "repair it; kubectl describe and logs show the cause")
-    if _exists_in_cluster(pod) and (pod.item.gates or pod.item.group):
-        message = f"{title} waits for its {'scheduling gates' if pod.item.gates else 'group'}"
-        return _stuck("PodNotReady", message, f"see berth why pod/{pod.item.name}")
-    explained = with_why_pending(rehearsal, owner.result, [pod])
-    verdict = explained.last  # the verdict on the last Pod that was tried, which is this one
+    return _of_pending_pod(rehearsal, pod)
+
+
+def _of_pending_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
+    if exists_in_cluster(pod) and (pod.item.gates or pod.item.group):
+        awaited = "scheduling gates" if pod.item.gates else "group"
+        return _stuck("PodNotReady", f"{_title(pod)} waits for its {awaited}", f"see berth why pod/{pod.item.name}")
+
+    owner = rehearsal.owner_of(pod)
+    verdict = with_why_pending(rehearsal, owner.result, [pod]).last  # the verdict on this Pod
     if verdict.reason in OF_CLAIMS:  # a problem of a claim, such as ClaimNotFound, for which no Node would help
         return StepForecast(Completion.STUCK, verdict, f"the Pod needs {REMEDIES[verdict.reason]}")
-    return _of_unschedulable(rehearsal, pod, verdict)
-
-
-def _of_unschedulable(rehearsal: Rehearsal, pod: OwnedPod, verdict: Verdict) -> StepForecast:
-    """Explain a Pod that fits nowhere. Advise a new Node only if the Pod would fit on that Node."""
-    survey = rehearsal.survey
-    owner = rehearsal.owners[pod]
     if pod.item.kind != POD:  # a Run
         return StepForecast(Completion.STUCK, verdict, "add a Runtime Pod that it fits on, or lower its requests")
     if owner.daemon_row(pod) is not None:  # a DaemonSet's Pod can use no other Node
         return StepForecast(Completion.STUCK, verdict, f"make room on the Pod's own Node, or {_RELAX}")
-    key = owner.census.key, verdict.reason
-    if key not in survey.helpful_zones:  # a cache, which all rehearsals share
-        survey.helpful_zones[key] = zones_for_new_node(survey, pod.item)
-    zones = survey.helpful_zones[key]
+    return _with_advice_on_new_node(verdict, _zones_that_help(rehearsal.survey, owner, pod, verdict))
+
+
+def _zones_that_help(survey: Survey, owner: Participant, pod: OwnedPod, verdict: Verdict) -> set[str]:
+    """Return the zones in which a new Node would take the Pod. All rehearsals share a cache of these."""
+    cache_key = (owner.census.key, verdict.reason)
+    if cache_key not in survey.helpful_zones:
+        survey.helpful_zones[cache_key] = zones_for_new_node(survey, pod.item)
+    return survey.helpful_zones[cache_key]
+
+
+def _with_advice_on_new_node(verdict: Verdict, zones: set[str]) -> StepForecast:
+    """Explain a Pod that fits nowhere. Advise a new Node only if there are `zones` in which that would help."""
     if not zones:
         is_tied_by_volume = verdict.reason in VOLUME_REACH
         fix = f"the Pod needs {REMEDIES[verdict.reason]}" if is_tied_by_volume else _RELAX
@@ -135,18 +147,19 @@ def of_first_hook(result: StepResult, survey: Survey, pod: Item) -> StepResult:
     the hook keeps its own fix.
     """
     forecast = result.forecast
-    if forecast is None:
-        return result
-    if forecast.verdict.code is VerdictCode.REFUSED:
-        # The API server has refused the hook's Pod. Would it accept the Pod now that the release's objects are there?
-        comes_too_early = survey.creator.admission.refusal([pod]) is None
-    else:
-        waits_for_claim = forecast.verdict.reason in OF_CLAIMS
-        comes_too_early = waits_for_claim and not _kinds_created_by_release(survey).isdisjoint(_FOR_CLAIMS)
-    if not comes_too_early:
+    if forecast is None or not _hook_runs_too_early(forecast.verdict, survey, pod):
         return result
     fix = "the hook runs before the release's claims, classes and quotas; apply those it needs in an earlier release"
     return replace(result, forecast=replace(forecast, fix=fix))
+
+
+def _hook_runs_too_early(verdict: Verdict, survey: Survey, pod: Item) -> bool:
+    if verdict.code is VerdictCode.REFUSED:
+        # The API server has refused the hook's Pod. Would it accept the Pod now that the release's objects are there?
+        return survey.creator.admission.refusal([pod]) is None
+    if verdict.reason in OF_CLAIMS:
+        return any(kind in _FOR_CLAIMS for kind in _kinds_created_by_release(survey))
+    return False
 
 
 def _kinds_created_by_release(survey: Survey) -> set[str]:
@@ -157,14 +170,23 @@ def _kinds_created_by_release(survey: Survey) -> set[str]:
 
 def with_why_pending(rehearsal: Rehearsal, result: StepResult, pending: Sequence[OwnedPod]) -> StepResult:
     """Add to a result why Pods of one workload fit nowhere."""
-    owner = rehearsal.owners[pending[0]]
+    owner = rehearsal.owner_of(pending[0])
     # An item with `admitted` is checked against the quotas as a new Pod. But this Pod was charged when it was created,
     # and would count twice.
     item = replace(pending[0].item, admitted=None)
-    # A DaemonSet's Pods are explained for their own Nodes only. For other Pods the list is empty, which means all
-    # Nodes.
-    own_rows = [row for row in map(owner.daemon_row, pending) if row is not None and row != UNKNOWN_ROW]
-    return rehearsal.survey.placer.explained(result, item, own_rows, has_preempted=rehearsal.scheduler.preempts(item))
+    own_rows = _daemon_rows(owner, pending)
+    has_preempted = rehearsal.scheduler.preempts(item)
+    return rehearsal.survey.placer.explain_rejection(result, item, own_rows, has_preempted=has_preempted)
+
+
+def _daemon_rows(owner: Participant, pods: Sequence[OwnedPod]) -> list[int]:
+    """Return the rows of the Nodes that a DaemonSet's Pods are meant for. Other workloads have none."""
+    rows = []
+    for pod in pods:
+        row = owner.daemon_row(pod)
+        if row is not None and row != UNKNOWN_ROW:
+            rows.append(row)
+    return rows
 
 
 def of_eviction(rehearsal: Rehearsal, pod: OwnedPod, budgets: Sequence[BudgetModel]) -> StepForecast:
@@ -173,24 +195,34 @@ def of_eviction(rehearsal: Rehearsal, pod: OwnedPod, budgets: Sequence[BudgetMod
         names = " and ".join(budget.name for budget in budgets[:2])
         message = f"{_title(pod)} cannot be evicted, because it has several PodDisruptionBudgets: {names}"
         return _stuck(_BUDGET, message, "let only one of them select it")
+
     (budget,) = budgets
-    message = f"PodDisruptionBudget {budget.name} refuses the eviction of {_title(pod)}"
+    refusal = f"PodDisruptionBudget {budget.name} refuses the eviction of {_title(pod)}"
     if budget.budget.is_failing:  # as when the controller of its Pods has no scale
-        return _stuck(_BUDGET, f"{message}: it cannot count its Pods", "give the budget a number as its minAvailable")
-    message += f": {budget.needed} must stay ready, and {budget.healthy} {'is' if budget.healthy == 1 else 'are'}"
+        return _stuck(_BUDGET, f"{refusal}: it cannot count its Pods", "give the budget a number as its minAvailable")
+
+    verb = "is" if budget.healthy == 1 else "are"
+    message = f"{refusal}: {budget.needed} must stay ready, and {budget.healthy} {verb}"
     if not pod.is_ready:
         return _stuck(_BUDGET, message, "set the budget's unhealthyPodEvictionPolicy to AlwaysAllow")
-    # The budget may only be waiting for another Pod. Then the fix is for that Pod.
-    if rehearsal.owners[pod].refusal is not None:
-        cause = of_controller(rehearsal, rehearsal.owners[pod])
+    return _of_exhausted_budget(rehearsal, rehearsal.owner_of(pod), budget, message)
+
+
+def _of_exhausted_budget(rehearsal: Rehearsal, owner: Participant, budget: BudgetModel, message: str) -> StepForecast:
+    """Explain a budget with too few ready Pods. If it only waits for another Pod, the fix is for that Pod."""
+    if owner.refusal is not None:
+        cause = of_controller(rehearsal, owner)
         return _stuck(_BUDGET, f"{message}; a Pod is missing, and {cause.verdict.message}", cause.fix)
-    unavailable = next((other for other in budget.pods if not other.is_available), None)
+
+    unavailable_pods = [pod for pod in budget.pods if not pod.is_available]
     needs_every_pod = budget.needed >= budget.expected  # then it refuses even if all its Pods are ready
-    if unavailable is None or needs_every_pod:
+    if not unavailable_pods or needs_every_pod:
         return _stuck(_BUDGET, message, "relax the budget, so that one more Pod may be unavailable")
-    cause = of_pod(rehearsal, unavailable)
-    pending = "" if unavailable.node else f"{_title(unavailable)} is Pending: "
-    return _stuck(_BUDGET, f"{message}; {pending}{cause.verdict.message}", cause.fix)
+
+    awaited_pod = unavailable_pods[0]
+    cause = of_pod(rehearsal, awaited_pod)
+    pending_note = "" if awaited_pod.node else f"{_title(awaited_pod)} is Pending: "
+    return _stuck(_BUDGET, f"{message}; {pending_note}{cause.verdict.message}", cause.fix)
 
 
 def of_bare_pod(pod: OwnedPod) -> StepForecast:
@@ -218,6 +250,10 @@ def of_return(pod: OwnedPod) -> StepForecast:
     )
 
 
+def _stuck(reason: str, message: str, fix: str) -> StepForecast:
+    return StepForecast(Completion.STUCK, Verdict(VerdictCode.UNSCHEDULABLE, reason, message), fix)
+
+
 def _title(pod: OwnedPod) -> str:
     """Name a Pod for a message. A Pod that the rehearsal has created has no name that a user knows."""
-    return f"{pod.item.kind} {pod.item.name}" if _exists_in_cluster(pod) else f"a new {pod.item.kind}"
+    return f"{pod.item.kind} {pod.item.name}" if exists_in_cluster(pod) else f"a new {pod.item.kind}"

@@ -9,14 +9,15 @@ once, and the second when the first one's replacement is ready. If that replacem
 """
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
 from berth_server.api.simulation import StepForecast, StepName, StepResult
 from berth_server.api.verdict import Verdict
 from berth_server.inspection.simulate.forecast import blockers
-from berth_server.inspection.simulate.forecast.rehearsal import Participant, Rehearsal
+from berth_server.inspection.simulate.forecast.participant import Participant
+from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
 from berth_server.kinds.pod.controllers.base import OwnedPod
 from berth_server.kinds.pod.controllers.census import OwnerKey
 from berth_server.kinds.pod.controllers.eviction import BudgetModel, may_evict
@@ -33,16 +34,17 @@ _UNKNOWN_JOB: Final = "whether its Job survives an eviction; Berth cannot see th
 
 
 @dataclass
-class _Move:
-    """The Pods that one workload has on the drained Nodes, and what it had before the drain."""
+class _DrainedWorkload:
+    """A workload with Pods on the drained Nodes, and what it had before the drain."""
 
     owner: Participant
-    pods: list[OwnedPod] = field(default_factory=list)
-    bound: set[OwnedPod] = field(default_factory=set)
-    """The workload's bound Pods in the whole cluster, except those on dead Nodes that are not drained."""
-    ready: int = 0
-    """How many of `bound` were available."""
-    fails_job: bool = False
+    leaving_pods: list[OwnedPod]
+    """Its Pods on the drained Nodes."""
+    bound_before: set[OwnedPod]
+    """Its bound Pods in the whole cluster, except those on dead Nodes that are not drained."""
+    available_before: int
+    """How many of `bound_before` were available."""
+    fails_job: bool
     """Whether the workload is a Job that the evictions make fail."""
     forecast: StepForecast | None = None
     """None until the drain has been played to its end."""
@@ -55,177 +57,215 @@ class DrainRehearsal:
         self._rehearsal = rehearsal
         self._survey = rehearsal.survey
         self._nodes = nodes
-        self._moves: list[_Move] = []
+        self._workloads: list[_DrainedWorkload] = []
         self._budgets: dict[RelatedKey, BudgetModel] = {}
         self._budgets_of: dict[OwnedPod, list[BudgetModel]] = {}
         """Every Pod to evict, with the budgets that select it."""
 
+    # --- before the drain -----------------------------------------------------------------------------------------
+
     async def prepare(self, items: Sequence[Item]) -> None:
         """Find the workloads and the budgets of the items on the drained candidates."""
-        dead = self._rehearsal.dead  # the Nodes on which no Pod starts or stops
-        overdue = self._survey.stuck_terminating
-        # A terminating Pod goes by itself, unless its Node is dead or it should have gone long ago.
-        leaving = [item for item in items if not item.terminating or item.assigned_name in dead or item.uid in overdue]
-        # In the order of a scheduler's queue: the highest priority first, and then the oldest.
-        leaving.sort(key=lambda item: (-item.priority, item.arrival, item.namespace, item.name))
-        uids = {item.uid for item in leaving}
-        for key in dict.fromkeys(map(OwnerKey.of_item, leaving)):
-            move = await self._begin_move(key, uids)
-            self._moves.append(move)
-            async for pod in self._survey.limits.pause.each(move.pods):
-                self._budgets_of[pod] = [await self._budget(budget) for budget in self._budgets_selecting(pod.item)]
+        leaving_items = [item for item in items if not self._leaves_by_itself(item)]
+        leaving_items.sort(key=_queue_order)
+        leaving_uids = {item.uid for item in leaving_items}
+        owner_keys = dict.fromkeys(OwnerKey.of_item(item) for item in leaving_items)  # each once, in order
 
-    async def _begin_move(self, key: OwnerKey, leaving_uids: set[str]) -> _Move:
+        for key in owner_keys:
+            workload = await self._join_workload(key, leaving_uids)
+            self._workloads.append(workload)
+            async for pod in self._survey.limits.pause.each(workload.leaving_pods):
+                self._budgets_of[pod] = await self._budgets_selecting(pod.item)
+
+    def _leaves_by_itself(self, item: Item) -> bool:
+        """Whether the item terminates, and is not stuck: its Node is alive, and the item is not overdue."""
+        is_stuck = item.assigned_name in self._rehearsal.dead or item.uid in self._survey.stuck_terminating
+        return item.terminating and not is_stuck
+
+    async def _join_workload(self, key: OwnerKey, leaving_uids: set[str]) -> _DrainedWorkload:
         """Let a workload join the rehearsal, and record what it has before the drain."""
-        dead = self._rehearsal.dead
         owner = await self._rehearsal.join(key)
-        pods = [pod for pod in owner.model.pods if pod.item.uid in leaving_uids]
-        kind, _, name = controller_name(pods[0].item).partition("/")
-        owner.result = replace(owner.result, name=StepName(kind, key.namespace, name), pools=[pods[0].item.pool])
+        leaving_pods = [pod for pod in owner.model.pods if pod.item.uid in leaving_uids]
+        example = leaving_pods[0].item
+        kind, _, name = controller_name(example).partition("/")
+        owner.result = replace(owner.result, name=StepName(kind, key.namespace, name), pools=[example.pool])
         owner.is_asked_about = True  # as opposed to a workload that only competes for capacity
-        owner.evicted = [pod.item for pod in pods]
-        bound = {pod for pod in owner.model.active if pod.node and (pod.node not in dead or pod in pods)}
-        ready = sum(pod.is_available for pod in bound)
-        return _Move(owner, pods, bound, ready, fails_job=self._fails_job(pods))
+        owner.evicted = [pod.item for pod in leaving_pods]
 
-    async def play(self) -> None:
-        """Evict the Pods, and record how the drain ends for each workload.
+        bound_pods = [pod for pod in owner.model.active if pod.node]
+        bound_before = {pod for pod in bound_pods if pod.node not in self._rehearsal.dead or pod in leaving_pods}
+        available_before = _count_available(bound_before)
+        fails_job = self._fails_job(example, evictions=len(leaving_pods))
+        return _DrainedWorkload(owner, leaving_pods, bound_before, available_before, fails_job)
 
-        Pods that are left are then deleted by force, to find out whether they would fit elsewhere. That tells a drain
-        which only a budget blocks from one that also lacks capacity.
-        """
-        rehearsal = self._rehearsal
-        if not self._moves:
-            return
-        rehearsal.evict(self._budgets_of, lambda pod: may_evict(pod, self._budgets_of[pod]))
-        await rehearsal.settle()
-        async for move in self._survey.limits.pause.each(self._moves):
-            move.forecast = self._forecast(move)
-            # A StatefulSet creates its Pods one at a time, so one stuck Pod would hide whether the others fit.
-            if move.forecast is not blockers.COMPLETES and move.owner.census.key.kind == "StatefulSet":
-                move.owner.model.lift_limits()
-                rehearsal.wake(move.owner)
-        await rehearsal.remove(self._budgets_of)
-        await rehearsal.settle()
-
-    async def results(self, failure: Verdict | None) -> list[StepResult]:
-        """Return one result for each top owner, such as a JobSet. `failure` is why `play` was broken off, if it was."""
-        merged: dict[StepName, StepResult] = {}
-        for move in self._moves:
-            result = await self._result(move, failure)
-            merged[result.name] = _merged(merged[result.name], result) if result.name in merged else result
-        return list(merged.values())
-
-    def _job_of(self, item: Item) -> JobProgress | None:
-        """Return the progress of the Job that owns the item, or None if the state has no such Job."""
-        job_key = item.kind, JOB, item.namespace, OwnerKey.of_item(item).name
-        return progress_of(self._survey.fork.related.get(job_key))
-
-    def _fails_job(self, pods: Sequence[OwnedPod]) -> bool:
-        """Whether evicting these Pods of one workload fails their Job, because it has too few retries left."""
-        item = pods[0].item
+    def _fails_job(self, item: Item, evictions: int) -> bool:
+        """Whether the item belongs to a Job that has too few retries left for this many evictions."""
         job = self._job_of(item) if owner_of(item).is_job else None
         if job is None or job.evictions_left is None:
             return False  # no known Job, or one that survives any number of evictions
-        if len(pods) <= job.evictions_left:
+        if evictions <= job.evictions_left:
             return False
-        is_of_job_set = controller_name(item).startswith("JobSet/")
-        # Berth cannot know that. `assumes` is True in the rehearsals in which the JobSet does restart the Job.
-        return not (is_of_job_set and self._rehearsal.chance.assumes("whether its JobSet restarts a failed Job"))
+        if controller_name(item).startswith("JobSet/"):
+            # Berth cannot know that, so each rehearsal guesses.
+            is_restarted = self._rehearsal.chance.assumes("whether its JobSet restarts a failed Job")
+            return not is_restarted
+        return True
 
-    def _budgets_selecting(self, item: Item) -> list[RelatedKey]:
+    def _job_of(self, item: Item) -> JobProgress | None:
+        """Return the progress of the Job that owns the item, or None if the state has no such Job."""
+        job_key = (item.kind, JOB, item.namespace, OwnerKey.of_item(item).name)
+        return progress_of(self._survey.fork.related.get(job_key))
+
+    async def _budgets_selecting(self, item: Item) -> list[BudgetModel]:
         fork = self._survey.fork
-        keys = sorted(fork.references.keys_to(item.kind, BUDGET, item.namespace))
-        return [key for key in keys if fork.related[key].value.selector.matches(item.labels)]
+        keys_in_namespace = sorted(fork.references.keys_to(item.kind, BUDGET, item.namespace))
+        budgets = []
+        for key in keys_in_namespace:
+            if not fork.related[key].value.selector.matches(item.labels):
+                continue
+            if key not in self._budgets:
+                self._budgets[key] = await self._model_budget(key)
+            budgets.append(self._budgets[key])
+        return budgets
 
-    async def _budget(self, key: RelatedKey) -> BudgetModel:
-        """Return the model of a budget. Every workload that the budget selects joins, because its Pods count too."""
-        if key not in self._budgets:
-            item_kind, *_ = key
-            budget = self._survey.fork.related[key]
-            models = []
-            async for census in self._survey.limits.pause.each(self._survey.by_namespace[budget.namespace]):
-                if any(item.kind == item_kind and budget.value.selector.matches(item.labels) for item in census.live):
-                    owner = await self._rehearsal.join(census.key)
-                    models.append(owner.model)
-            self._budgets[key] = BudgetModel(budget.name, budget.value, models)
-        return self._budgets[key]
+    async def _model_budget(self, key: RelatedKey) -> BudgetModel:
+        """Make the model of a budget. Every workload that the budget selects joins, because its Pods count too."""
+        item_kind, *_ = key
+        budget = self._survey.fork.related[key]
+        selector = budget.value.selector
+        controllers = []
+        async for census in self._survey.limits.pause.each(self._survey.by_namespace[budget.namespace]):
+            if any(item.kind == item_kind and selector.matches(item.labels) for item in census.live):
+                owner = await self._rehearsal.join(census.key)
+                controllers.append(owner.model)
+        return BudgetModel(budget.name, budget.value, controllers)
 
-    def _forecast(self, move: _Move) -> StepForecast:
-        """Return what blocks the drain for one workload, or COMPLETES. The rehearsal must have come to rest."""
+    # --- the drain ------------------------------------------------------------------------------------------------
+
+    async def play(self) -> None:
+        """Evict the Pods, and record how the drain ends for each workload."""
+        if not self._workloads:
+            return
         rehearsal = self._rehearsal
-        model = move.owner.model
-        for pod in move.pods:
+        leaving_pods = self._budgets_of.keys()
+        rehearsal.evict(leaving_pods, lambda pod: may_evict(pod, self._budgets_of[pod]))
+        await rehearsal.settle()
+        async for workload in self._survey.limits.pause.each(self._workloads):
+            workload.forecast = self._forecast(workload)
+            self._unblock_stateful_set(workload)
+
+        # Delete the remaining Pods by force, to find out whether they would fit elsewhere. That tells a drain which
+        # only a budget blocks from one that also lacks capacity.
+        await rehearsal.remove(leaving_pods)
+        await rehearsal.settle()
+
+    def _unblock_stateful_set(self, workload: _DrainedWorkload) -> None:
+        """Let a stuck StatefulSet create all Pods at once. Otherwise one stuck Pod would hide whether the rest fit."""
+        owner = workload.owner
+        if workload.forecast is not blockers.COMPLETES and owner.census.key.kind == "StatefulSet":
+            owner.model.lift_limits()
+            self._rehearsal.wake(owner)
+
+    def _forecast(self, workload: _DrainedWorkload) -> StepForecast:
+        """Return what blocks the drain for one workload, or COMPLETES. The rehearsal must have come to rest."""
+        owner = workload.owner
+        for pod in workload.leaving_pods:
             if pod.item.kind == POD and not pod.item.owners:
                 return blockers.of_bare_pod(pod)
             if not pod.is_terminating:  # its eviction was refused
-                return blockers.of_eviction(rehearsal, pod, self._budgets_of[pod])
+                return blockers.of_eviction(self._rehearsal, pod, self._budgets_of[pod])
             if not pod.is_gone:  # it was evicted, and does not stop
-                return blockers.of_pod(rehearsal, pod)
-        if move.fails_job:
-            return blockers.of_failing_job(move.owner.census.key.name)
-        if returned := self._pod_on_drained_node(move):
-            return blockers.of_return(returned)
-        available = sum(pod.is_available for pod in model.pods)
-        must_be_available = min(move.ready, model.wanted)
-        if self._unplaced_count(move) or available < must_be_available:
-            return blockers.of_controller(rehearsal, move.owner)
+                return blockers.of_pod(self._rehearsal, pod)
+        if workload.fails_job:
+            return blockers.of_failing_job(owner.census.key.name)
+        for pod in owner.model.active:
+            if pod.node in self._nodes:
+                return blockers.of_return(pod)
+
+        must_be_available = min(workload.available_before, owner.model.wanted)
+        if self._unplaced_count(workload) > 0 or _count_available(owner.model.pods) < must_be_available:
+            return blockers.of_controller(self._rehearsal, owner)
         return blockers.COMPLETES
 
-    def _pod_on_drained_node(self, move: _Move) -> OwnedPod | None:
-        return next((pod for pod in move.owner.model.active if pod.node in self._nodes), None)
-
-    def _pods_elsewhere(self, move: _Move) -> list[OwnedPod]:
-        """Return the workload's Pods that are bound to a Node which is neither drained nor dead."""
-        useless = {"", *self._nodes, *self._rehearsal.dead}  # "" is the Node of a Pending Pod
-        return [pod for pod in move.owner.model.active if pod.node not in useless]
-
-    def _unplaced_count(self, move: _Move) -> int:
+    def _unplaced_count(self, workload: _DrainedWorkload) -> int:
         """Return how many fewer Pods have a usable Node than before the drain, as far as the controller wants them."""
-        must_be_bound = min(len(move.bound), move.owner.model.wanted)
-        return max(must_be_bound - len(self._pods_elsewhere(move)), 0)
+        must_be_bound = min(len(workload.bound_before), workload.owner.model.wanted)
+        return max(must_be_bound - len(self._pods_on_usable_nodes(workload)), 0)
 
-    async def _result(self, move: _Move, failure: Verdict | None) -> StepResult:
+    def _pods_on_usable_nodes(self, workload: _DrainedWorkload) -> list[OwnedPod]:
+        unusable_nodes = self._nodes | self._rehearsal.dead
+        return [pod for pod in workload.owner.model.active if pod.node and pod.node not in unusable_nodes]
+
+    # --- after the drain ------------------------------------------------------------------------------------------
+
+    async def results(self, failure: Verdict | None) -> list[StepResult]:
+        """Return one result for each top owner, such as a JobSet. `failure` is why `play` was broken off, if it was."""
+        by_owner: dict[StepName, StepResult] = {}
+        for workload in self._workloads:
+            result = await self._result(workload, failure)
+            earlier = by_owner.get(result.name)
+            by_owner[result.name] = result if earlier is None else _merge_results(earlier, result)
+        return list(by_owner.values())
+
+    async def _result(self, workload: _DrainedWorkload, failure: Verdict | None) -> StepResult:
         """Report how many of a workload's evicted Pods have a new place and, if not all do, why."""
-        owner = move.owner
-        count = len(move.pods)
-        old = move.pods[0].item
-        new = self._survey.reader.kind(old).simulation.recreated(old)  # a pending copy, like its replacement
-        placed = 0 if move.fails_job else max(count - self._unplaced_count(move), 0)
-        nodes = [pod.node for pod in self._pods_elsewhere(move) if pod not in move.bound]
-        result = replace(
-            await self._survey.placer.with_scheduling_caveats(owner.result, new),
-            step=replace(owner.result.step, count=count),
-            items=count,
-            placed=placed,
-            items_placed=placed,
-            placements=Counter(nodes[:placed]),
-            caveats=[*self._caveats(owner, old), *owner.factory.caveats],
-            forecast=move.forecast,
-        )
-        # A result's `last` is the verdict on the last Pod that was tried, and so says why Pods are left without a Node.
-        was_broken_off = failure is not None or move.forecast is None
-        if was_broken_off or placed == count:
-            return replace(result, last=failure or self._survey.placer.verdict_if_placed(new))
-        if pending := [pod for pod in owner.model.active if not pod.node]:
-            return blockers.with_why_pending(self._rehearsal, result, pending[-1:])
-        return replace(result, last=self._forecast(move).verdict)
+        evicted = workload.leaving_pods[0].item
+        replacement = self._survey.reader.kind(evicted).simulation.recreated(evicted)
+        result = await self._count_placements(workload, replacement)
 
-    def _caveats(self, owner: Participant, item: Item) -> Iterator[str]:
-        """Yield what the rehearsal could not take into account for a workload. `item` is one of its evicted items."""
+        # A result's `last` is the verdict on the last Pod that was tried, and so says why Pods are left without a Node.
+        if failure is not None:
+            return replace(result, last=failure)
+        if workload.forecast is None or result.placed == result.items:
+            return replace(result, last=self._survey.placer.verdict_if_placed(replacement))
+        pending_pods = [pod for pod in workload.owner.model.active if not pod.node]
+        if pending_pods:
+            return blockers.with_why_pending(self._rehearsal, result, [pending_pods[-1]])
+        return replace(result, last=self._forecast(workload).verdict)
+
+    async def _count_placements(self, workload: _DrainedWorkload, replacement: Item) -> StepResult:
+        """Return a result with the counts and caveats. `replacement` is a pending copy of an evicted Pod."""
+        owner = workload.owner
+        evicted_count = len(workload.leaving_pods)
+        placed_count = 0 if workload.fails_job else max(evicted_count - self._unplaced_count(workload), 0)
+        new_nodes = [pod.node for pod in self._pods_on_usable_nodes(workload) if pod not in workload.bound_before]
+        return replace(
+            await self._survey.placer.with_scheduling_caveats(owner.result, replacement),
+            step=replace(owner.result.step, count=evicted_count),
+            items=evicted_count,
+            placed=placed_count,
+            items_placed=placed_count,
+            placements=Counter(new_nodes[:placed_count]),
+            caveats=[*self._caveats(workload), *owner.factory.caveats],
+            forecast=workload.forecast,
+        )
+
+    def _caveats(self, workload: _DrainedWorkload) -> Iterator[str]:
+        """Yield what the rehearsal could not take into account for a workload."""
+        item = workload.leaving_pods[0].item
+        owner_kind = workload.owner.census.key.kind
         is_pod = not item.pool.namespace  # only the pool of Nodes has no namespace
         if is_pod:
-            if owner.census.key.kind == JOB and self._job_of(item) is None:
+            if owner_kind == JOB and self._job_of(item) is None:
                 yield _UNKNOWN_JOB
-            elif item.owners and owner.census.key.kind not in TEMPLATES:  # not a built-in workload
-                yield f"what the operator of a {owner.census.key.kind} does; Berth places a copy of each Pod"
+            elif item.owners and owner_kind not in TEMPLATES:  # not a built-in workload
+                yield f"what the operator of a {owner_kind} does; Berth places a copy of each Pod"
             if self._survey.fork.view(item).is_forbidden(BUDGET):  # Berth may not list PodDisruptionBudgets
                 yield NO_BUDGETS
         if item.group:
             yield f"its PodGroup {item.group}: the members are placed one by one"
 
 
-def _merged(first: StepResult, second: StepResult) -> StepResult:
+def _queue_order(item: Item) -> tuple[int, int, str, str]:
+    """Sort as a scheduler's queue does: the highest priority first, and then the oldest."""
+    return -item.priority, item.arrival, item.namespace, item.name
+
+
+def _count_available(pods: Iterable[OwnedPod]) -> int:
+    return sum(1 for pod in pods if pod.is_available)
+
+
+def _merge_results(first: StepResult, second: StepResult) -> StepResult:
     """Add up the results of two workloads with one top owner. The explanation is that of the first that fails."""
     items = first.items + second.items
     placed = first.placed + second.placed

@@ -14,72 +14,38 @@ right Node. So the answer is that it depends on ties.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
-from typing import Final, NamedTuple
+from dataclasses import replace
+from typing import Final
 
-from berth_server.api.requests import HypotheticalItem
 from berth_server.api.simulation import Completion, Step, StepForecast, StepResult
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.inspection.simulate.changes import Editor
 from berth_server.inspection.simulate.forecast.drain import DrainRehearsal
+from berth_server.inspection.simulate.forecast.endings import (
+    FEWEST_REHEARSALS,
+    PLAIN_REHEARSAL,
+    Ending,
+    caveat_if_too_few,
+    chance_for,
+    describe_difference,
+    first_failures,
+    wanted_rehearsals,
+)
 from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
+from berth_server.inspection.simulate.forecast.strategies import (
+    LooserStrategy,
+    allow_one_more_unavailable,
+    stop_all_at_once,
+)
 from berth_server.inspection.simulate.forecast.survey import Survey
 from berth_server.inspection.simulate.forecast.upgrade import UpgradeRehearsal
 from berth_server.inspection.simulate.limits import LimitReachedError, limit_reached
-from berth_server.kinds.pod.controllers.chance import Chance
-from berth_server.kinds.pod.controllers.refusals import ALL_AT_ONCE
+from berth_server.inspection.simulate.preemptor import result_key
 from berth_server.objects.conditions import SCHEDULER_ERROR
-from berth_server.objects.updates import IntOrPercent, Strategy, UpdatePolicy
 
-# The numbers of rehearsals. `_wanted_rehearsals` chooses among them.
-_FEWEST = 4
-_USUAL = 20
-_MOST = 100
-_PLAIN: Final = 0
-"""The number of the first rehearsal, in which nothing varies."""
-_PESSIMISTIC: Final = 1
-"""The number of the rehearsal in which every fact that Berth cannot know turns out badly."""
 _TIME_MARGIN: Final = 2
 """Time is set aside for rehearsals that take this many times as long as the slowest so far."""
-_MAX_CYCLES: Final = 4000
-"""Bounds the rehearsals of a large change by their work, so that the answer does not depend on the machine."""
-# Caveats. Each names what Berth did not evaluate.
-_OUT_OF_TIME: Final = "other ties and timings; the time ran out before enough were tried (see --timeout)"
-_TOO_LARGE: Final = "other ties and timings; the change is too large to try enough of them"
-
-
-class _LooserStrategy(NamedTuple):
-    """A strategy to try for a stuck rollout, and the advice to give if the rollout then completes."""
-
-    policy: UpdatePolicy
-    advice: str
-
-
-@dataclass(frozen=True)
-class Ending:
-    """How one rehearsal has ended.
-
-    Attributes:
-        number: Selects the rehearsal's `Chance`. The same number gives the same ending again.
-        results: By the path of their step in the request or, for evicted items, by the title of their owner.
-        chance: Has the assumptions that were made.
-        cycles: The work that the rehearsal took, in scheduling cycles.
-        was_tight: Whether a Pod that the request asks about had to wait or to preempt.
-        is_broken_off: Whether a limit of the simulation, or a failing custom plugin, has ended the rehearsal early.
-    """
-
-    number: int
-    results: Mapping[str, StepResult]
-    chance: Chance
-    cycles: int
-    was_tight: bool
-    is_broken_off: bool
-
-    @property
-    def failed(self) -> list[str]:
-        """The keys of the results that do not fit or get stuck."""
-        return [key for key, result in self.results.items() if not result.passes]
 
 
 class Forecaster:
@@ -107,10 +73,10 @@ class Forecaster:
         self._steps = steps
         self._place_others = place_others
         self._reset = survey.checkpoint()
-        self._last: Ending | None = None
-        """The ending that the fork shows now."""
-        self._longest = 0.0
-        """The seconds that the slowest rehearsal took."""
+        self._ending_on_fork: Ending | None = None
+        """The ending of the latest rehearsal, which the fork still shows."""
+        self._longest_seconds = 0.0
+        """The duration of the slowest rehearsal so far."""
 
     async def forecast(self) -> list[StepResult]:
         """Return a result for each owner of evicted items, and for each step.
@@ -119,36 +85,22 @@ class Forecaster:
         """
         await self._survey.take()  # collects the workloads and the unhealthy Nodes
         endings = await self._rehearse_several_times()
-        shown = next((ending for ending in endings if not ending.failed), endings[0])
-        # For each workload that has failed, the first rehearsal in which it did.
-        failures = {key: ending for ending in reversed(endings) for key in ending.failed}
-        fixes = await self._better_strategies(failures)
-        # The report also says whether the final Pods of a stuck rollout would fit, for which the rollout is forced to
-        # its end. Only the first rehearsal has done that, and later ones have changed the fork since.
-        fork_shows_report = shown is self._last and shown.number == _PLAIN
-        if not fork_shows_report:
-            shown = await self._rehearse(shown.number, self._steps, forces_stuck_rollouts=True)
+        failures = first_failures(endings)
+        fixes = await self._find_better_strategies(failures)
+        reported = await self._replay_for_report(_ending_to_report(endings))
+
         # Only a success is in doubt after too few rehearsals.
-        too_few = "" if shown.failed else _caveat_if_too_few(endings)
+        too_few_caveat = None if reported.failed_keys else caveat_if_too_few(endings)
         results = []
-        for key, found in shown.results.items():
-            result = found
-            if result.passes and key in failures:
-                failure = failures[key]
-                result = _uncertain(result, failure.results[key], _difference(shown.chance, failure.chance))
-            elif too_few and not _is_untouched(result):
-                result = replace(result, caveats=[*result.caveats, too_few])
-            if key in fixes and result.forecast is not None:
-                # `public_fix` is the old fix without its zone, for callers who may not list Nodes. A change of strategy
-                # names no zone, so all callers get the same fix.
-                result = replace(result, forecast=replace(result.forecast, fix=fixes[key], public_fix=""))
-            results.append(result)
+        for key in reported.results:
+            result = _result_with_doubts(key, reported, failures.get(key), too_few_caveat)
+            results.append(_with_fix(result, fixes.get(key)))
         return results
 
     async def _rehearse_several_times(self) -> list[Ending]:
         """Play the steps in different orders of events, until there are enough endings or the time is up."""
-        endings = [await self._rehearse(_PLAIN, self._steps, forces_stuck_rollouts=True)]
-        while len(endings) < _wanted_rehearsals(endings) and self._has_time():
+        endings = [await self._rehearse(PLAIN_REHEARSAL, self._steps, forces_stuck_rollouts=True)]
+        while len(endings) < wanted_rehearsals(endings) and self._has_time():
             ending = await self._rehearse(len(endings), self._steps)
             if ending.is_broken_off:
                 break
@@ -158,71 +110,90 @@ class Forecaster:
     def _has_time(self) -> bool:
         """Whether enough time is left for one more rehearsal, and then to repeat the reported one, with a margin."""
         limits = self._survey.limits
-        seconds_for_two = 2 * _TIME_MARGIN * self._longest
+        seconds_for_two = 2 * _TIME_MARGIN * self._longest_seconds
         return limits.clock.monotonic() + seconds_for_two < limits.until
 
-    async def _better_strategies(self, failures: Mapping[str, Ending]) -> dict[str, str]:
+    async def _find_better_strategies(self, failures: Mapping[str, Ending]) -> dict[str, str]:
         """Return, by step, the advice for the mildest change of strategy with which a stuck rollout completes."""
-        fixes: dict[str, str] = {}
         # A strategy must pass the first rehearsals, and also those in which something got stuck.
-        numbers = sorted({*range(_FEWEST), *(ending.number for ending in failures.values())})
-        for loosen in (_more_unavailable, _all_at_once):
-            offers = {key: loosen(ending.results[key]) for key, ending in failures.items() if key not in fixes}
-            strategies = {key: offer for key, offer in offers.items() if offer is not None}
+        failed_numbers = {ending.number for ending in failures.values()}
+        numbers = sorted(failed_numbers.union(range(FEWEST_REHEARSALS)))
+
+        fixes: dict[str, str] = {}
+        for loosen in (allow_one_more_unavailable, stop_all_at_once):
+            strategies = {}
+            for key, ending in failures.items():
+                if key in fixes:
+                    continue  # a milder change helps already
+                if strategy := loosen(ending.results[key]):
+                    strategies[key] = strategy
             fixes |= await self._proven_advice(strategies, numbers)
         return fixes
 
-    async def _proven_advice(self, strategies: Mapping[str, _LooserStrategy], numbers: Sequence[int]) -> dict[str, str]:
+    async def _proven_advice(self, strategies: Mapping[str, LooserStrategy], numbers: Sequence[int]) -> dict[str, str]:
         """Apply all strategies together. Return the advice of those that pass each of the numbered rehearsals."""
-        steps = [
-            replace(step, update=strategies[step.field].policy) if step.field in strategies else step
-            for step in self._steps
-        ]
-        passing = list(strategies)
+        steps = [_with_strategy(step, strategies.get(step.field)) for step in self._steps]
+        passing_keys = list(strategies)
         for number in numbers:
-            if not passing or not self._has_time():
+            if not passing_keys or not self._has_time():
                 return {}
-            failed = (await self._rehearse(number, steps)).failed
-            passing = [key for key in passing if key not in failed]
-        return {key: strategies[key].advice for key in passing}
+            ending = await self._rehearse(number, steps)
+            failed_keys = ending.failed_keys
+            passing_keys = [key for key in passing_keys if key not in failed_keys]
+        return {key: strategies[key].advice for key in passing_keys}
+
+    async def _replay_for_report(self, ending: Ending) -> Ending:
+        """Play a rehearsal again, unless the fork still shows its end and its stuck rollouts were forced."""
+        has_forced_stuck_rollouts = ending.number == PLAIN_REHEARSAL
+        if ending is self._ending_on_fork and has_forced_stuck_rollouts:
+            return ending
+        return await self._rehearse(ending.number, self._steps, forces_stuck_rollouts=True)
 
     async def _rehearse(self, number: int, steps: Sequence[Step], *, forces_stuck_rollouts: bool = False) -> Ending:
         """Roll the fork back, and play the drain and then the upgrade.
 
         With `forces_stuck_rollouts`, the old Pods of a stuck rollout are removed at the end, to find out whether its
-        final Pods would fit.
+        final Pods would fit. The report says that too.
         """
-        survey = self._survey
-        others = list[StepResult]()
-        started = survey.limits.clock.monotonic()
-        await self._reset()
-        rehearsal = Rehearsal(survey, _chance(number))
-        # Workloads with Pending or terminating Pods take part too, because they take or free capacity meanwhile.
-        for key in survey.changing_workloads:
-            await rehearsal.join(key)
-        drain = DrainRehearsal(rehearsal, self._drained)
-        upgrade = UpgradeRehearsal(rehearsal)
-        await drain.prepare(self._evicted)
-        failure = await _failure_of(drain.play())
-        moved = await drain.results(failure)
+        clock = self._survey.limits.clock
+        started = clock.monotonic()
+        rehearsal = await self._begin_rehearsal(number)
+        other_results: list[StepResult] = []
 
         async def place_others() -> None:
-            others.extend(await self._place_others())
+            other_results.extend(await self._place_others())
 
+        drain = DrainRehearsal(rehearsal, self._drained)
+        await drain.prepare(self._evicted)
+        failure = await _failure_of(drain.play())
+        results = await drain.results(failure)
+
+        upgrade = UpgradeRehearsal(rehearsal)
         await upgrade.prepare(steps)
-        failure = failure or await _failure_of(upgrade.play(place_others, forces_stuck_rollouts=forces_stuck_rollouts))
+        if failure is None:
+            failure = await _failure_of(upgrade.play(place_others, forces_stuck_rollouts=forces_stuck_rollouts))
+        results += await upgrade.results(failure)
         # If the play was broken off before it placed the other steps, they still need their results.
-        results = [*moved, *await upgrade.results(failure), *(others or await self._place_others())]
-        by_key = {result.step.field or result.name.title: result for result in results}
-        cycles = rehearsal.cycles
-        # Each item of the other steps counts as a cycle. But 0 stays 0, which says that no controller needed a place.
-        if cycles:
-            cycles += sum(result.items for result in others)
-        self._last = Ending(
-            number, by_key, rehearsal.chance, cycles, was_tight=rehearsal.was_tight, is_broken_off=failure is not None
+        results += other_results or await self._place_others()
+
+        self._ending_on_fork = Ending(
+            number,
+            {result_key(result): result for result in results},
+            rehearsal.chance,
+            cycles=_total_cycles(rehearsal, other_results),
+            was_tight=rehearsal.was_tight,
+            is_broken_off=failure is not None,
         )
-        self._longest = max(self._longest, survey.limits.clock.monotonic() - started)
-        return self._last
+        self._longest_seconds = max(self._longest_seconds, clock.monotonic() - started)
+        return self._ending_on_fork
+
+    async def _begin_rehearsal(self, number: int) -> Rehearsal:
+        await self._reset()
+        rehearsal = Rehearsal(self._survey, chance_for(number))
+        # Workloads with Pending or terminating Pods take part too, because they take or free capacity meanwhile.
+        for key in self._survey.changing_workloads:
+            await rehearsal.join(key)
+        return rehearsal
 
 
 async def _failure_of(play: Awaitable[None]) -> Verdict | None:
@@ -236,74 +207,37 @@ async def _failure_of(play: Awaitable[None]) -> Verdict | None:
     return None
 
 
-def _chance(number: int) -> Chance:
-    """Return the choices for a rehearsal. Early ones vary few things, so that a different end shows its cause.
-
-    - 0: nothing varies, and every doubt (a fact that Berth cannot know) ends well.
-    - 1: every doubt ends badly.
-    - From 2: ties vary. In 3 and 7, and from 10, the timing varies too.
-    - From 16: also, about half of the doubts end badly.
-    """
-    # `distrust` is the probability that a doubt ends badly.
-    if number == _PLAIN:
-        return Chance(distrust=0.0)
-    if number == _PESSIMISTIC:
-        return Chance(distrust=1.0)
-    is_every_fourth = number % 4 == 3  # 3, 7, ...
-    is_in_second_half = number >= _USUAL // 2  # from 10
-    is_near_end = number >= _USUAL - _FEWEST  # from 16
-    varies_timing = is_every_fourth or is_in_second_half
-    return Chance(seed=number, ties=True, timing=varies_timing, distrust=0.5 if is_near_end else 0.0)
+def _total_cycles(rehearsal: Rehearsal, other_results: Sequence[StepResult]) -> int:
+    """Return the work of a rehearsal. Each item of the other steps counts as a scheduling cycle."""
+    if rehearsal.cycles == 0:
+        return 0  # says that no controller needed a place, so that one rehearsal may be enough
+    return rehearsal.cycles + sum(result.items for result in other_results)
 
 
-def _wanted_rehearsals(endings: Sequence[Ending]) -> int:
-    """Return how many rehearsals to play in all, given the endings so far.
-
-    One is enough if it was broken off, or if it left nothing to chance. The most are for a change that has always
-    completed, but not without a wait, because a rare order of events may get it stuck.
-    """
-    first = endings[0]
-    cycles = max(ending.cycles for ending in endings)
-    met_a_doubt = bool(first.chance.assumed)
-    left_something_to_chance = cycles > 0 or met_a_doubt or first.was_tight
-    if first.is_broken_off or not left_something_to_chance:
-        return 1
-    is_risky = any(ending.was_tight for ending in endings) and not any(ending.failed for ending in endings)
-    wanted = _MOST if is_risky else _USUAL
-    affordable = _MAX_CYCLES // max(cycles, 1)
-    return max(min(wanted, affordable), _FEWEST)
+def _with_strategy(step: Step, strategy: LooserStrategy | None) -> Step:
+    return step if strategy is None else replace(step, update=strategy.policy)
 
 
-def _caveat_if_too_few(endings: Sequence[Ending]) -> str:
-    """Return the caveat for a success that rests on too few rehearsals, or "" if there were enough."""
-    wanted = _wanted_rehearsals(endings)
-    # If no Pod had to wait or to preempt, a few rehearsals are enough.
-    enough = _USUAL if any(ending.was_tight for ending in endings) else min(_FEWEST, wanted)
-    if len(endings) >= enough:
-        return ""
-    return _OUT_OF_TIME if len(endings) < wanted else _TOO_LARGE
+def _ending_to_report(endings: Sequence[Ending]) -> Ending:
+    """Return the first ending in which everything passes, or else the very first."""
+    for ending in endings:
+        if not ending.failed_keys:
+            return ending
+    return endings[0]
 
 
-def _is_untouched(result: StepResult) -> bool:
-    """Whether an update neither replaces nor adds a Pod of the workload."""
-    adds_pods = result.items > result.existing  # it wants more Pods than it has
-    return result.rollout is not None and not result.rollout.replaces_pods and not adds_pods
+def _result_with_doubts(key: str, reported: Ending, failure: Ending | None, too_few_caveat: str | None) -> StepResult:
+    """Return a workload's result with what puts it in doubt. `failure` is a rehearsal in which it failed, if any."""
+    result = reported.results[key]
+    if result.passes and failure is not None:
+        cause = describe_difference(reported.chance, failure.chance)
+        return _as_uncertain(result, failure.results[key], cause)
+    if too_few_caveat and not _is_untouched(result):
+        return replace(result, caveats=[*result.caveats, too_few_caveat])
+    return result
 
 
-def _difference(good: Chance, bad: Chance) -> str:
-    """Word what may differ between two rehearsals, to follow "it depends on"."""
-    # `assumed` has the answer to each doubt, by its question. True is the good end, and so is a doubt that never came
-    # up.
-    questions = {**good.assumed, **bad.assumed}
-    causes = [question for question in questions if good.assumed.get(question, True) != bad.assumed.get(question, True)]
-    if good.varies_timing or bad.varies_timing:
-        causes.append("ties between Nodes, and the order in which Pods come and go")
-    elif good.varies_ties or bad.varies_ties:
-        causes.append("ties between equally good Nodes or Pods")
-    return ", or ".join(causes)
-
-
-def _uncertain(good: StepResult, bad: StepResult, cause: str) -> StepResult:
+def _as_uncertain(good: StepResult, bad: StepResult, cause: str) -> StepResult:
     """Return the `good` result as "it depends on `cause`", with the blocker and the fix of the `bad` one.
 
     The cause is a caveat too, for callers that do not know forecasts.
@@ -314,34 +248,16 @@ def _uncertain(good: StepResult, bad: StepResult, cause: str) -> StepResult:
     return replace(good, forecast=forecast, rollout=bad.rollout, caveats=[*good.caveats, cause])
 
 
-def _more_unavailable(stuck: StepResult) -> _LooserStrategy | None:
-    """Let a rollout that surges stop one more old Pod first. Return None if that does not apply."""
-    policy = stuck.step.update
-    rollout = stuck.rollout
-    if policy is None or rollout is None:
-        return None  # not the update of a running workload
-    if not rollout.replaces_pods or not rollout.max_surge:
-        return None
-    count = rollout.max_unavailable + 1
-    policy = replace(policy, max_unavailable=IntOrPercent(count))
-    advice = f"set maxUnavailable to {count}"
-    is_daemon_set = stuck.step.per_candidate
-    if is_daemon_set:  # it may not have both limits above 0
-        return _LooserStrategy(replace(policy, max_surge=IntOrPercent(0)), f"{advice} and maxSurge to 0")
-    # To stop all Pods is an outage. That is left to `_all_at_once`, whose advice warns of the outage.
-    stops_all_pods = count >= stuck.items
-    return None if stops_all_pods else _LooserStrategy(policy, advice)
+def _is_untouched(result: StepResult) -> bool:
+    """Whether an update neither replaces nor adds a Pod of the workload."""
+    adds_pods = result.items > result.existing  # it wants more Pods than it has
+    return result.rollout is not None and not result.rollout.replaces_pods and not adds_pods
 
 
-def _all_at_once(stuck: StepResult) -> _LooserStrategy | None:
-    """Let a Deployment stop all old Pods first. Return None if that does not apply."""
-    policy = stuck.step.update
-    manifest = stuck.step.what
-    is_deployment = isinstance(manifest, HypotheticalItem) and manifest.source.startswith("Deployment/")
-    replaces_pods = stuck.rollout is not None and stuck.rollout.replaces_pods
-    if policy is None or not is_deployment or not replaces_pods:
-        return None
-    if policy.strategy is Strategy.RECREATE:
-        return None  # it stops all old Pods first already
-    policy = replace(policy, max_surge=IntOrPercent(0), max_unavailable=IntOrPercent(100, is_percent=True))
-    return _LooserStrategy(policy, advice=ALL_AT_ONCE)
+def _with_fix(result: StepResult, fix: str | None) -> StepResult:
+    """Put a change of strategy in place of the result's fix."""
+    if fix is None or result.forecast is None:
+        return result
+    # `public_fix` is the old fix without its zone, for callers who may not list Nodes. A change of strategy names no
+    # zone, so all callers get the same fix.
+    return replace(result, forecast=replace(result.forecast, fix=fix, public_fix=""))

@@ -28,32 +28,40 @@ def zones_for_new_node(survey: Survey, pod: Item) -> set[str]:
     """Return the zones in which a new Node like an existing one would take the Pod."""
     fork = survey.fork
     simulation = survey.reader.kind(pod).simulation
-    added = []
-    related = []
+    new_nodes = []
+    related_objects = []
     for model in _one_of_each_sort(fork, pod):
         copy, objects_of_copy = simulation.replica(model, f"{model.name}-tried", fork.related)
+        capacity = _capacity_beside_daemons(fork, model)
         # `unavailable=0` makes the copy available, even if its model is not.
-        added.append(replace(copy, uid=f"tried:{model.uid}", unavailable=0, capacity=_beside_daemons(fork, model)))
-        related += list(objects_of_copy)
-    with fork.with_candidates(added, related):
-        rejections = survey.placer.evaluation(pod).codes  # one for each Node; 0 if the Pod fits there
-        rows = fork.view(pod).columns.row_of_uid
-        return {_zone(node) for node in added if not rejections[rows[node.uid]]}
+        new_nodes.append(replace(copy, uid=f"tried:{model.uid}", unavailable=0, capacity=capacity))
+        related_objects += list(objects_of_copy)
+
+    with fork.with_candidates(new_nodes, related_objects):
+        is_feasible = survey.placer.evaluation(pod).codes == 0
+        row_of_uid = fork.view(pod).columns.row_of_uid
+        return {_zone(node) for node in new_nodes if is_feasible[row_of_uid[node.uid]]}
 
 
 def _one_of_each_sort(fork: Fork, pod: Item) -> list[Candidate]:
     """Return one Node for each zone, set of taints and size, among the Nodes that the Pod selects."""
     view = fork.view(pod)
-    sorts: dict[tuple[object, ...], Candidate] = {}
-    for row in np.flatnonzero(selected(view, needs_of(pod))):
+    selected_rows = np.flatnonzero(selected(view, needs_of(pod)))
+    first_of_sort: dict[tuple[object, ...], Candidate] = {}
+    for row in selected_rows:
         node = fork.candidates[view.columns.uids[row]]
-        # The memory of equal machines differs by a few KiB.
-        size = [rounded(pod.kind, resource, (node.capacity or {}).get(resource, 0)) for resource, _ in pod.requests]
-        sorts.setdefault((_zone(node), facts_of(node).taints, *size), node)
-    return list(sorts.values())
+        sort = (_zone(node), facts_of(node).taints, _rounded_size(node, pod))
+        first_of_sort.setdefault(sort, node)
+    return list(first_of_sort.values())
 
 
-def _beside_daemons(fork: Fork, node: Candidate) -> dict[str, int]:
+def _rounded_size(node: Candidate, pod: Item) -> tuple[object, ...]:
+    """Return the Node's capacity for what the Pod requests, rounded because equal machines differ by a few KiB."""
+    capacity = node.capacity or {}
+    return tuple(rounded(pod.kind, resource, capacity.get(resource, 0)) for resource, _ in pod.requests)
+
+
+def _capacity_beside_daemons(fork: Fork, node: Candidate) -> dict[str, int]:
     """Return the Node's capacity less the requests of its DaemonSet Pods, which a new Node would run too."""
     free = Counter(node.capacity)
     for uid in fork.occupancy.ledger.items_on(node.uid):

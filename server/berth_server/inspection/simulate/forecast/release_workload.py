@@ -10,7 +10,8 @@ from berth_server.api.requests import HypotheticalItem
 from berth_server.api.simulation import RolloutResult, Step, StepForecast, StepResult
 from berth_server.api.verdict import Verdict
 from berth_server.inspection.simulate.forecast import blockers
-from berth_server.inspection.simulate.forecast.rehearsal import Participant, Rehearsal
+from berth_server.inspection.simulate.forecast.participant import Participant
+from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
 from berth_server.objects.item import Item
 from berth_server.objects.updates import Strategy, UpdatePolicy
 

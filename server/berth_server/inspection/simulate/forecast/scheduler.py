@@ -8,14 +8,16 @@ A row is the index of a Node in the pool.
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from berth_server.api.simulation import StepResult
 from berth_server.framework.choice import chosen
 from berth_server.framework.steering import ranking
 from berth_server.groups.model.outcome import Placed
+from berth_server.inspection.simulate.forecast.participant import UNKNOWN_ROW
 from berth_server.inspection.simulate.forecast.survey import Survey
 from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.kinds.pod.model.node_selectors import compile_node_selector
@@ -25,48 +27,67 @@ from berth_server.objects.faults import Faults
 from berth_server.objects.item import Item
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.preemption.search.result import Preemption
+from berth_server.state.fork import Fork
 
 _NO_ROW: Final = -1
+"""The row of an item that fits nowhere."""
 _LEAST_SCORED: Final = 100
 """In a larger cluster, kube-scheduler may stop its search at this many feasible Nodes."""
+
+
+class PlaceByPreemption(NamedTuple):
+    """Where a preemptor goes, and what has left the fork for it."""
+
+    placed: Placed
+    removed_items: list[Item]
+    """The victims, and the terminating Pods whose end the preemption counts on."""
 
 
 class RehearsedScheduler:
     """Schedules the Pods of one rehearsal. Its methods raise LimitReachedError and CustomPluginError.
 
-    The argument `row` is the only Node that a DaemonSet's Pod may use, or _NO_ROW if there is none. For other Pods
-    it is None.
+    The argument `daemon_row` is the only Node that a DaemonSet's Pod may use. For other Pods it is None.
     """
 
     def __init__(self, survey: Survey, chance: Chance) -> None:
         self._survey = survey
         self._chance = chance
 
-    def place(self, item: Item, row: int | None) -> Placed | None:
+    def place(self, item: Item, daemon_row: int | None) -> Placed | None:
         """Return where the item goes, or None if it does not fit."""
         evaluation = self._survey.placer.evaluation(item)
         cycle = evaluation.cycle
         # Only Berth steers Pods away from the Nodes that a waiting gang needs.
-        cycle.view.steers &= self._is_ours(item)
-        if row is None:
-            row = self._best(evaluation)
-        elif row != _NO_ROW and cycle.filter_one(row):
-            return None  # a filter rejects the DaemonSet's Node
-        return None if row == _NO_ROW else Placed(item, cycle.view.columns.uids[row], cycle.reserve(row))
+        cycle.view.steers &= self._is_scheduled_by_berth(item)
 
-    def _best(self, evaluation: Evaluation) -> int:
+        row = self._best_row(evaluation) if daemon_row is None else _row_if_feasible(evaluation, daemon_row)
+        if row == _NO_ROW:
+            return None
+        return Placed(item, cycle.view.columns.uids[row], cycle.reserve(row))
+
+    def _best_row(self, evaluation: Evaluation) -> int:
         """Return the row of a feasible Node with the highest score, or _NO_ROW if the item fits nowhere."""
         if not self._chance.varies_ties:
             return evaluation.row
-        rows = np.flatnonzero(evaluation.codes == 0)  # the Nodes that no filter rejects
-        if len(rows) <= 1:
-            return next(map(int, rows), _NO_ROW)
-        if len(rows) > _LEAST_SCORED and not self._is_ours(evaluation.item):
-            # Score only 100 consecutive feasible Nodes, from a random start, as kube-scheduler may.
-            rows = np.sort(np.roll(rows, self._chance.one_of(range(len(rows))))[:_LEAST_SCORED])
-        totals = ranking(evaluation.cycle, rows).merit()  # one number for each row; higher is better
-        best = self._chance.one_of(rows[totals == totals.max()].tolist())
-        return chosen(evaluation.cycle, best)  # applies what overrides the scores, such as a nomination
+        feasible_rows = np.flatnonzero(evaluation.codes == 0)
+        if len(feasible_rows) == 0:
+            return _NO_ROW
+        if len(feasible_rows) == 1:
+            return int(feasible_rows[0])
+
+        scored_rows = self._rows_to_score(evaluation.item, feasible_rows)
+        scores = ranking(evaluation.cycle, scored_rows).merit()
+        tied_rows = scored_rows[scores == scores.max()]
+        best_row = self._chance.one_of(tied_rows.tolist())
+        return chosen(evaluation.cycle, best_row)  # applies what overrides the scores, such as a nomination
+
+    def _rows_to_score(self, item: Item, feasible_rows: NDArray[np.intp]) -> NDArray[np.intp]:
+        """Berth scores all feasible Nodes. kube-scheduler may score only 100 consecutive ones, from any start."""
+        if len(feasible_rows) <= _LEAST_SCORED or self._is_scheduled_by_berth(item):
+            return feasible_rows
+        offset = self._chance.one_of(range(len(feasible_rows)))
+        rotated_rows = np.roll(feasible_rows, offset)
+        return np.sort(rotated_rows[:_LEAST_SCORED])
 
     def preempts(self, item: Item) -> bool:
         """Whether the item's scheduler would look for victims."""
@@ -77,35 +98,41 @@ class RehearsedScheduler:
             return False
         if item.kind != POD or not survey.fork.view(item).has_lower_priority(item.priority):
             return False
-        if self._is_ours(item):
+        if self._is_scheduled_by_berth(item):
             return survey.preemptor.is_enabled
         return item.scheduler == DEFAULT_SCHEDULER or self._chance.assumes("whether its scheduler preempts")
 
-    async def preempt(self, result: StepResult, item: Item, row: int | None) -> tuple[Placed, list[Item]] | None:
-        """Remove victims from the fork. Return the item's place and the removed items, or None if none were."""
+    async def preempt(self, result: StepResult, item: Item, daemon_row: int | None) -> PlaceByPreemption | None:
+        """Remove victims from the fork, and report them under `result`. Return None if nothing was removed."""
         survey = self._survey
-        if row is not None:
-            # The slice has the name of the DaemonSet's Node, and is empty for _NO_ROW.
-            item = _tied_to(item, survey.fork.view(item).columns.names[row : row + 1])
+        preemptor = item if daemon_row is None else self._tied_to_row(item, daemon_row)
         # Berth's own settings for preemption do not apply to a Pod that another scheduler places.
-        by_defaults = not (survey.always_preempts or self._is_ours(item))
-        plan = await survey.preemptor.plan(item, by_defaults=by_defaults)
+        uses_berth_settings = survey.always_preempts or self._is_scheduled_by_berth(preemptor)
+        by_defaults = not uses_berth_settings
+
+        plan = await survey.preemptor.plan(preemptor, by_defaults=by_defaults)
         if not isinstance(plan, Preemption):
             if survey.always_preempts:
-                await survey.preemptor.carry_out(result, item, plan)  # to report why
+                await survey.preemptor.carry_out(result, preemptor, plan)  # only records why there is no plan
             return None
         if not plan.victims:
             return None  # it waits for Pods that terminate already
-        plan = await self._equally_good_plan(item, plan, by_defaults=by_defaults)
-        placed = await survey.preemptor.carry_out(result, item, plan)
-        # The victims, and the terminating Pods whose end the plan counts on.
-        return None if placed is None else (placed, [*plan.items, *plan.awaited])
+
+        chosen_plan = await self._equally_good_plan(preemptor, plan, by_defaults=by_defaults)
+        placed = await survey.preemptor.carry_out(result, preemptor, chosen_plan)
+        if placed is None:
+            return None
+        return PlaceByPreemption(placed, [*chosen_plan.items, *chosen_plan.awaited])
+
+    def _tied_to_row(self, pod: Item, daemon_row: int) -> Item:
+        node_names = self._survey.fork.view(pod).columns.names
+        allowed_nodes = [] if daemon_row == UNKNOWN_ROW else node_names[daemon_row : daemon_row + 1]
+        return _tied_to_nodes(pod, allowed_nodes)
 
     async def _equally_good_plan(self, item: Item, plan: Preemption, *, by_defaults: bool) -> Preemption:
         """Break the tie between sets of victims: spare a random victim, and plan again while the cost is the same."""
         spared: set[str] = set()
-        # If ties vary, the loop goes on with a chance of two in three. Otherwise `one_of` gives the first option.
-        while self._chance.one_of((False, True, True)):
+        while self._tries_other_victims():
             spared.add(self._chance.one_of(plan.items).uid)
             alternative = await self._survey.preemptor.plan(item, spared, by_defaults=by_defaults)
             if not isinstance(alternative, Preemption) or alternative.cost != plan.cost:
@@ -113,33 +140,50 @@ class RehearsedScheduler:
             plan = alternative
         return plan
 
-    def could_use(self, item: Item, node: str) -> bool:
-        """Whether a Node has the resources for the item once all lower priorities are gone. Cheaper than a cycle."""
-        fork = self._survey.fork
-        candidate = fork.candidate_named(item.pool, node)
-        if candidate is None or candidate.capacity is None:
-            return False
-        # The item's requests, plus those of the Pods that it cannot evict.
-        needed = Counter(dict(item.requests))
-        for uid in fork.occupancy.ledger.items_on(candidate.uid):
-            presence = fork.occupancy.where(uid)[candidate.uid]
-            if presence.priority >= item.priority:
-                for resource, amount in presence.requests:
-                    needed[resource] += amount
-        # A resource that the Node does not list passes here, and is left to the filters.
-        return all(needed[name] <= candidate.capacity.get(name, needed[name]) for name, _ in item.requests)
+    def _tries_other_victims(self) -> bool:
+        """True with a chance of two in three if ties vary, and otherwise never."""
+        return self._chance.one_of((False, True, True))
 
-    def _is_ours(self, item: Item) -> bool:
-        """Whether Berth is the item's scheduler."""
+    def _is_scheduled_by_berth(self, item: Item) -> bool:
         return self._survey.reader.kind(item).eligibility.is_ours(item)
+
+
+def could_use_node(fork: Fork, item: Item, node: str) -> bool:
+    """Whether a Node has the resources for the item once all lower priorities are gone. Cheaper than a cycle."""
+    candidate = fork.candidate_named(item.pool, node)
+    if candidate is None or candidate.capacity is None:
+        return False
+
+    # The item's requests, plus those of the Pods that it cannot evict.
+    needed = Counter(dict(item.requests))
+    for uid in fork.occupancy.ledger.items_on(candidate.uid):
+        occupant = fork.occupancy.where(uid)[candidate.uid]
+        if occupant.priority >= item.priority:
+            for resource, amount in occupant.requests:
+                needed[resource] += amount
+
+    # A resource that the Node does not list passes here, and is left to the filters.
+    listed_resources = [resource for resource, _ in item.requests if resource in candidate.capacity]
+    return all(needed[resource] <= candidate.capacity[resource] for resource in listed_resources)
 
 
 def depends_on_others(item: Item) -> bool:
     """Whether an item may come to fit although no capacity is freed, as when the target of its affinity is bound."""
-    return item.kind != POD or bool(needs_of(item).spreads or needs_of(item).affinities.required)
+    if item.kind != POD:
+        return True
+    needs = needs_of(item)
+    return bool(needs.spreads or needs.affinities.required)
 
 
-def _tied_to(pod: Item, nodes: Sequence[str]) -> Item:
+def _row_if_feasible(evaluation: Evaluation, daemon_row: int) -> int:
+    """Return the row of a DaemonSet's Node, or _NO_ROW if that is not known or a filter rejects it."""
+    if daemon_row == UNKNOWN_ROW:
+        return _NO_ROW
+    is_rejected = evaluation.cycle.filter_one(daemon_row)
+    return _NO_ROW if is_rejected else daemon_row
+
+
+def _tied_to_nodes(pod: Item, nodes: Sequence[str]) -> Item:
     """Return the Pod with a node affinity for only these Nodes, as the DaemonSet controller would write it."""
     terms = [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]} for node in nodes]
     affinity = compile_node_selector({"nodeSelectorTerms": terms}, "", Faults())

@@ -4,7 +4,7 @@ A forecast plays up to 100 rehearsals from the same start. So the workloads, the
 are collected once, and `checkpoint` restores the fork (the simulation's copy of the state) between rehearsals.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
@@ -36,10 +36,16 @@ class Survey:
     limits: SimulationLimits
     always_preempts: bool
     """Whether the request asks for preemption. Otherwise a Pod preempts only if its own scheduler would."""
+
+    # Set by the caller, before `take`.
     placed_by_steps: Collection[str] = ()
     """The UIDs of the items that steps of the request place. A rehearsal does not schedule them as well."""
     never_preempts: bool = False
     """Set for the proof of a remedy, which must work without victims."""
+    objects_before_request: dict[RelatedKey, Related | None] = field(default_factory=dict)
+    """Each claim, class or quota of the request as it was before the request. None if the cluster lacks the object."""
+
+    # The facts that `take` collects.
     workloads: dict[OwnerKey, Census] = field(default_factory=dict)
     by_namespace: dict[str, list[Census]] = field(default_factory=dict)
     changing_workloads: dict[OwnerKey, None] = field(default_factory=dict)
@@ -52,66 +58,34 @@ class Survey:
     """The UIDs of the started Pods that use each volume."""
     schedulers: set[str] = field(default_factory=lambda: {DEFAULT_SCHEDULER})
     """The names of the schedulers that are known to run."""
+
+    # Caches, which the rehearsals fill.
     admitted: dict[tuple[bytes, str, int], Item] = field(default_factory=dict)
     """A cache of new Pods, by (manifest, its path in the request, number of the replica or -1 for any)."""
-    objects_before_request: dict[RelatedKey, Related | None] = field(default_factory=dict)
-    """Each claim, class or quota of the request as it was before the request. None if the cluster lacks the object."""
     helpful_zones: dict[tuple[OwnerKey, str], set[str]] = field(default_factory=dict)
     """A cache of the zones in which a new Node would take a Pod, by (its workload, the reason why it waits)."""
 
     async def take(self, namespace: str = "") -> None:
         """Collect the facts from the fork. With a `namespace`, collect only the workloads of that namespace."""
-        each = self.limits.pause.each
+        await self._run_in_steps(take_census(self.fork, self.workloads, namespace))  # fills `workloads`
+        self.maybe_dead = await self._find_maybe_dead_nodes()
+        async for census in self.limits.pause.each(self.workloads.values()):
+            await self._note_workload(census)
+
+    async def _find_maybe_dead_nodes(self) -> dict[str, Candidate]:
         worst_case = Chance(distrust=1.0)  # every fact that Berth cannot know turns out badly
-        # This fills `workloads`. The generator yields only so that other tasks can run.
-        async for _ in each(take_census(self.fork, self.workloads, namespace)):
-            pass
-        self.maybe_dead = {
-            node.name: node async for node in each(self.fork.candidates.values()) if is_dead(node, worst_case)
-        }
-        async for census in each(self.workloads.values()):
-            self.by_namespace.setdefault(census.key.namespace, []).append(census)
-            if any(controller.missing_replicas for controller in census.controllers):
-                self.changing_workloads[census.key] = None
-            async for item in each(census.items):
-                if item.kind == POD and item.stage is not Stage.TERMINAL:
-                    self._note(item, census.key)
+        nodes = self.limits.pause.each(self.fork.candidates.values())
+        return {node.name: node async for node in nodes if is_dead(node, worst_case)}
 
-    def checkpoint(self) -> Callable[[], Awaitable[None]]:
-        """Return a function that undoes all that rehearsals do from now on."""
-        resets = self.fork.checkpoint(), self.creator.checkpoint(), self.preemptor.checkpoint()
+    async def _note_workload(self, census: Census) -> None:
+        self.by_namespace.setdefault(census.key.namespace, []).append(census)
+        if any(controller.missing_replicas for controller in census.controllers):
+            self.changing_workloads[census.key] = None
+        async for item in self.limits.pause.each(census.items):
+            if item.kind == POD and item.stage is not Stage.TERMINAL:
+                self._note_pod(item, census.key)
 
-        async def reset() -> None:
-            for reset_part in resets:
-                # The fork is reset step by step, by a generator. The other parts are reset at once, and return None.
-                async for _ in self.limits.pause.each(reset_part() or ()):
-                    pass
-
-        return reset
-
-    @asynccontextmanager
-    async def before_release(self) -> AsyncIterator[None]:
-        """Undo the release's claims, classes and quotas during the block. Helm runs pre-upgrade hooks before those."""
-        applied = {key: self.fork.related.get(key) for key in self.objects_before_request}
-        # The cached Pods were admitted with the release's objects, so the block gets a cache of its own.
-        admitted = self.admitted
-        self.admitted = {}
-        await self._put_related(self.objects_before_request)
-        try:
-            yield
-        finally:
-            self.admitted = admitted
-            await self._put_related(applied)
-
-    async def _put_related(self, objects: Mapping[RelatedKey, Related | None]) -> None:
-        async for key, related in self.limits.pause.each(objects.items()):
-            if related is None:
-                self.fork.remove_related(key)
-            else:
-                self.fork.put_related(related)
-        self.fork.take_events()  # drops the events, because a fork has no queue to wake
-
-    def _note(self, pod: Item, key: OwnerKey) -> None:
+    def _note_pod(self, pod: Item, key: OwnerKey) -> None:
         """Record what one Pod of the workload `key` shows about the cluster."""
         may_have_to_move = pod.assigned_name in self.maybe_dead and not pod.is_daemon
         if not pod.assigned or pod.terminating or may_have_to_move:
@@ -123,3 +97,43 @@ class Survey:
             uses: tuple[VolumeUse, ...] = (*needs_of(pod).claims, *needs_of(pod).disks)
             for use in uses:
                 self.mounted.setdefault(use, set()).add(pod.uid)
+
+    def checkpoint(self) -> Callable[[], Awaitable[None]]:
+        """Return a function that undoes all that rehearsals do from now on."""
+        roll_back_fork = self.fork.checkpoint()
+        reset_creator = self.creator.checkpoint()
+        reset_preemptor = self.preemptor.checkpoint()
+
+        async def reset() -> None:
+            await self._run_in_steps(roll_back_fork())
+            reset_creator()
+            reset_preemptor()
+
+        return reset
+
+    async def _run_in_steps(self, work: Iterable[object]) -> None:
+        """Run a generator to its end. It yields only so that other tasks can run in between."""
+        async for _ in self.limits.pause.each(work):
+            pass
+
+    @asynccontextmanager
+    async def before_release(self) -> AsyncIterator[None]:
+        """Undo the release's claims, classes and quotas during the block. Helm runs pre-upgrade hooks before those."""
+        applied = {key: self.fork.related.get(key) for key in self.objects_before_request}
+        # The cached Pods were admitted with the release's objects, so the block gets a cache of its own.
+        cache_of_release = self.admitted
+        self.admitted = {}
+        await self._put_related(self.objects_before_request)
+        try:
+            yield
+        finally:
+            self.admitted = cache_of_release
+            await self._put_related(applied)
+
+    async def _put_related(self, objects: Mapping[RelatedKey, Related | None]) -> None:
+        async for key, related in self.limits.pause.each(objects.items()):
+            if related is None:
+                self.fork.remove_related(key)
+            else:
+                self.fork.put_related(related)
+        self.fork.take_events()  # drops the events, because a fork has no queue to wake

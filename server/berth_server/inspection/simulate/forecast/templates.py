@@ -9,9 +9,9 @@ Pod comes from one of three sources:
   webhook has injected a sidecar, which the replacement will get too.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -37,6 +37,20 @@ _UNKNOWN: Final = "the template of an earlier revision, which Berth cannot read"
 _RESIZED: Final = "the template of a Pod that has changed since it was created; Berth places a copy of that Pod"
 
 
+class _PodManifest(NamedTuple):
+    """The manifest for the Pods of a revision, with its path in the request."""
+
+    what: HypotheticalItem
+    field: str
+
+
+class _Derivation(NamedTuple):
+    """How to make the Pods of a revision from those of an earlier one."""
+
+    earlier_revision: str
+    edit: Callable[[Item], Item]
+
+
 class PodFactory:
     """Makes the Pods of one workload in one rehearsal. Its methods raise PlacementError for the manifest of a step."""
 
@@ -46,147 +60,199 @@ class PodFactory:
         self._survey = survey
         self._census = census
         self._chance = chance
-        self._sources: dict[str, tuple[HypotheticalItem, str] | None] = {}
-        """Revision -> (its manifest, the path of that in the request), or None if the template is not known."""
-        self._applied = ""
+        self._manifests: dict[str, _PodManifest | None] = {}
+        """By revision. None if the revision's template is not known."""
+        self._applied_revision = ""
         """The revision that the request's step has brought, if any."""
-        self._with_claims: dict[tuple[bytes, str, int], Item] = {}
-        """Like `Survey.admitted`, for Pods with claims. The rollback after a rehearsal removes those claims."""
+        self._derivations: dict[str, _Derivation] = {}
+        """By the revision that is derived."""
+        self._pods_with_claims: dict[tuple[bytes, str, int], Item] = {}
+        """A cache like `Survey.admitted`, but for one rehearsal only, because the rollback removes the Pods' claims."""
         self._copies: dict[str, Item] = {}
         """The pending copy of each existing Pod, by the UID of the original."""
-        self._derived: dict[str, tuple[str, Callable[[Item], Item]]] = {}
-        """Revision -> (an earlier revision, the edit that turns its Pods into those of this one)."""
 
     def apply(self, revision: str, what: HypotheticalItem, field: str) -> None:
         """Take a step's manifest as the template of a revision. A stored template stays, as it has the real hash."""
-        self._sources[revision] = self._source(revision) or (what, field)
-        self._applied = revision
+        if self._manifest_of(revision) is None:
+            self._manifests[revision] = _PodManifest(what, field)
+        self._applied_revision = revision
 
     def derive(self, revision: str, earlier: str, edit: Callable[[Item], Item]) -> None:
         """Make the Pods of a revision by editing those of an earlier one, as a remedy that lowers requests does."""
-        self._derived[revision] = earlier, edit
+        self._derivations[revision] = _Derivation(earlier, edit)
 
     def typical(self, revision: str) -> Item | None:
         """Return a Pod of the revision without its claims, or None if its template is not known."""
-        source = self._source(revision)
-        return None if source is None else self.admitted(*source)
+        manifest = self._manifest_of(revision)
+        return None if manifest is None else self.admitted(manifest.what, manifest.field)
 
     def admitted(self, what: HypotheticalItem, field: str) -> Item:
         """Return a Pod of the manifest as the API server would admit it. Its claims are not created."""
         key = (what.manifest, field, _ANY_REPLICA)
         cache = self._survey.admitted
-        return cache.get(key) or cache.setdefault(key, self._survey.creator.copy(what, field))
+        if key not in cache:
+            cache[key] = self._survey.creator.copy(what, field)
+        return cache[key]
 
     async def make(self, new: NewPod, index: int) -> Item:
         """Return a pending Pod without a UID. `index` numbers the replica, for Pods that differ in names or claims."""
-        if new.revision in self._derived:
-            earlier, edit = self._derived[new.revision]
-            return edit(await self.make(new._replace(revision=earlier), index))
-        original = self._original(new)
-        source = self._source(new.revision)
-        if original is not None and (source is None or self._is_better_copied(original, self.admitted(*source))):
-            return self._copy(original)
-        if source is None:
-            # There is neither a template nor a Pod to copy. Any other template of the workload is the best guess.
-            self.caveats[_UNKNOWN] = None
-            source = next(filter(None, map(self._source, (*self._census.stored, self._applied))), None)
-        if source is None:
-            return self._copy(self._census.live[-1])
-        what, field = source
-        if what.numbered is None:  # all replicas are equal
-            return self.admitted(what, field)
-        key = (what.manifest, field, index)
-        cache = self._with_claims if what.has_claims else self._survey.admitted
-        return cache.get(key) or cache.setdefault(key, await self._survey.creator.replica(what, field, index))
+        if derivation := self._derivations.get(new.revision):
+            earlier_pod = await self.make(new._replace(revision=derivation.earlier_revision), index)
+            return derivation.edit(earlier_pod)
 
-    def release(self, pod: OwnedPod) -> None:
+        original = self._pod_to_copy(new)
+        manifest = self._manifest_of(new.revision)
+        if original is not None and (manifest is None or self._is_better_copied(original, manifest)):
+            return self._pending_copy(original)
+        if manifest is None:
+            return await self._make_by_guess(index)
+        return await self._make_from_manifest(manifest, index)
+
+    def release_quota(self, pod: OwnedPod) -> None:
         """Take a Pod out of its quotas. For an existing Pod, the template shows which quotas those are."""
+        admission = self._survey.creator.admission
         was_made_from_manifest = pod.item.admitted is not None
         of_own_template = pod.item if was_made_from_manifest else self.typical(pod.revision)
-        # Without the Pod's own template, the request's new template gives an estimate.
-        if similar := of_own_template or self.typical(self._applied):
-            is_exact = of_own_template is not None and of_own_template.requests == pod.item.requests
-            self._survey.creator.admission.release(pod.item, [similar], is_exact=is_exact)
+        if of_own_template is not None:
+            admission.release(pod.item, [of_own_template], is_exact=of_own_template.requests == pod.item.requests)
+        elif of_new_template := self.typical(self._applied_revision):
+            # Without the Pod's own template, the request's new template gives an estimate.
+            admission.release(pod.item, [of_new_template], is_exact=False)
 
     def has_injected_containers(self) -> bool:
         """Whether Pods of the cluster have more containers than their template."""
-        pairs = ((items[-1], self.typical(revision)) for revision, items in self._census.by_revision.items())
-        return any(made and len(needs_of(pod).images) > len(needs_of(made).images) for pod, made in pairs)
+        for revision, pods in self._census.by_revision.items():
+            from_template = self.typical(revision)
+            if from_template is not None and _has_extra_containers(pods[-1], from_template):
+                return True
+        return False
 
-    def _original(self, new: NewPod) -> Item | None:
-        """Return a Pod of the cluster that the new Pod would be like, or None if there is none to copy."""
-        census = self._census
-        items = census.by_revision.get(new.revision, [])
-        if census.key.kind == "StatefulSet":
-            # Prefer the Pod with the same ordinal, which has the right claims. Without stored templates, look among the
-            # Pods of all revisions.
-            named = census.live if items and not census.stored else items
-            if same := next((item for item in named if item.name.endswith(f"-{new.slot}")), None):
-                return same
+    # --- Pods from a manifest -------------------------------------------------------------------------------------
+
+    def _manifest_of(self, revision: str) -> _PodManifest | None:
+        """Return the manifest of a revision, or None if there is no valid template."""
+        if revision not in self._manifests:
+            self._manifests[revision] = self._stored_manifest(revision)
+        return self._manifests[revision]
+
+    def _stored_manifest(self, revision: str) -> _PodManifest | None:
+        stored = self._census.stored.get(revision)
+        if not stored or not stored.spec.template:
+            return None
+        what = pod_manifest(stored.manifest(self._census.key.namespace), revision)
+        try:
+            self.admitted(what, _OF_CLUSTER)
+        except PlacementError:  # an invalid template in the cluster is no error of the request
+            return None
+        return _PodManifest(what, _OF_CLUSTER)
+
+    async def _make_from_manifest(self, manifest: _PodManifest, index: int) -> Item:
+        what, field = manifest
+        if what.numbered is None:  # all replicas are equal
+            return self.admitted(what, field)
+        key = (what.manifest, field, index)
+        cache = self._pods_with_claims if what.has_claims else self._survey.admitted
+        if key not in cache:
+            cache[key] = await self._survey.creator.replica(what, field, index)
+        return cache[key]
+
+    async def _make_by_guess(self, index: int) -> Item:
+        """Make a Pod of a revision with no template and no Pod, from any other template or Pod of the workload."""
+        self.caveats[_UNKNOWN] = None
+        for revision in (*self._census.stored, self._applied_revision):
+            if manifest := self._manifest_of(revision):
+                return await self._make_from_manifest(manifest, index)
+        return self._pending_copy(self._census.live[-1])
+
+    # --- copies of existing Pods ----------------------------------------------------------------------------------
+
+    def _pod_to_copy(self, new: NewPod) -> Item | None:
+        """Return a Pod of the cluster that the new Pod would be like, or None if there is none."""
+        pods_of_revision = self._census.by_revision.get(new.revision)
+        if not pods_of_revision:
+            return None
+        if same_ordinal := self._pod_with_same_ordinal(new, pods_of_revision):
+            return same_ordinal
+
         # A DaemonSet's Pod is tied to its Node, and a StatefulSet's Pod to the claims of its ordinal. A copy of either
         # cannot stand in for another Node or ordinal.
-        has_slot = new.slot >= 0  # a Node or an ordinal
-        is_tied = items and has_slot and (items[-1].is_daemon or needs_of(items[-1]).claims)
-        return items[-1] if items and not is_tied else None
+        last_pod = pods_of_revision[-1]
+        is_for_node_or_ordinal = new.slot >= 0
+        if is_for_node_or_ordinal and (last_pod.is_daemon or needs_of(last_pod).claims):
+            return None
+        return last_pod
 
-    def _is_better_copied(self, pod: Item, from_template: Item) -> bool:
+    def _pod_with_same_ordinal(self, new: NewPod, pods_of_revision: Sequence[Item]) -> Item | None:
+        """For a StatefulSet, return the Pod that has the new Pod's ordinal, and so has the right claims."""
+        census = self._census
+        if census.key.kind != "StatefulSet":
+            return None
+        # Without stored templates, look among the Pods of all revisions.
+        pods = pods_of_revision if census.stored else census.live
+        for pod in pods:
+            if pod.name.endswith(f"-{new.slot}"):
+                return pod
+        return None
+
+    def _is_better_copied(self, pod: Item, manifest: _PodManifest) -> bool:
         """Whether an existing Pod differs from a Pod made from its template, in a way that its replacement will too."""
-        existing = needs_of(pod)
-        templated = needs_of(from_template)
-        # A Pod made from the template may lack the group, the declared gang, the annotations or the injected
-        # containers.
-        if pod.group or pod.declaration or pod.annotations or len(existing.images) > len(templated.images):
+        from_template = self.admitted(manifest.what, manifest.field)
+        # A Pod made from the template may lack the group, the declared gang, the annotations or injected containers.
+        if pod.group or pod.declaration or pod.annotations or _has_extra_containers(pod, from_template):
             return True
-        # A resize explains other requests, and the replacement will not have that resize.
-        has_same_size = pod.requests == from_template.requests or _has_changed(pod)
-        has_same_rules = (existing.selector, existing.nodes, existing.priority) == (
-            templated.selector,
-            templated.nodes,
-            templated.priority,
-        )
-        has_no_extra_tolerations = set(existing.tolerations) <= set(templated.tolerations)
-        if has_same_size and has_same_rules and has_no_extra_tolerations:
+        if _is_scheduled_alike(pod, from_template):
             return False
-        if _is_pinned(from_template):
+        if _sets_node_name(from_template):
             return False  # a copy would lose the template's nodeName
-        # Berth cannot know why the Pods differ. `assumes` is True in the rehearsals in which no webhook is the cause.
-        return not self._chance.assumes("whether a webhook changes new Pods, as the running ones suggest")
+        # Berth cannot know why the Pods differ.
+        has_no_webhook = self._chance.assumes("whether a webhook changes new Pods, as the running ones suggest")
+        return not has_no_webhook
 
-    def _copy(self, pod: Item) -> Item:
-        """Return a pending copy of an existing Pod, which takes as much of the quotas as the original frees."""
+    def _pending_copy(self, pod: Item) -> Item:
         if pod.uid not in self._copies:
-            if pod.kind == POD and pod.owners and _has_changed(pod):
-                self.caveats[_RESIZED] = None
-            copy = self._survey.reader.kind(pod).simulation.recreated(pod)
-            like = self.typical(self._census.revision_of(pod)) or self.typical(self._applied)
-            admitted = None if like is None else self._survey.creator.admission.of_copy(pod, like)
-            self._copies[pod.uid] = replace(copy, admitted=admitted, unready=False, resizing_from=None, gone_by=None)
+            self._copies[pod.uid] = self._make_pending_copy(pod)
         return self._copies[pod.uid]
 
-    def _source(self, revision: str) -> tuple[HypotheticalItem, str] | None:
-        """Return the manifest of a revision with its path in the request, or None if there is no valid template."""
-        if revision not in self._sources:
-            self._sources[revision] = None
-            if (stored := self._census.stored.get(revision)) and stored.spec.template:
-                what = pod_manifest(stored.manifest(self._census.key.namespace), revision)
-                try:
-                    self.admitted(what, _OF_CLUSTER)
-                except PlacementError:  # an invalid template in the cluster is no error of the request
-                    return None
-                self._sources[revision] = what, _OF_CLUSTER
-        return self._sources[revision]
+    def _make_pending_copy(self, pod: Item) -> Item:
+        """Return a pending copy of an existing Pod, which takes as much of the quotas as the original frees."""
+        if pod.kind == POD and pod.owners and _has_changed(pod):
+            self.caveats[_RESIZED] = None
+        copy = self._survey.reader.kind(pod).simulation.recreated(pod)
+        from_template = self.typical(self._census.revision_of(pod)) or self.typical(self._applied_revision)
+        admitted = None if from_template is None else self._survey.creator.admission.of_copy(pod, from_template)
+        return replace(copy, admitted=admitted, unready=False, resizing_from=None, gone_by=None)
 
 
 def resembles(pod: Item, made: Item) -> bool:
     """Whether an existing Pod may have the same template as the new Pod `made`. A webhook may have added containers."""
     existing = needs_of(pod)
     templated = needs_of(made)
-    has_same_size = pod.requests == made.requests or _has_changed(pod) or len(existing.images) > len(templated.images)
+    size_matches = _has_size_of_template(pod, made) or _has_extra_containers(pod, made)
+    has_all_images = set(templated.images) <= set(existing.images)
+    has_whole_selector = set(templated.selector) <= set(existing.selector)
+    return size_matches and has_all_images and has_whole_selector
+
+
+def _is_scheduled_alike(pod: Item, from_template: Item) -> bool:
+    """Whether an existing Pod has the size and the placement rules of its template."""
+    existing = needs_of(pod)
+    templated = needs_of(from_template)
     return (
-        has_same_size
-        and set(templated.images) <= set(existing.images)
-        and set(templated.selector) <= set(existing.selector)
+        _has_size_of_template(pod, from_template)
+        and existing.selector == templated.selector
+        and existing.nodes == templated.nodes
+        and existing.priority == templated.priority
+        and set(existing.tolerations) <= set(templated.tolerations)
     )
+
+
+def _has_size_of_template(pod: Item, from_template: Item) -> bool:
+    """Whether the Pod has the requests of its template, or may have had them before a resize."""
+    return pod.requests == from_template.requests or _has_changed(pod)
+
+
+def _has_extra_containers(pod: Item, from_template: Item) -> bool:
+    return len(needs_of(pod).images) > len(needs_of(from_template).images)
 
 
 def _has_changed(pod: Item) -> bool:
@@ -195,7 +261,7 @@ def _has_changed(pod: Item) -> bool:
     return (pod.generation or 1) > unchanged_generation
 
 
-def _is_pinned(made: Item) -> bool:
+def _sets_node_name(made: Item) -> bool:
     """Whether the Pod's template sets a nodeName."""
     return made.admitted is not None and bool(made.admitted.pinned_to)
 
@@ -204,7 +270,8 @@ def pod_manifest(owner: template.JSON, revision: str) -> HypotheticalItem:
     """Return the manifest of the Pods that a controller creates. `owner` is the controller's own manifest."""
     # The claim of an ephemeral volume ends with its Pod, so a new Pod must not find the old claim under its name.
     pod = template.with_unmade_claims(template.pod_of(owner, "", template.no_complaint), {})
-    if template.REVISION_LABEL in (labels := template.at(pod, "metadata", "labels")):
+    labels = template.at(pod, "metadata", "labels")
+    if template.REVISION_LABEL in labels:
         labels[template.REVISION_LABEL] = revision
 
     def encoded(body: template.JSON) -> HypotheticalItem:

@@ -21,7 +21,8 @@ from berth_server.api.simulation import Step, StepName, StepResult
 from berth_server.api.verdict import Verdict
 from berth_server.inspection.simulate.creator import check_replicas
 from berth_server.inspection.simulate.forecast import blockers
-from berth_server.inspection.simulate.forecast.rehearsal import Participant, Rehearsal
+from berth_server.inspection.simulate.forecast.participant import Participant
+from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
 from berth_server.inspection.simulate.forecast.release_workload import ReleaseWorkload
 from berth_server.inspection.simulate.forecast.upgrade_apply import apply_manifest, manifest_after_dry_run
 from berth_server.inspection.simulate.forecast.upgrade_results import build_workload_result
