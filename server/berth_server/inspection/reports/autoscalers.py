@@ -9,7 +9,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.api.explanation import ExplainResult, Report, ReportMeaning
 from berth_server.inspection.reports.events import FAILED_SCHEDULING, is_recent, report_of
@@ -26,14 +26,23 @@ NODE_COMING: Final = "NodeComing"
 _TRIGGERED: Final = "TriggeredScaleUp"
 _FAILED: Final = "FailedScaleUp"
 _NOMINATED: Final = "Nominated"
-_DECISION: Final = "decision"
-_FAILURE: Final = "failure"
-_NODE: Final = re.compile(r" node/([^\s,]+)")
+_NAMED_NODE: Final = re.compile(r" node/([^\s,]+)")
 """The Node that an Event of Karpenter names."""
-_NEEDLESS: Final = (RemedyKind.REQUESTS, RemedyKind.SELECTOR, RemedyKind.TOLERATION, RemedyKind.ADD)
+_NEEDLESS_REMEDIES: Final = (RemedyKind.REQUESTS, RemedyKind.SELECTOR, RemedyKind.TOLERATION, RemedyKind.ADD)
 """The remedies that are not shown while a Node is coming."""
 _GROWTH: Final = re.compile(r" ([0-9]{1,6})->([0-9]{1,6})")
 """The old and the new size of a node group, as in `[{general 0->4 (max: 12)}]`."""
+# A member with a problem, such as a refusal, says most about its group. Next is a member whose Node is coming.
+_RELEVANCE_OF_PROBLEM: Final = 3
+_RELEVANCE_OF_COMING_NODE: Final = 2
+
+
+class _ReportTopic(NamedTuple):
+    """What a report is about. Only the last report about each is kept."""
+
+    autoscaler: str
+    is_failure: bool
+    """A failure is kept beside the decision that follows it, because only the failure has the cloud's reason."""
 
 
 class NodeArrivals:
@@ -41,7 +50,7 @@ class NodeArrivals:
 
     def __init__(self, view: View, pod: Item) -> None:
         self._view = view
-        self._extended = [resource for resource, _ in pod.requests if "/" in resource]
+        self._extended_resources = [resource for resource, _ in pod.requests if "/" in resource]
         """The extended resources that the Pod requests, such as nvidia.com/gpu."""
 
     def is_starting(self, name: str) -> bool:
@@ -54,20 +63,26 @@ class NodeArrivals:
 
         Cluster Autoscaler writes no further Event when its Nodes are there, so only the Nodes show that.
         """
-        # An Event that names no sizes asks for one Node.
-        wanted = sum(int(after) - int(before) for before, after in _GROWTH.findall(request.text)) or 1
-        nodes = self._view.pool.candidates()
-        # An Event without a time has 0, and then no Node counts as newer.
-        new = [node for node in nodes if facts_of(node).created > request.last_seen > 0]
+        wanted_count = _requested_node_count(request)
+        new_nodes = self._nodes_created_for(request)
+        return len(new_nodes) >= wanted_count and all(self._has_started(node) for node in new_nodes)
+
+    def _nodes_created_for(self, request: Event) -> list[Candidate]:
+        """Return the Nodes that are newer than the Event. If it names node groups, only their Nodes count."""
+        if request.last_seen <= 0:
+            return []  # the Event has no time
+        new_nodes = [node for node in self._view.pool.candidates() if facts_of(node).created > request.last_seen]
         # A cloud's name for a group contains the name in the label of its Nodes, as `eks-gpu-4c2f` does `gpu`.
-        if named := {group for group in self._groups if group in request.text}:
-            new = [node for node in new if node_group_of(node) in named]
-        return len(new) >= wanted and all(map(self._has_started, new))
+        named_groups = {group for group in self._node_groups if group in request.text}
+        if not named_groups:
+            return new_nodes
+        return [node for node in new_nodes if node_group_of(node) in named_groups]
 
     @cached_property
-    def _groups(self) -> set[str]:
+    def _node_groups(self) -> set[str]:
         """The names of the node groups that have Nodes."""
-        return set(map(node_group_of, self._view.pool.candidates())) - {""}
+        groups = {node_group_of(node) for node in self._view.pool.candidates()}
+        return {group for group in groups if group}
 
     def _has_started(self, node: Candidate) -> bool:
         """Whether a new Node has finished starting.
@@ -79,8 +94,14 @@ class NodeArrivals:
         if facts.conditions:  # only the unhealthy conditions are kept
             return not facts.is_starting  # a Node that is unhealthy and no longer starting has come, and is broken
         has_startup_taint = any(taint.is_defect for taint in facts.taints)
-        has_devices = all((node.capacity or {}).get(resource) for resource in self._extended)
+        has_devices = all((node.capacity or {}).get(resource) for resource in self._extended_resources)
         return has_devices and not (has_startup_taint or is_being_set_up(node))
+
+
+def _requested_node_count(request: Event) -> int:
+    """Return how many Nodes an Event asks for. One that names no sizes asks for a single Node."""
+    growth = sum(int(after) - int(before) for before, after in _GROWTH.findall(request.text))
+    return growth or 1
 
 
 def is_of_autoscaler(event: Event) -> bool:
@@ -90,61 +111,62 @@ def is_of_autoscaler(event: Event) -> bool:
     return event.reason in (_TRIGGERED, _FAILED, "NotTriggerScaleUp")
 
 
-def decisions(events: Sequence[Event], now: int, nodes: NodeArrivals) -> list[Report]:
+def last_decisions(events: Sequence[Event], now: int, nodes: NodeArrivals) -> list[Report]:
     """Return each autoscaler's last decision about one Pod, and its last failure. `events` has the oldest first."""
-    # `last` is by (autoscaler, _DECISION or _FAILURE). `overdue` has each autoscaler's first overdue request.
-    last: dict[tuple[str, str], Report] = {}
-    overdue: dict[str, Report] = {}
+    last_reports: dict[_ReportTopic, Report] = {}
+    first_overdue: dict[str, Report] = {}  # by autoscaler
     for event in events:
         if not (is_of_autoscaler(event) and is_recent(event, now)):
             continue
-        report = report_of(event, now, _meaning(event, now, nodes))
+        autoscaler = event.program
+        decision = _ReportTopic(autoscaler, is_failure=False)
+        failure = _ReportTopic(autoscaler, is_failure=True)
+
+        report = report_of(event, now, _meaning_of(event, now, nodes))
+        promises_node = report.meaning is ReportMeaning.NODE_COMING
         if report.meaning is ReportMeaning.NODE_OVERDUE:
-            overdue.setdefault(event.program, report)
-        elif report.meaning is ReportMeaning.NODE_COMING and event.program in overdue:
+            first_overdue.setdefault(autoscaler, report)
+        elif promises_node and autoscaler in first_overdue:
             # An autoscaler retries for ever, so a new request promises no more than the one that has not helped.
-            last.setdefault((event.program, _FAILURE), overdue[event.program])
+            last_reports.setdefault(failure, first_overdue[autoscaler])
             report = replace(report, meaning=ReportMeaning.PROGRESS)
-        elif report.meaning is ReportMeaning.NODE_COMING and not _NODE.search(event.text) and nodes.have_come(event):
+        elif promises_node and not _NAMED_NODE.search(event.text) and nodes.have_come(event):
             # The Event names no Node, so only the new Nodes show that the request was met.
             report = replace(report, meaning=ReportMeaning.NODE_ARRIVED)
-        # Only a failure has the cloud's reason. It stays beside the retry or the backoff that follows it.
-        sort = _FAILURE if event.reason == _FAILED else _DECISION
-        last.pop((event.program, _DECISION), None)
-        last[event.program, sort] = report
-    return list(last.values())
+
+        last_reports.pop(decision, None)  # any later Event ends the earlier decision
+        topic = failure if event.reason == _FAILED else decision
+        last_reports[topic] = report
+    return list(last_reports.values())
 
 
-def _meaning(event: Event, now: int, nodes: NodeArrivals) -> ReportMeaning:
+def _meaning_of(event: Event, now: int, nodes: NodeArrivals) -> ReportMeaning:
     """Return what one Event of an autoscaler means by itself, without the Events around it."""
     if event.reason == _FAILED:
         return ReportMeaning.WARNING
     if event.reason not in (_TRIGGERED, _NOMINATED):
         return ReportMeaning.NODE_REFUSED
     # Karpenter names a new Node as soon as it has registered, which may be minutes before it takes Pods.
-    named = _NODE.search(event.text)
+    named = _NAMED_NODE.search(event.text)
     if named and not nodes.is_starting(named[1]):
         return ReportMeaning.NODE_EXISTS
     is_overdue = event.first_seen and now - event.first_seen > STARTS_WITHIN
     return ReportMeaning.NODE_OVERDUE if is_overdue else ReportMeaning.NODE_COMING
 
 
-def of_group(members: Sequence[Sequence[Report]]) -> Sequence[Report]:
-    """Return the decisions about the member that says most about its group. Autoscalers decide for each Pod alone.
+def decisions_for_group(decisions_of_members: Sequence[Sequence[Report]]) -> Sequence[Report]:
+    """Return the decisions about the member that says most about its group. Autoscalers decide for each Pod alone."""
+    return max(decisions_of_members, key=_relevance)
 
-    `members` has the decisions about each member. A member with a problem, such as a refusal, goes before one whose
-    Node is coming, and that before one whose Node is there.
-    """
 
-    def rank(reports: Sequence[Report]) -> int:
-        """Return 3 for a problem, 2 for a coming Node, and otherwise the number of meanings: 0 without a decision."""
-        meanings = {report.meaning for report in reports}
-        if ReportMeaning.NODE_COMING in meanings:
-            return 2
-        problems = meanings - {ReportMeaning.NODE_EXISTS, ReportMeaning.NODE_ARRIVED}
-        return 3 if problems else len(meanings)
-
-    return max(members, key=rank)
+def _relevance(decisions: Sequence[Report]) -> int:
+    meanings = {report.meaning for report in decisions}
+    if ReportMeaning.NODE_COMING in meanings:
+        return _RELEVANCE_OF_COMING_NODE
+    problems = meanings - {ReportMeaning.NODE_EXISTS, ReportMeaning.NODE_ARRIVED}
+    if problems:
+        return _RELEVANCE_OF_PROBLEM
+    return len(meanings)  # the Node is there, or there is no decision
 
 
 def led_by_coming_node(answer: ExplainResult, cause: Cause, whom: str) -> ExplainResult:
@@ -152,7 +174,7 @@ def led_by_coming_node(answer: ExplainResult, cause: Cause, whom: str) -> Explai
     clause = f"a Node is coming for {whom}"
     # `public` is the message for callers who may not list Nodes. None means that nothing needs hiding.
     public = None if cause.public is None else f"{clause}; for now, {cause.public}"
-    remedies = [remedy for remedy in answer.remedies if remedy.kind not in _NEEDLESS]
+    remedies = [remedy for remedy in answer.remedies if remedy.kind not in _NEEDLESS_REMEDIES]
     return replace(
         answer,
         cause=replace(cause, reason=NODE_COMING, message=clause, facts=cause.as_facts("For now"), public=public),

@@ -21,7 +21,7 @@ from berth_server.objects.reports import Event
 
 _CURRENT_FOR: Final = 3600 * SECOND
 """The API server's default lifetime of an Event. A shorter time would lose the warnings that are never repeated."""
-_LONGEST: Final = 1024
+_MAX_QUOTED_LENGTH: Final = 1024
 """The most characters that are quoted, as in events.k8s.io. A refusal by Pod Security needs most of them."""
 CREATING: Final = "ContainerCreating"
 FAILED_SCHEDULING: Final = "FailedScheduling"
@@ -43,7 +43,7 @@ _ENDED_BY: Final[dict[str, tuple[str, ...]]] = {
 _ATTEMPTS: Final = (FAILED_SCHEDULING, REFUSED, _SANDBOX, "ProvisioningFailed")
 """Each such Event is the result of a whole attempt, and replaces that of the one before."""
 _VOLUME: Final = re.compile(r'for volume "([^"]*)"')
-_GENERATED: Final = re.compile(r"[0-9a-f-]{16,}")
+_GENERATED_ID: Final = re.compile(r"[0-9a-f-]{16,}")
 """Matches an ID in a message, such as that of a request."""
 
 
@@ -52,78 +52,111 @@ def is_recent(event: Event, now: int) -> bool:
     return not event.last_seen or now - event.last_seen <= _CURRENT_FOR
 
 
-def current(events: Sequence[Event], now: int) -> Iterator[Event]:
+def current_warnings(events: Sequence[Event], now: int) -> Iterator[Event]:
     """Yield the current warnings among one object's Events, newest first. `events` has the oldest first."""
-    # The walk goes from the newest Event to the oldest. These describe the Events after the one at hand.
-    later_topics: set[Hashable] = set()
-    later_reasons: set[tuple[str | None, str]] = set()
-    has_reached_sandbox = False
+    later_events = _LaterEvents()
     for event in reversed(events):
-        part = _part(event)
-        topic = _topic(event)
-        is_ended = any((reason, part) in later_reasons for reason in _ended_by(event))
-        is_passed = has_reached_sandbox and event.reason in _BEFORE_CONTAINERS
-        is_wanted = event.type == "Warning" or event.reason == _PULLING
-        if is_wanted and is_recent(event, now) and not (is_ended or is_passed or topic in later_topics):
+        is_worth_quoting = event.type == "Warning" or event.reason == _PULLING
+        if is_worth_quoting and is_recent(event, now) and not later_events.supersede(event):
             yield event
-        later_topics.add(topic)
-        later_reasons.add((event.reason, part))
+        later_events.add(event)
+
+
+class _LaterEvents:
+    """Sums up the Events of one object that are newer than the Event at hand."""
+
+    def __init__(self) -> None:
+        self._topics: set[Hashable] = set()
+        self._reasons_and_parts: set[tuple[str | None, str]] = set()
+        self._has_reached_sandbox = False
+
+    def add(self, event: Event) -> None:
+        self._topics.add(_topic_of(event))
+        self._reasons_and_parts.add((event.reason, _container_or_volume(event)))
+        self._has_reached_sandbox |= event.reason in (_SANDBOX, *_OF_CONTAINERS)
+
+    def supersede(self, event: Event) -> bool:
+        """Whether they repeat an older Event, or show that its trouble has ended."""
+        if _topic_of(event) in self._topics:
+            return True
         # A kubelet mounts the volumes, then creates the sandbox, and then the containers.
-        has_reached_sandbox |= event.reason in (_SANDBOX, *_OF_CONTAINERS)
+        if self._has_reached_sandbox and event.reason in _BEFORE_CONTAINERS:
+            return True
+        part = _container_or_volume(event)
+        return any((reason, part) in self._reasons_and_parts for reason in _reasons_that_end(event))
 
 
-def _ended_by(event: Event) -> tuple[str, ...]:
+def _reasons_that_end(event: Event) -> tuple[str, ...]:
     """Return the reasons of the later Events that end this one."""
     # A kubelet has one reason for a failed pull and for what fails after a pull.
     is_failed_pull = event.reason == "Failed" and "pull" in event.text.lower()
-    return ("Pulled",) if is_failed_pull else _ENDED_BY.get(event.reason or "", ())
+    if is_failed_pull:
+        return ("Pulled",)
+    return _ENDED_BY.get(event.reason or "", ())
 
 
-def _part(event: Event) -> str:
+def _container_or_volume(event: Event) -> str:
     """Return the container or the volume that the Event is about, or "" for the whole object."""
     if event.about.field_path:
         return event.about.field_path
+    is_about_attaching = "Attach" in (event.reason or "")
     volume = _VOLUME.search(event.text)
-    return volume[1] if volume and "Attach" in (event.reason or "") else ""
+    return volume[1] if volume and is_about_attaching else ""
 
 
-def _topic(event: Event) -> Hashable:
+def _topic_of(event: Event) -> Hashable:
     """Return what an Event shares with its repetitions, which may differ in the ID of a request."""
     if event.reason in _ATTEMPTS:
         return event.program, event.reason
-    return event.reason, tuple(_VOLUME.findall(event.text)), _GENERATED.sub("", event.text)
+    volumes = tuple(_VOLUME.findall(event.text))  # kept apart, because the name of a volume may contain an ID
+    text_without_ids = _GENERATED_ID.sub("", event.text)
+    return event.reason, volumes, text_without_ids
 
 
 def is_outdated(event: Event, subject: ReportSubject, pod: Item) -> bool:
     """Whether the present state of a Pod, or of its claim or owner, shows that a warning no longer holds."""
-    stored = subject.stored  # the claim or the owner, as the state has it
-    stall = routing_of(pod).stall  # what the kubelet reports as holding the Pod up, if anything
     if event.reason == REFUSED:  # a controller's FailedCreate
         return subject.has_all_pods
     if event.reason in _BEFORE_BINDING:
-        claim = stored.value if stored else None
-        # The warning is over once the claim, or else the Pod, is bound.
-        return bool(claim.volume) if isinstance(claim, ClaimFacts) else pod.assigned
-    has_containers = stall is not None and stall.reason != CREATING
-    return has_containers and event.reason in (*_BEFORE_CONTAINERS, _PULLING)
+        return _is_bound(subject, pod)
+    if event.reason in (*_BEFORE_CONTAINERS, _PULLING):
+        return _is_past_container_creation(pod)
+    return False
+
+
+def _is_bound(subject: ReportSubject, pod: Item) -> bool:
+    """Whether the subject is bound, if it is a volume claim. For any other subject, whether the Pod is."""
+    facts = subject.stored.value if subject.stored else None
+    if isinstance(facts, ClaimFacts):
+        return bool(facts.volume)
+    return pod.assigned
+
+
+def _is_past_container_creation(pod: Item) -> bool:
+    """Whether the kubelet reports that something later holds the Pod up, such as a CrashLoopBackOff."""
+    stall = routing_of(pod).stall
+    return stall is not None and stall.reason != CREATING
 
 
 def plain_text(text: str | None) -> str:
     """Return another program's text as one bounded line without control characters."""
     # Cut first, so that a huge text costs little. `shortened` then cuts to the final length.
-    printable = "".join(char if char.isprintable() else " " for char in (text or "")[: 2 * _LONGEST])
-    return shortened(printable, _LONGEST)
+    beginning = (text or "")[: 2 * _MAX_QUOTED_LENGTH]
+    printable = "".join(char if char.isprintable() else " " for char in beginning)
+    return shortened(printable, _MAX_QUOTED_LENGTH)
 
 
 def report_of(event: Event, now: int, meaning: ReportMeaning | None = None) -> Report:
     """Quote an Event."""
+    default_meaning = ReportMeaning.PROGRESS if event.reason == _PULLING else ReportMeaning.WARNING
+    age_seconds = max(now - event.last_seen, 0) // SECOND if event.last_seen else None
     return Report(
-        meaning or (ReportMeaning.PROGRESS if event.reason == _PULLING else ReportMeaning.WARNING),
+        meaning or default_meaning,
         source=plain_text(event.program),
         kind=plain_text(event.about.kind),
         name=plain_text(event.about.name),
         reason=plain_text(event.reason),
         message=plain_text(event.text),
         count=event.occurrences,
-        age=max(now - event.last_seen, 0) // SECOND if event.last_seen else None,
+        age=age_seconds,
     )

@@ -53,39 +53,31 @@ async def owned_by(state: ClusterState, reading: Reading, namespace: str, worklo
     if not name or not is_custom(kind):
         return Owned(frozenset({title}), [])
     # As in kubectl, the kind may be a plural.
-    kinds = {kind, kind.removesuffix("s"), kind.removesuffix("es")}
-    asked = {f"{singular}/{name}" for singular in kinds}
+    spellings = {kind, kind.removesuffix("s"), kind.removesuffix("es")}
+    asked_titles = {f"{spelling}/{name}" for spelling in spellings}
     if not namespace:
-        return Owned(frozenset(asked), [_ONLY_DIRECT_PODS])
+        return Owned(frozenset(asked_titles), [_ONLY_DIRECT_PODS])
 
-    owners = _Owners()
-    await owners.add_pods(state, reading, namespace)
-    await owners.add_references(reading, namespace)
-    untraced = sorted(owner_title for owner_title in owners.untraced() if _kind_of(owner_title) not in kinds)
-    guessed = [owner_title for owner_title in untraced if any(_is_named_after(owner_title, owner) for owner in asked)]
-    titles = owners.below([*asked, *guessed])
+    graph = _OwnerGraph()
+    await graph.add_pods(state, reading, namespace)
+    await graph.add_references(reading, namespace)
 
-    # Healthy Pods under an unrelated name are not worth a note, unless nothing else was found.
-    has_found_nothing = titles.isdisjoint(owners.tops)
-    left_out = [
-        owner_title
-        for owner_title in untraced
-        if owner_title not in titles
-        and (has_found_nothing or _is_alike(owner_title, name) or owners.has_trouble(owner_title))
-    ]
-    # The likeliest come first: those with a similar name, and then those with trouble.
-    left_out.sort(key=lambda owner_title: (not _is_alike(owner_title, name), not owners.has_trouble(owner_title)))
+    # A workload whose owner is unknown may belong to the one that is asked about, unless both are of the same kind.
+    untraced = sorted(other for other in graph.untraced_workloads() if _kind_of(other) not in spellings)
+    guessed = [other for other in untraced if _is_named_after_any(other, asked_titles)]
+    titles = graph.with_descendants([*asked_titles, *guessed])
+    left_out = _left_out_worth_a_note(graph, untraced, titles, name)
     return Owned(frozenset(titles), [*_notes(title, guessed, left_out), *reading.notes])
 
 
-class _Owners:
+class _OwnerGraph:
     """What is known about who owns the workloads of one namespace. All objects are named by their titles."""
 
     def __init__(self) -> None:
-        self.tops: set[str] = set()
+        self.top_owners: set[str] = set()
         """The highest owners that Pods and their controllers show."""
         self._troubled: set[str] = set()
-        """Those of `tops` that lack a Pod, or have one that is Pending or not ready."""
+        """Those of `top_owners` that lack a Pod, or have one that is Pending or not ready."""
         self._children: defaultdict[str, set[str]] = defaultdict(set)
         """The title of an owner -> the titles of what it owns directly."""
         self._traced: set[str] = set()
@@ -95,29 +87,38 @@ class _Owners:
         """Note the owners of the Pods that exist or are missing."""
         async for item in reading.pause.each(list(state.items.values())):
             if item.owners and item.namespace == namespace:
-                self._add_top(top_owner(item.owners), is_troubled=has_trouble(item))
+                self._add_top_owner(top_owner(item.owners), is_troubled=has_trouble(item))
         async for related in reading.pause.each(list(state.related.values())):
             if related.missing_replicas and related.namespace == namespace:
-                self._add_top(top_owner(related.missing_replicas.owners), is_troubled=True)
-        # A SparkApplication owns its driver, and that Pod owns the executors.
-        for title in self.tops:
+                self._add_top_owner(top_owner(related.missing_replicas.owners), is_troubled=True)
+        self._add_owners_of_owning_pods(state, namespace)
+
+    def _add_owners_of_owning_pods(self, state: ClusterState, namespace: str) -> None:
+        """Go on upwards where a Pod owns Pods: a SparkApplication owns its driver, and that Pod owns the executors."""
+        for title in self.top_owners:
             kind, _, name = title.partition("/")
-            pod = state.items.get(state.item_uids.get((POD, namespace, name), "")) if kind == "pod" else None
+            if kind != "pod":
+                continue
+            uid = state.item_uids.get((POD, namespace, name), "")
+            pod = state.items.get(uid)
             if pod and pod.owners:
                 self._children[top_owner(pod.owners).lower()].add(title)
 
     async def add_references(self, reading: Reading, namespace: str) -> None:
         """List the readable kinds that have Pods here, and note each of their objects under its owners."""
-        for kind in sorted(set(map(_kind_of, self.tops)) & _READABLE.keys()):
+        kinds_with_pods = {_kind_of(title) for title in self.top_owners}
+        for kind in sorted(kinds_with_pods & _READABLE.keys()):
             page = await reading.first_page([_READABLE[kind]], Conditioned, namespace)
-            if page.cut_from:  # the resource has more objects than this page
-                reading.note_limit(page.cut_from)
+            if page.truncated_api:
+                reading.note_limit(page.truncated_api)
             for name, (stored, *_) in page.by_name.items():
-                self._traced.add(f"{kind}/{name}")
+                title = f"{kind}/{name}"
+                self._traced.add(title)
                 for owner in stored.metadata.owner_references or ():
-                    self._children[f"{owner.kind}/{owner.name}".lower()].add(f"{kind}/{name}")
+                    owner_title = f"{owner.kind}/{owner.name}".lower()
+                    self._children[owner_title].add(title)
 
-    def below(self, titles: Iterable[str]) -> set[str]:
+    def with_descendants(self, titles: Iterable[str]) -> set[str]:
         """Return these titles and all that they own, directly or not."""
         found: set[str] = set()
         pending = list(titles)
@@ -128,33 +129,62 @@ class _Owners:
                 pending += self._children.get(title, ())
         return found
 
-    def untraced(self) -> list[str]:
+    def untraced_workloads(self) -> list[str]:
         """Return the owners of Pods whose own owner references were not read. They may belong to anything."""
-        unread = {*self.tops, *self._children} - self._traced
+        unread = {*self.top_owners, *self._children} - self._traced
         workloads = [title for title in unread if _kind_of(title) not in ("pod", "node")]
-        return [title for title in workloads if not self.tops.isdisjoint(self.below([title]))]
+        return [title for title in workloads if self._has_pods(title)]
+
+    def _has_pods(self, title: str) -> bool:
+        return not self.top_owners.isdisjoint(self.with_descendants([title]))
 
     def has_trouble(self, title: str) -> bool:
         """Whether a Pod below this owner is missing, Pending or not ready."""
-        return not self._troubled.isdisjoint(self.below([title]))
+        return not self._troubled.isdisjoint(self.with_descendants([title]))
 
-    def _add_top(self, owner: str, *, is_troubled: bool) -> None:
-        self.tops.add(owner.lower())
+    def _add_top_owner(self, owner: str, *, is_troubled: bool) -> None:
+        self.top_owners.add(owner.lower())
         if is_troubled:
             self._troubled.add(owner.lower())
+
+
+def _left_out_worth_a_note(graph: _OwnerGraph, untraced: list[str], found: set[str], asked_name: str) -> list[str]:
+    """Return the untraced workloads that the answer lacks, and that the user may have meant. The likeliest is first."""
+    has_found_no_pods = found.isdisjoint(graph.top_owners)
+    with_similar_name = []
+    with_other_name = []
+    for title in untraced:
+        if title in found:
+            continue
+        if _contains_name(title, asked_name):
+            with_similar_name.append(title)
+        # Healthy Pods under an unrelated name are not worth a note, unless nothing else was found.
+        elif has_found_no_pods or graph.has_trouble(title):
+            with_other_name.append(title)
+
+    def troubled_first(titles: list[str]) -> list[str]:
+        return sorted(titles, key=lambda title: not graph.has_trouble(title))
+
+    return [*troubled_first(with_similar_name), *troubled_first(with_other_name)]
 
 
 def _kind_of(title: str) -> str:
     return title.partition("/")[0]
 
 
-def _is_named_after(title: str, owner: str) -> bool:
-    """Whether a known operator would give this name to what it creates for `owner`."""
-    kind, _, name = owner.partition("/")
-    return kind in _CREATED_BY and bool(re.fullmatch(_CREATED_BY[kind].format(name=re.escape(name)), title))
+def _is_named_after_any(title: str, owners: Iterable[str]) -> bool:
+    """Whether a known operator would give this name to what it creates for one of the `owners`."""
+    for owner in owners:
+        kind, _, name = owner.partition("/")
+        if kind not in _CREATED_BY:
+            continue
+        pattern = _CREATED_BY[kind].format(name=re.escape(name))
+        if re.fullmatch(pattern, title):
+            return True
+    return False
 
 
-def _is_alike(title: str, name: str) -> bool:
+def _contains_name(title: str, name: str) -> bool:
     """Whether the title contains the name as a word, as StrimziPodSet `a-brokers` does that of Kafka `a`."""
     _kind, _, own_name = title.partition("/")
     return f"-{name}-" in f"-{own_name}-"

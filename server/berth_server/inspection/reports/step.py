@@ -6,7 +6,7 @@ note. Other modules that must list something get their `Reading` from here.
 """
 
 import asyncio
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -27,9 +27,10 @@ from berth_server.api.simulation import SimulateRequest
 from berth_server.api.verdict import Verdict
 from berth_server.inspection.reports import workloads
 from berth_server.inspection.reports.answers import NamespaceReports
+from berth_server.inspection.reports.namespace_reading import NamespaceReading
 from berth_server.inspection.reports.operators import with_deployments
-from berth_server.inspection.reports.reading import NamespaceReading, Reading
-from berth_server.inspection.reports.subjects import titled
+from berth_server.inspection.reports.reading import Reading
+from berth_server.inspection.reports.subjects import subject_for_title
 from berth_server.kinds.pod.controllers.census import OwnerKey
 from berth_server.kinds.pod.model.controllers import NOT_CREATED
 from berth_server.kinds.pod.model.objects import POD
@@ -58,19 +59,19 @@ class ReportStep:
         if not isinstance(request.item, ExistingItem):
             return answer
         reading = self.reading(request)
-        answer = await self._within(reading, request.item.namespace).of_pod(request.item, answer)
+        answer = await self._reports_in(reading, request.item.namespace).complete_item(request.item, answer)
         return replace(answer, notes=[*answer.notes, *reading.notes])
 
     async def of_pending(self, request: ExplainPendingRequest, answer: ExplainPendingResult) -> ExplainPendingResult:
         """Complete the result of ExplainPending: each cause's example, and each workload that lacks Pods."""
         reading = self.reading(request)
-        answer = await self._with_own_state(reading, request, answer)
+        answer = await self._with_workload_status(reading, request, answer)
         # `selected` counts the workload's Pods, `stalled` says that Pods are missing, and `workload` is its own status.
         has_found_something = answer.selected or answer.stalled or answer.workload
         if request.workload and not has_found_something:
-            answer = await self._without_pods(reading, request, answer)
+            answer = await self._with_reports_of_podless_workload(reading, request, answer)
         else:
-            answer = await self._completed(reading, answer)
+            answer = await self._with_reports(reading, answer)
         return replace(answer, notes=[*answer.notes, *reading.notes])
 
     async def before_simulation(self, request: SimulateRequest) -> SimulateRequest:
@@ -79,119 +80,165 @@ class ReportStep:
         # step stands in for.
         if request.repeats or not any(step.owner for step in request.steps):
             return request
-        return replace(request, steps=await with_deployments(self._reading(request.read, may_list=None), request.steps))
+        reading = self._begin_reading(request.read, may_list=None)
+        return replace(request, steps=await with_deployments(reading, request.steps))
 
-    async def _completed(self, reading: Reading, answer: ExplainPendingResult) -> ExplainPendingResult:
+    async def _with_reports(self, reading: Reading, answer: ExplainPendingResult) -> ExplainPendingResult:
         """Add reports to every cause and stalled workload of the answer. The namespaces are read concurrently."""
-        causes = [*answer.causes, *answer.unready_causes, *answer.restarted_causes]
+        pending_causes = list(answer.causes)
+        unready_causes = list(answer.unready_causes)
+        restarted_causes = list(answer.restarted_causes)
         stalled = list(answer.stalled)
 
-        async def complete(namespace: str) -> None:
-            reports = self._within(reading, namespace)
+        async def complete_in_place(namespace: str) -> None:
+            reports = self._reports_in(reading, namespace)
             await reading.pause()
-            for index, cause in enumerate(causes):
-                if cause.items[0].namespace == namespace:
-                    causes[index] = await reports.of_cause(cause)
-            for index, entry in enumerate(answer.stalled):
+            for causes in (pending_causes, unready_causes, restarted_causes):
+                for index, cause in enumerate(causes):
+                    if _namespace_of(cause) == namespace:
+                        causes[index] = await reports.complete_cause(cause)
+            for index, entry in enumerate(stalled):
                 # An entry of kind Pod is a pending resize, and not a workload.
                 if entry.namespace == namespace and entry.kind != POD:
-                    stalled[index] = await reports.of_workload(entry)
+                    stalled[index] = await reports.complete_workload(entry)
 
-        namespaces = [*(cause.items[0].namespace for cause in causes), *(entry.namespace for entry in stalled)]
-        await asyncio.gather(*map(complete, dict.fromkeys(namespaces)))
+        await asyncio.gather(*(complete_in_place(namespace) for namespace in _namespaces_in(answer)))
+
         # An Event of a controller is quoted for the workload, so the examples of its Pods do not repeat it.
         shown = {(entry.namespace, report) for entry in stalled for report in entry.reports}
-        causes = [_without_reports(cause, shown) for cause in causes]
-        first_unready = len(answer.causes)
-        first_restarted = first_unready + len(answer.unready_causes)
         return replace(
             answer,
-            causes=causes[:first_unready],
-            unready_causes=causes[first_unready:first_restarted],
-            restarted_causes=causes[first_restarted:],
+            causes=[_without_reports(cause, shown) for cause in pending_causes],
+            unready_causes=[_without_reports(cause, shown) for cause in unready_causes],
+            restarted_causes=[_without_reports(cause, shown) for cause in restarted_causes],
             stalled=stalled,
-            verdict=_corrected(answer, stalled),
+            verdict=_updated_verdict(answer, stalled),
         )
 
-    async def _with_own_state(
+    async def _with_workload_status(
         self, reading: Reading, request: ExplainPendingRequest, answer: ExplainPendingResult
     ) -> ExplainPendingResult:
         """Add what the named workload's own spec and status say, such as that it is paused or does not exist."""
-        kind, _, name = request.workload.partition("/")
         if not self._is_for_whole_workload(request):
             return answer
-        kind = next((known for known in WORKLOAD_APIS if known.lower() == kind.lower()), kind)
-        workload, is_absent = await workloads.read(reading, OwnerKey(request.namespace, kind, name))
+        typed_kind, _, name = request.workload.partition("/")
+        key = OwnerKey(request.namespace, _built_in_spelling(typed_kind), name)
+        workload, is_absent = await workloads.look_up(reading, key)
         if is_absent:
-            # Volcano has a kind Job too, and OpenKruise a StatefulSet.
-            fact = f"It is not among {WORKLOAD_APIS[kind].resource}: it was deleted, or is a custom resource."
-            return replace(answer, workload=WorkloadState(exists=False, facts=[fact] if answer.selected else ()))
+            return _with_absent_workload(answer, key.kind)
         if workload is None:
             return answer
+
         answer = replace(answer, workload=workload.state(has_cause=bool(answer.stalled)))
-        if answer.selected and (ending := workload.ending()):
-            note = f"The Job creates no more Pods, because {ending.message.removesuffix('.')}."
-            return replace(answer, notes=[note, *answer.notes])
-        if answer.selected or answer.stalled:
+        if answer.selected:  # the workload has Pods
+            return _with_note_on_ended_job(answer, workload)
+        if answer.stalled:  # the answer says already why it has none
             return answer
-        cause = workload.without_pods()
-        if cause is None:
-            # A CronJob says only in Events that it cannot start its Jobs.
-            return await self._without_pods(reading, request, answer) if kind == "CronJob" else answer
-        entry = Stalled(request.namespace, kind, name, cause)
-        # A complete Job has no Pods either, but that is no problem.
-        verdict = answer.verdict if cause.reason == workloads.COMPLETE else entry.verdict
-        return replace(answer, stalled=[entry], stalled_count=1, verdict=verdict)
+        if cause := workload.cause_for_no_pods():
+            return _with_cause_for_no_pods(answer, key, cause)
+        if key.kind == "CronJob":  # it says only in Events that it cannot start its Jobs
+            return await self._with_reports_of_podless_workload(reading, request, answer)
+        return answer
 
     def _is_for_whole_workload(self, request: ExplainPendingRequest) -> bool:
         """Whether the request covers all Pods of its workload: it has a namespace and no selector."""
         return POD in self._reader.kinds and bool(request.namespace) and request.selector == EVERYTHING
 
-    async def _without_pods(
+    async def _with_reports_of_podless_workload(
         self, reading: Reading, request: ExplainPendingRequest, answer: ExplainPendingResult
     ) -> ExplainPendingResult:
         """Look for a workload that only its reports show to be waiting, such as a custom resource that Kueue holds."""
-        kind, _, name = request.workload.partition("/")
-        kinds = self._reader.kinds
         if not self._is_for_whole_workload(request):
             return answer
-        watched_kinds = {known.lower(): known for known in (*kinds.followed, POD_GROUP)}
-        if watched := watched_kinds.get(kind.lower()):
-            kind = watched
-            subject = titled(self._reader.state, request.namespace, f"{watched}/{name}")
+        typed_kind, _, name = request.workload.partition("/")
+        watched_kind = self._watched_spelling(typed_kind)
+        if watched_kind:
+            subject = subject_for_title(self._reader.state, request.namespace, f"{watched_kind}/{name}")
             if subject.stored is None or subject.has_all_pods:
                 return answer  # Events outlive their object and its trouble
-        unknown = Stalled(request.namespace, kind, name, Cause(NOT_CREATED, "none names it as its owner"))
-        entry = await self._within(reading, request.namespace).of_workload(unknown)
-        if entry == unknown:  # there are no reports about it
+
+        kind = watched_kind or typed_kind
+        bare_entry = Stalled(request.namespace, kind, name, Cause(NOT_CREATED, "none names it as its owner"))
+        entry = await self._reports_in(reading, request.namespace).complete_workload(bare_entry)
+        if entry == bare_entry:  # there are no reports about it
             return answer
         return replace(answer, stalled=[entry], stalled_count=1, verdict=entry.verdict)
 
+    def _watched_spelling(self, kind: str) -> str | None:
+        """Return `ReplicaSet` for `replicaset`, or None for a kind that Berth does not watch."""
+        by_lower_case = {known.lower(): known for known in (*self._reader.kinds.followed, POD_GROUP)}
+        return by_lower_case.get(kind.lower())
+
     def reading(self, request: ExplainRequest | ExplainPendingRequest, waited: float = 0) -> Reading:
         """Begin to read with the rights of the request's caller. The time limit, less `waited` seconds, starts now."""
-        return self._reading(request.read, request.may_list, waited)
+        return self._begin_reading(request.read, request.may_list, waited)
 
-    def _reading(self, read: ReadOptions, may_list: MayList | None, waited: float = 0) -> Reading:
+    def _begin_reading(self, read: ReadOptions, may_list: MayList | None, waited: float = 0) -> Reading:
         clock = self._reader.clock
-        deadline = read.deadline
-        left = _SECONDS - waited
-        # Reading gets at most half of the caller's remaining time.
-        seconds = left if deadline is None else min(left, (deadline - clock.monotonic()) / 2)
+        seconds = _SECONDS - waited
+        if read.deadline is not None:
+            half_of_remaining_time = (read.deadline - clock.monotonic()) / 2
+            seconds = min(seconds, half_of_remaining_time)
         return Reading(self._lookup, may_list, seconds, ShortSteps(clock))
 
-    def _within(self, reading: Reading, namespace: str) -> NamespaceReports:
+    def _reports_in(self, reading: Reading, namespace: str) -> NamespaceReports:
         now = self._stopped_at or self._reader.clock.wall()
         is_stopped = self._stopped_at is not None
         return NamespaceReports(self._reader.state, NamespaceReading(reading, namespace), now, is_stopped=is_stopped)
 
 
+def _built_in_spelling(kind: str) -> str:
+    """Return `Deployment` for `deployment`. A kind that is no built-in workload stays as it is."""
+    for known in WORKLOAD_APIS:
+        if known.lower() == kind.lower():
+            return known
+    return kind
+
+
+def _with_absent_workload(answer: ExplainPendingResult, kind: str) -> ExplainPendingResult:
+    # Pods may still name it. Volcano has a kind Job too, and OpenKruise a StatefulSet.
+    fact = f"It is not among {WORKLOAD_APIS[kind].resource}: it was deleted, or is a custom resource."
+    return replace(answer, workload=WorkloadState(exists=False, facts=[fact] if answer.selected else ()))
+
+
+def _with_note_on_ended_job(answer: ExplainPendingResult, workload: workloads.NamedWorkload) -> ExplainPendingResult:
+    ending = workload.job_ending()
+    if ending is None:
+        return answer
+    note = f"The Job creates no more Pods, because {ending.message.removesuffix('.')}."
+    return replace(answer, notes=[note, *answer.notes])
+
+
+def _with_cause_for_no_pods(answer: ExplainPendingResult, key: OwnerKey, cause: Cause) -> ExplainPendingResult:
+    entry = Stalled(key.namespace, key.kind, key.name, cause)
+    # A complete Job has no Pods either, but that is no problem.
+    verdict = answer.verdict if cause.reason == workloads.COMPLETE else entry.verdict
+    return replace(answer, stalled=[entry], stalled_count=1, verdict=verdict)
+
+
+def _namespace_of(cause: PendingCause) -> str:
+    """Return the namespace of the cause's example, which is its first item."""
+    return cause.items[0].namespace
+
+
+def _namespaces_in(answer: ExplainPendingResult) -> Iterable[str]:
+    """Return each namespace of the answer once, in order."""
+    causes = [*answer.causes, *answer.unready_causes, *answer.restarted_causes]
+    namespaces = [_namespace_of(cause) for cause in causes]
+    namespaces += [entry.namespace for entry in answer.stalled]
+    return dict.fromkeys(namespaces)
+
+
 def _without_reports(cause: PendingCause, shown: Container[tuple[str, Report]]) -> PendingCause:
     """Remove from a cause's example the reports that are `shown` elsewhere, each given with its namespace."""
-    reports = tuple(report for report in cause.example.reports if (cause.items[0].namespace, report) not in shown)
+    namespace = _namespace_of(cause)
+    reports = tuple(report for report in cause.example.reports if (namespace, report) not in shown)
     return replace(cause, example=replace(cause.example, reports=reports))
 
 
-def _corrected(answer: ExplainPendingResult, completed: Sequence[Stalled]) -> Verdict:
+def _updated_verdict(answer: ExplainPendingResult, completed: Sequence[Stalled]) -> Verdict:
     """Return the answer's verdict. If that is about a workload, it gets the workload's new cause."""
-    pairs = zip(answer.stalled, completed, strict=True)
-    return next((after.verdict for before, after in pairs if before.verdict == answer.verdict), answer.verdict)
+    for before, after in zip(answer.stalled, completed, strict=True):
+        if before.verdict == answer.verdict:
+            return after.verdict
+    return answer.verdict

@@ -38,35 +38,40 @@ class ReportSubject(NamedTuple):
 
     def is_named_by(self, reference: Reference) -> bool:
         """Whether the reference may mean this object, and not an earlier one of the same name."""
-        is_other = self.uid and reference.uid and self.uid != reference.uid
-        return (reference.kind.lower(), reference.name) == (self.kind.lower(), self.name) and not is_other
+        if reference.kind.lower() != self.kind.lower() or reference.name != self.name:
+            return False
+        if self.uid and reference.uid:
+            return self.uid == reference.uid
+        return True
 
-    def has(self, event: Event) -> bool:
-        """Whether the Event is about this object."""
-        is_identified = bool(self.uid and event.about.uid)
-        return self.is_named_by(event.about) and (is_identified or event.last_seen >= self.since)
+    def is_subject_of(self, event: Event) -> bool:
+        """Whether the Event is about this object. Without both UIDs, the Event's time must rule out a predecessor."""
+        if not self.is_named_by(event.about):
+            return False
+        has_both_uids = bool(self.uid and event.about.uid)
+        return has_both_uids or event.last_seen >= self.since
 
 
-def titled(state: ClusterState, namespace: str, title: str, since: int = 0) -> ReportSubject:
+def subject_for_title(state: ClusterState, namespace: str, title: str, since: int = 0) -> ReportSubject:
     """Return the subject for a `Kind/name`."""
     kind, _, name = title.partition("/")
     stored = state.related.get((POD, kind, namespace, name))
     return ReportSubject(kind, name, stored.uid if stored else "", since, stored)
 
 
-def itself(pod: Item) -> ReportSubject:
+def subject_for_pod(pod: Item) -> ReportSubject:
     """Return the subject for a Pod. A kubelet knows a static Pod by another UID than the API server does."""
     is_static = any(owner.startswith(_OF_NODE) for owner in pod.owners)
     return ReportSubject(POD, pod.name, "" if is_static else pod.uid, pod.arrival)
 
 
-def around(state: ClusterState, pod: Item) -> list[ReportSubject]:
+def pod_with_claims_and_owners(state: ClusterState, pod: Item) -> list[ReportSubject]:
     """Return the Pod, its claims, and its owners from the nearest one up."""
-    # The device claims that were created from the Pod's templates.
-    generated = [f"ResourceClaim/{name}" for _entry, name in routing_of(pod).made_claims if name]
+    device_claims_from_templates = [f"ResourceClaim/{name}" for _entry, name in routing_of(pod).made_claims if name]
     owners = [owner for owner in reversed(pod.owners) if not owner.startswith(_OF_NODE)]
-    titles = dict.fromkeys([*pod.claim_names, *generated, *owners])
-    return [itself(pod), *(titled(state, pod.namespace, title, pod.arrival) for title in titles)]
+    titles = dict.fromkeys([*pod.claim_names, *device_claims_from_templates, *owners])
+    others = [subject_for_title(state, pod.namespace, title, since=pod.arrival) for title in titles]
+    return [subject_for_pod(pod), *others]
 
 
 def workload_for(state: ClusterState, namespace: str, title: str) -> str:
@@ -74,10 +79,10 @@ def workload_for(state: ClusterState, namespace: str, title: str) -> str:
     kind, _, group = title.partition("/")
     if kind.lower() != POD_GROUP.lower():
         return title
-    return min(_workloads_owing(state, namespace, group), default=title)
+    return min(_workloads_lacking_members(state, namespace, group), default=title)
 
 
-def _workloads_owing(state: ClusterState, namespace: str, group: str) -> Iterator[str]:
+def _workloads_lacking_members(state: ClusterState, namespace: str, group: str) -> Iterator[str]:
     """Yield the `Kind/name` of each workload that lacks Pods of the group."""
     for controller in state.related.values():
         if controller.missing_replicas and controller.namespace == namespace and _group_of(controller) == group:
