@@ -6,6 +6,8 @@ A server that answers from a dump only loads it. `replay` also rewinds it, to th
 from typing import Any
 
 from berth_server.inspection.replay.dump import Dump
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item
 from berth_server.placement.service import PlacementService
 from berth_server.state.freshness import Pulse
 from berth_server.state.journal import Table
@@ -16,16 +18,24 @@ class Restored:
 
     def __init__(self, service: PlacementService, dump: Dump) -> None:
         self._service = service
-        self._undo = list(dump.journal)
-        self._orphaned: dict[str, tuple[str, str]] = {}
-        """Reservations whose item has not been restored yet, by item UID.
+        self._undo_log = list(dump.journal)
+        self._reservations_without_item: dict[str, tuple[str, str]] = {}
+        """The UID and name of the reserved candidate, by the UID of an item that has not been restored yet.
 
         A deletion removes the item before its reservation, so undoing it yields the reservation first.
         """
+        self._load_state(dump)
+        self._load_queue(dump)
+        service.decisions.restore(dump.decisions)
+        service.state.take_events()  # drops the events, so that loading wakes nothing in the queue
+        service.state.generation = dump.header.generation
+
+    def _load_state(self, dump: Dump) -> None:
+        service = self._service
         for related in dump.related:
             service.state.put_related(related)
         for candidate, availability in dump.candidates:
-            self._put(Table.CANDIDATES, candidate.uid, (candidate, availability))
+            self._put_candidate(candidate, availability)
         for group in dump.groups:
             service.state.put_group(group)
         for item in dump.items:
@@ -35,21 +45,22 @@ class Restored:
             service.reservations.restore(reservation)
         for holder, assumed in dump.assumed:
             service.state.assume(holder, assumed)
-        for row in dump.queue:
+
+    def _load_queue(self, dump: Dump) -> None:
+        state = self._service.state
+        for entry in dump.queue:
             # The queue was listed after the state was captured, so it may contain newer items.
-            if row.key.uid in service.state.items or service.state.groups.get(row.key.uid) is not None:
-                service.queue.restore(row)
-        service.decisions.restore(dump.decisions)
-        service.state.take_events()  # drops the events, so that loading wakes nothing in the queue
-        service.state.generation = dump.header.generation
+            is_in_state = entry.key.uid in state.items or state.groups.get(entry.key.uid) is not None
+            if is_in_state:
+                self._service.queue.restore(entry)
 
     def rewind(self, generation: int) -> None:
         """Undo every change since `generation`, which the undo log must still cover. The queue is not rewound."""
-        while self._undo:
-            generation_before, table, key, replaced_value = self._undo[-1]
+        while self._undo_log:
+            generation_before, table, key, replaced_value = self._undo_log[-1]
             if generation_before < generation:
                 break
-            self._undo.pop()
+            self._undo_log.pop()
             if replaced_value is None:  # the change has added the key
                 self._remove(table, key)
             else:
@@ -63,27 +74,34 @@ class Restored:
             case Table.RELATED:
                 state.put_related(value)
             case Table.CANDIDATES:
-                # Use the availability from the dump instead of evaluating the heartbeat again. A `Pulse` is the status
-                # of a heartbeat: fresh, stale or skewed. A candidate has one code of availability for each, in that
-                # order,
-                # so the position of the dump's code gives the pulse.
                 candidate, availability = value
-                codes_by_pulse = (candidate.unavailable, *(candidate.silent or ()))
-                pulse = Pulse(codes_by_pulse.index(availability))
-                state.put_candidate(candidate, monotonic=0.0, wall=0, pulse=pulse)
+                self._put_candidate(candidate, availability)
             case Table.GROUPS:
                 state.put_group(value)
             case Table.ITEMS:
-                state.put_item(value)
-                if key in self._orphaned:
-                    state.reserve(value, *self._orphaned.pop(key))
-            # A reservation. Its key is the item's UID, and its value is the candidate's UID and name.
-            case Table.HOLDS if key in state.items:
-                state.reserve(state.items[key], *value)
+                self._put_item(value)
             case Table.HOLDS:
-                self._orphaned[key] = value
+                self._put_reservation(key, value)
             case Table.ASSUMED:
                 state.assume(key, value)
+
+    def _put_candidate(self, candidate: Candidate, availability: int) -> None:
+        """Store a candidate with the code of availability from the dump, without evaluating its heartbeat again."""
+        pulse = _pulse_for(candidate, availability)
+        self._service.state.put_candidate(candidate, monotonic=0.0, wall=0, pulse=pulse)
+
+    def _put_item(self, item: Item) -> None:
+        self._service.state.put_item(item)
+        if item.uid in self._reservations_without_item:
+            candidate_uid, candidate_name = self._reservations_without_item.pop(item.uid)
+            self._service.state.reserve(item, candidate_uid, candidate_name)
+
+    def _put_reservation(self, item_uid: str, candidate_uid_and_name: tuple[str, str]) -> None:
+        state = self._service.state
+        if item_uid in state.items:
+            state.reserve(state.items[item_uid], *candidate_uid_and_name)
+        else:
+            self._reservations_without_item[item_uid] = candidate_uid_and_name
 
     def _remove(self, table: Table, key: Any) -> None:
         state = self._service.state
@@ -100,3 +118,12 @@ class Restored:
                 state.unreserve(key)
             case Table.ASSUMED:
                 state.assume(key, ())
+
+
+def _pulse_for(candidate: Candidate, availability: int) -> Pulse:
+    """Return the status of the heartbeat with which the candidate has this code of availability."""
+    # A candidate has a code for a fresh, a stale and a skewed heartbeat. `Pulse` numbers these in the same order.
+    codes_by_pulse = [candidate.unavailable]
+    if candidate.silent:
+        codes_by_pulse += candidate.silent
+    return Pulse(codes_by_pulse.index(availability))
