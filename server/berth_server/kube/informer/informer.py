@@ -69,21 +69,36 @@ class Reconnect:
     def __init__(self) -> None:
         self.failures = 0
         self._not_before = 0.0
+        self._has_expired = False
+        """Whether an expired version is among the consecutive failures."""
 
     def failed(self, now: float, *, chance: float, lived: float = 0.0, retry_after: float = 0.0) -> None:
         """Record that a request failed, or that a watch ended with an error after `lived` seconds."""
-        self.failures = 1 if lived >= HEALTHY_SECONDS else self.failures + 1
+        if lived >= HEALTHY_SECONDS:
+            self._reset()
+        self.failures += 1
         # The exponent is limited so that it cannot overflow.
         longest = min(CAP_SECONDS, BASE_SECONDS * 2.0 ** min(self.failures - 1, 16))
         # Jitter keeps at least half of the delay, so that retries never come in a burst.
         self._not_before = now + max(longest * (0.5 + chance / 2), retry_after)
+
+    def expired(self, now: float, *, chance: float, lived: float) -> None:
+        """Record that a watch ended after `lived` seconds because the server no longer has its resource version.
+
+        A server that has restarted says so at once. The outage is then over, so its failures must not delay the next
+        list. Only versions that expire again and again back off.
+        """
+        if not self._has_expired:
+            self._reset()
+        self.failed(now, chance=chance, lived=lived)
+        self._has_expired = True
 
     def closed(self, now: float, *, chance: float, lived: float) -> None:
         """Record that the server closed a watch normally after `lived` seconds."""
         if lived < SHORT_SECONDS:
             self.failed(now, chance=chance)
         else:
-            self.failures = 0
+            self._reset()
 
     def listed(self) -> None:
         """Record a successful list. The failure count stays, so a watch that fails after each list still backs off."""
@@ -92,6 +107,10 @@ class Reconnect:
     def wait(self, now: float) -> float:
         """Return the seconds until the next request may be sent."""
         return max(self._not_before - now, 0.0)
+
+    def _reset(self) -> None:
+        self.failures = 0
+        self._has_expired = False
 
 
 def listings_of(page: ListPage, kind: str, decoder: Decoder, *, first: bool) -> Iterator[Listing]:
@@ -399,7 +418,7 @@ class Informer:
         if error is None or (has_worked and isinstance(error, DisconnectedError)):
             self._reconnect.closed(now, chance=_chance(), lived=lived)
         elif isinstance(error, GoneError):
-            self._reconnect.failed(now, chance=_chance(), lived=lived)  # versions expire in normal operation
+            self._reconnect.expired(now, chance=_chance(), lived=lived)  # this is normal, so it is not logged
         else:
             self._fail(error, lived=lived)
 

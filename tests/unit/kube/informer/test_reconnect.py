@@ -77,3 +77,25 @@ def test_a_list_between_failing_watches_does_not_make_them_spin() -> None:
         reconnect.listed()
         assert reconnect.wait(NOW) == 0
     assert waits == pytest.approx([0.2, 0.4, 0.8])
+
+
+OUTAGE = [("failed", 0.0)] * 8
+EXPIRY = [("expired", 0.0)]
+
+
+@pytest.mark.parametrize(
+    ("history", "want"),
+    [
+        pytest.param(OUTAGE + EXPIRY, 0.2, id="a restart"),
+        pytest.param(EXPIRY * 3, 0.8, id="every watch expires"),
+        pytest.param([*EXPIRY, ("failed", 0.0), *EXPIRY], 0.8, id="errors and expiries in turn"),
+        pytest.param([*EXPIRY, ("failed", 30.0), *OUTAGE, *EXPIRY], 0.2, id="a second restart"),
+        pytest.param([*EXPIRY, ("closed", 30.0), *OUTAGE, *EXPIRY], 0.2, id="a restart after an orderly end"),
+        pytest.param([*EXPIRY * 3, ("expired", 30.0)], 0.2, id="a healthy watch expires"),
+    ],
+)
+def test_the_list_after_an_expired_version_does_not_pay_for_an_outage_that_is_over(history, want):
+    reconnect = Reconnect()
+    for ending, lived in history:
+        getattr(reconnect, ending)(NOW, chance=1.0, lived=lived)
+    assert reconnect.wait(NOW) == pytest.approx(want)
