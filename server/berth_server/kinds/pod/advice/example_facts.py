@@ -41,7 +41,7 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import PODS
 from berth_server.kinds.pod.model.taints import TaintRole
 from berth_server.kinds.pod.plugins.culprits import culprit, listed
-from berth_server.kinds.pod.plugins.pod_topology_spread import domain_counts
+from berth_server.kinds.pod.plugins.spread_filter import domain_counts
 from berth_server.objects.candidate import Candidate
 from berth_server.state.view import View
 

@@ -5,7 +5,7 @@ Names and limits are those of kube-scheduler's `pluginConfig`.
 
 from collections.abc import Sequence
 from itertools import pairwise
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Final, Literal
 
 import numpy as np
 from msgspec import Meta
@@ -18,6 +18,9 @@ from berth_server.state.pool import Int64s
 
 Percent = Annotated[int, Meta(ge=0, le=100)]
 StrategyType = Literal["LeastAllocated", "MostAllocated", "RequestedToCapacityRatio"]
+
+_SHAPE_SCORE_FACTOR: Final = 10
+"""Scales the score of a shape's point, 0 to 10, to the score of a Node, 0 to 100."""
 
 
 class WeightedResource(Frozen):
@@ -49,7 +52,7 @@ class ScoringStrategy(Frozen):
     requested_to_capacity_ratio: Ratio | None = None
 
 
-def argument(name: str, value: object, schema: Any) -> Any:
+def parse_argument(name: str, value: object, schema: Any) -> Any:
     """Validate an argument's value, and convert it to the type `schema`.
 
     Raises ArgumentError with the argument's name.
@@ -68,7 +71,7 @@ def timeout_argument(name: str, value: object) -> float:
     return seconds
 
 
-def interpolated(name: str, shape: Sequence[ShapePoint]) -> Int64s:
+def score_table(name: str, shape: Sequence[ShapePoint]) -> Int64s:
     """Return a table of the score, 0 to 100, for each utilization from 0 to 100 percent. Raises ArgumentError.
 
     The points of the shape score from 0 to 10, and are joined by straight lines. For example, the points (0, 0) and
@@ -76,12 +79,20 @@ def interpolated(name: str, shape: Sequence[ShapePoint]) -> Int64s:
     """
     if not shape or any(left.utilization >= right.utilization for left, right in pairwise(shape)):
         raise ArgumentError(f"{name}: needs points with rising utilization")
-    # The index is the percentage. The factor 10 scales a point's score from 0..10 to 0..100.
-    scores = np.full(MAX_NODE_SCORE + 1, 10 * shape[0].score, np.int64)
+
+    first = shape[0]
+    scores = np.full(MAX_NODE_SCORE + 1, _SHAPE_SCORE_FACTOR * first.score, np.int64)
     for left, right in pairwise(shape):
-        width = right.utilization - left.utilization
-        rise = 10 * (right.score - left.score)
-        for step in range(1, width + 1):
-            scores[left.utilization + step] = 10 * left.score + int(rise * step / width)  # Go rounds toward zero
-    scores[shape[-1].utilization :] = 10 * shape[-1].score
+        for utilization in range(left.utilization + 1, right.utilization + 1):
+            scores[utilization] = _score_between(left, right, utilization)
+    last = shape[-1]
+    scores[last.utilization :] = _SHAPE_SCORE_FACTOR * last.score
     return scores
+
+
+def _score_between(left: ShapePoint, right: ShapePoint, utilization: int) -> int:
+    """Return the score on the straight line between two points."""
+    width = right.utilization - left.utilization
+    rise = _SHAPE_SCORE_FACTOR * (right.score - left.score)
+    distance = utilization - left.utilization
+    return _SHAPE_SCORE_FACTOR * left.score + int(rise * distance / width)  # Go rounds toward zero

@@ -12,7 +12,7 @@ from berth_server.kinds.pod.model.affinity import HOSTNAME, Spread
 from berth_server.kinds.pod.model.pod_selectors import ServiceResource
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.item import Item
-from berth_server.objects.selectors import EVERYTHING, NOTHING, Selector
+from berth_server.objects.selectors import EVERYTHING, NOTHING, Requirement, Selector
 from berth_server.state.view import View
 
 SYSTEM_DEFAULTS: Final = (
@@ -24,19 +24,35 @@ SYSTEM_DEFAULTS: Final = (
 
 def default_selector(item: Item, view: View) -> Selector | None:
     """Return the conjunction of the selectors of the Pod's Services and controller, or None if there are none."""
-    selecting = view.selecting(ServiceResource.kind, item.namespace, item.labels)
+    selectors = view.selecting(ServiceResource.kind, item.namespace, item.labels)
+    controller_selector = _controller_selector(item, view)
+    if controller_selector is not None:
+        selectors.append(controller_selector)
+
+    if not selectors:
+        return None
+    if len(selectors) == 1:
+        return selectors[0]
+    return _conjunction(selectors)
+
+
+def _controller_selector(item: Item, view: View) -> Selector | None:
     controller = needs_of(item).controller
-    if controller is not None:
-        # A controller from a manifest brings its selector. For one in the cluster, the view stores the selector.
-        selector = controller.selector or view.related(controller.kind, item.namespace, controller.name)
-        if selector is not None:
-            selecting.append(selector)
-    if len(selecting) < 2:
-        return selecting[0] if selecting else None
-    # `&` sorts its result, so join the Services' requirements first and apply it once. Only the last selector, the
-    # controller's, can be NOTHING, which has no list of requirements.
-    *services, last = selecting
-    return Selector(tuple(rule for service in services for rule in service.requirements or ())) & last
+    if controller is None:
+        return None
+    # A controller from a manifest brings its selector. For one in the cluster, the view stores the selector.
+    return controller.selector or view.related(controller.kind, item.namespace, controller.name)
+
+
+def _conjunction(selectors: Sequence[Selector]) -> Selector:
+    """Return a selector for the Pods that match all of `selectors`."""
+    # `&` sorts its result, so it is applied only once, to the last selector. That one may be the controller's, which
+    # alone can be NOTHING and then has no list of requirements.
+    *of_services, last = selectors
+    requirements: list[Requirement] = []
+    for selector in of_services:
+        requirements += selector.requirements or ()
+    return Selector(tuple(requirements)) & last
 
 
 def with_required_defaults(item: Item, view: View, required: Sequence[Spread]) -> Item:
@@ -47,21 +63,26 @@ def with_required_defaults(item: Item, view: View, required: Sequence[Spread]) -
     needs = needs_of(item)
     if needs.spreads or needs.preferred_spreads:
         return item
+
     selector = default_selector(item, view)
-    spreads = tuple(replace(spread, selector=NOTHING if selector is None else selector) for spread in required)
-    blockers = (f"PodTopologySpread (cannot list {resource})" for resource in _forbidden(item, view))
-    return replace(item, spec=replace(needs, spreads=spreads, caveats=(*needs.caveats, *blockers)))
+    if selector is None:
+        selector = NOTHING
+    spreads = tuple(replace(spread, selector=selector) for spread in required)
+
+    blockers = [f"PodTopologySpread (cannot list {resource})" for resource in _forbidden_resources(item, view)]
+    needs_with_defaults = replace(needs, spreads=spreads, caveats=(*needs.caveats, *blockers))
+    return replace(item, spec=needs_with_defaults)
 
 
 def spread_caveats(item: Item, view: View) -> Iterator[str]:
     """Yield a caveat for each resource that the Pod's default ScheduleAnyway constraints need and Berth cannot list."""
     needs = needs_of(item)
     if not (needs.spreads or needs.preferred_spreads):
-        for resource in _forbidden(item, view):
+        for resource in _forbidden_resources(item, view):
             yield f"PodTopologySpread (cannot list {resource}; affects scores only)"
 
 
-def _forbidden(item: Item, view: View) -> list[str]:
+def _forbidden_resources(item: Item, view: View) -> list[str]:
     """Return the resources that `default_selector` needs and Berth may not list."""
     needs = needs_of(item)
     kinds = [ServiceResource.kind] if item.labels else []  # no Service selects a Pod without labels

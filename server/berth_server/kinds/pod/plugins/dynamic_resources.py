@@ -25,7 +25,7 @@ from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
 from berth_server.kinds.pod.plugins.arguments import timeout_argument
 from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import CHANGED, GONE
+from berth_server.kinds.pod.plugins.hints import NODE_CHANGED, POD_REMOVED
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.changes import ChangeKind
@@ -35,7 +35,7 @@ from berth_server.queue.events import QueueingHint, QueueingHints, Scope
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
-_EVENTS: Final = CHANGED | {
+_EVENTS: Final = NODE_CHANGED | {
     QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE),
     QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL),
 }
@@ -55,7 +55,7 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
     REASONS: ClassVar[tuple[str, ...]] = REASONS
     MESSAGES: ClassVar[tuple[str, ...]] = tuple(message for _, message, _ in WORDS.values())
     RESOLVABLE: ClassVar[tuple[str, ...]] = (_INSUFFICIENT,)
-    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, _EVENTS) | {_INSUFFICIENT: _EVENTS | GONE}
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, _EVENTS) | {_INSUFFICIENT: _EVENTS | POD_REMOVED}
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"bindingTimeout": ()}
 
     def __init__(self, *, bindingTimeout: object = "10m") -> None:  # noqa: N803 -- kube-scheduler's name and default
@@ -65,14 +65,15 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
     @override
     def prepare(self, item: Item, view: View) -> Demand | None:
         """Find the Pod's claims. Return None if it needs no devices."""
-        needs = needs_of(item)
-        if not needs.resource_claims and not needs.extended:
+        if not _may_need_devices(item):
             return None
         return demand_of(item, view)
 
     def refusal(self, item: Item, view: View) -> Refusal | None:
         """Return why no Node could serve one of the Pod's claims. Implements `RefusingFilter`."""
-        demand = demand_of(item, view) if needs_of(item).resource_claims else None
+        if not needs_of(item).resource_claims:
+            return None
+        demand = demand_of(item, view)
         if demand is None or demand.refusal is None:
             return None
         return Refusal(REASONS[demand.refusal.reason - 1], demand.refusal.message)
@@ -80,9 +81,9 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
     @override
     def class_key(self, item: Item) -> Hashable:
         """Return the Pod's identity if it may have claims, because two Pods' claims can have different allocations."""
-        needs = needs_of(item)
-        if not needs.resource_claims and not needs.extended:
+        if not _may_need_devices(item):
             return None
+        needs = needs_of(item)
         return item.namespace, item.uid, item.name, item.group, needs.resource_claims, needs.extended, item.status
 
     @override
@@ -92,26 +93,19 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
         For example, the waiting replicas of a Deployment with a claim template are alike. Any other Pod with claims
         gets its class key, which no other Pod has.
         """
-        needs = needs_of(item)
-        if not needs.resource_claims and not needs.extended:
+        if not _may_need_devices(item):
             return None
-        found = pod_claims(item, view)
-        routing = routing_of(item)
-        if isinstance(found, DeviceRefusal):
-            return self.class_key(item)  # one of the claims is missing or unusable
-        if item.group and found:
-            return self.class_key(item)  # the group may share the claims
-        claims = [pod_claim.claim for pod_claim in found]
-        is_allocated_or_shared = any(claim.allocation or claim.stored.controller != item.uid for claim in claims)
-        if is_allocated_or_shared:
+        requests = _requests_of_own_unallocated_claims(item, view)
+        if requests is None:
             return self.class_key(item)
-        if extended.existing(view.index(DeviceIndex), item):
-            return self.class_key(item)  # an earlier attempt has created a claim for the extended resources
-        return tuple(claim.requests for claim in claims), needs.extended, routing.allocates
+        return requests, needs_of(item).extended, routing_of(item).allocates
 
     @override
     def filter(self, prepared: Demand, view: View, rows: Rows | slice) -> Codes:
-        return prepared.filter(np.arange(len(view.columns))[rows] if isinstance(rows, slice) else rows)
+        if isinstance(rows, slice):
+            all_rows = np.arange(len(view.columns))
+            return prepared.filter(all_rows[rows])
+        return prepared.filter(rows)
 
     @override
     def detail(self, prepared: Demand, view: View, row: int, code: int) -> str:
@@ -130,7 +124,8 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
     @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Scale the keys so that the best Node scores 100."""
-        return keys * MAX_NODE_SCORE // max(int(keys.max(initial=0)), 1)
+        highest = int(keys.max(initial=0))
+        return keys * MAX_NODE_SCORE // max(highest, 1)
 
     @override
     def raw(self, prepared: Demand, view: View, row: int) -> int:
@@ -139,8 +134,7 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
 
     @override
     def build_indexes(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
-        needs = needs_of(item)
-        return index_devices(current_view) if needs.resource_claims or needs.extended else ()
+        return index_devices(current_view) if _may_need_devices(item) else ()
 
     @override
     def build_all_indexes(self, current_view: Callable[[], View]) -> Iterable[None]:
@@ -148,8 +142,7 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
 
     @override
     def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
-        needs = needs_of(item)
-        return warm_up(item, current_view) if needs.resource_claims or needs.extended else ()
+        return warm_up(item, current_view) if _may_need_devices(item) else ()
 
     @override
     def may_release(self, item: Item) -> bool:
@@ -171,3 +164,27 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
     @override
     def roll_back(self, item: Item, assumed: Assumptions, view: View) -> Sequence[ObjectWrite]:
         return list(claim_writes.roll_back(item, assumed, view))
+
+
+def _may_need_devices(item: Item) -> bool:
+    """Whether the Pod has ResourceClaims, or requests an extended resource that a DeviceClass may back."""
+    needs = needs_of(item)
+    return bool(needs.resource_claims or needs.extended)
+
+
+def _requests_of_own_unallocated_claims(item: Item, view: View) -> tuple[Hashable, ...] | None:
+    """Return the requests of each of the Pod's claims, or None if more than the requests matters about a claim."""
+    found = pod_claims(item, view)
+    if isinstance(found, DeviceRefusal):
+        return None  # one of the claims is missing or unusable
+    if item.group and found:
+        return None  # the group may share the claims
+
+    claims = [pod_claim.claim for pod_claim in found]
+    for claim in claims:
+        is_own = claim.stored.controller == item.uid
+        if claim.allocation or not is_own:
+            return None
+    if extended.existing(view.index(DeviceIndex), item):
+        return None  # an earlier attempt has created a claim for the extended resources
+    return tuple(claim.requests for claim in claims)

@@ -9,12 +9,12 @@ from typing import Final
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.events import ADDED, QueueingHint, Scope
 
-# ADDED is the hint for a new Node.
-CHANGED: Final = frozenset({ADDED, QueueingHint(ChangeKind.CANDIDATE_CHANGED, Scope.POOL)})
+# Each set below has ADDED, the hint for a new Node.
+NODE_CHANGED: Final = frozenset({ADDED, QueueingHint(ChangeKind.CANDIDATE_CHANGED, Scope.POOL)})
 """A Node was added, or its labels, taints or cordon changed."""
-READABLE: Final = CHANGED | {QueueingHint(ChangeKind.CANDIDATE_AVAILABLE, Scope.POOL)}
-"""As CHANGED, or a malformed Node became readable."""
-ROOM: Final = frozenset(
+NODE_READABLE: Final = NODE_CHANGED | {QueueingHint(ChangeKind.CANDIDATE_AVAILABLE, Scope.POOL)}
+"""As NODE_CHANGED, or a malformed Node became readable."""
+MORE_CAPACITY: Final = frozenset(
     {
         ADDED,
         QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL),
@@ -22,11 +22,11 @@ ROOM: Final = frozenset(
     }
 )
 """A Node was added, its capacity changed, or capacity in use was released."""
-GONE: Final = frozenset({ADDED, QueueingHint(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE)})
+POD_REMOVED: Final = frozenset({ADDED, QueueingHint(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE)})
 """A Node was added, or a Pod that may have conflicted was removed."""
-TARGETS: Final = frozenset(
+NEIGHBOURS_CHANGED: Final = frozenset(
     {
-        *CHANGED,
+        *NODE_CHANGED,
         QueueingHint(ChangeKind.CANDIDATE_REMOVED, Scope.POOL),
         QueueingHint(ChangeKind.TARGET_ADDED, Scope.NAMESPACE),
         QueueingHint(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE),
@@ -34,9 +34,9 @@ TARGETS: Final = frozenset(
     }
 )
 """Matching Pods or topology domains were added or removed, or a namespace's labels changed."""
-SELECTORS: Final = CHANGED | {QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE)}
+SELECTORS_CHANGED: Final = NODE_CHANGED | {QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE)}
 """A Node changed, or a Service or controller did. Their selectors decide whether default spread constraints apply."""
-STORAGE: Final = SELECTORS
+STORAGE_CHANGED: Final = SELECTORS_CHANGED
 """A Node or a storage object changed, or a reservation gave up its volumes."""
-VOLUMES: Final = STORAGE | GONE
-"""As STORAGE, or a Pod was removed that may have used a volume or an attach slot."""
+VOLUMES_FREED: Final = STORAGE_CHANGED | POD_REMOVED
+"""As STORAGE_CHANGED, or a Pod was removed that may have used a volume or an attach slot."""

@@ -5,7 +5,7 @@ An image that few Nodes have counts less, so that Pods do not pile up on those N
 
 from collections.abc import Hashable, Mapping, Sequence
 from functools import partial
-from typing import ClassVar, Final
+from typing import ClassVar, Final, NamedTuple
 
 import numpy as np
 from typing_extensions import override
@@ -19,9 +19,10 @@ from berth_server.state.pool import Int64s, Pool
 from berth_server.state.view import Rows, View
 
 _MIB: Final = 2**20
-# As in kube-scheduler, a total size up to _LEAST scores 0, and one of _MOST for each of the Pod's images scores 100.
-_LEAST: Final = 23 * _MIB
-_MOST: Final = 1000 * _MIB
+_SIZE_FOR_ZERO: Final = 23 * _MIB
+"""As in kube-scheduler, a total size up to this scores 0."""
+_SIZE_PER_IMAGE_FOR_MAX: Final = 1000 * _MIB
+"""A total of this size for each of the Pod's images scores 100."""
 
 
 class ImageLocality(IncrementalScore):
@@ -38,7 +39,7 @@ class ImageLocality(IncrementalScore):
         """Compute the score of every row, or return None if no Node has any of the images."""
         wanted = needs_of(item).images
         # Pods from one template have the same images, so `image_facet` caches the scores.
-        return view.pool.image_facet("scores", wanted, lambda: _scores(view.pool, wanted))
+        return view.pool.image_facet("scores", wanted, lambda: _score_nodes(view.pool, wanted))
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -66,30 +67,43 @@ class ImageLocality(IncrementalScore):
         return int(prepared[row])
 
 
-def _scores(pool: Pool, wanted: Sequence[str]) -> Int64s | None:
-    """Return each row's score for the images `wanted`, or None if no Node has any of them."""
+class _ImageCopies(NamedTuple):
+    """The Nodes that have one image."""
+
+    rows: Rows
+    weighted_sizes: Int64s
+    """The image's size on each of those Nodes, times the fraction of all Nodes that have it."""
+
+
+def _score_nodes(pool: Pool, images: Sequence[str]) -> Int64s | None:
+    """Return each row's score for the images, or None if no Node has any of them."""
     # Look up only these images, because an index of all images would be large. Each lookup is cached, because many
     # workloads share an image, such as that of a sidecar.
-    holders_by_image = [
-        pool.image_facet("holders", (name,), partial(_holders, pool.candidates(), name)) for name in wanted
+    copies_per_image = [
+        pool.image_facet("holders", (image,), partial(_find_copies, pool.candidates(), image)) for image in images
     ]
-    if not any(len(rows) for rows, _ in holders_by_image):
+    if not any(len(copies.rows) for copies in copies_per_image):
         return None
-    sums = np.zeros(len(pool.columns()), np.int64)
-    for rows, weighted_sizes in holders_by_image:
-        sums[rows] += weighted_sizes
-    most = _MOST * len(wanted)
-    # Integer division is slow, so skip the many Nodes that score 0.
-    rows = np.flatnonzero(sums > _LEAST)
-    scores = np.zeros(len(sums), np.int64)
-    scores[rows] = MAX_NODE_SCORE * (np.minimum(sums[rows], most) - _LEAST) // (most - _LEAST)
-    return scores
+
+    total_sizes = np.zeros(len(pool.columns()), np.int64)
+    for copies in copies_per_image:
+        total_sizes[copies.rows] += copies.weighted_sizes
+    return _scale_sizes(total_sizes, size_for_max=_SIZE_PER_IMAGE_FOR_MAX * len(images))
 
 
-def _holders(nodes: Sequence[Candidate], name: str) -> tuple[Rows, Int64s]:
-    """Return the rows that have an image, and its size on each times the fraction of all Nodes that have it."""
+def _find_copies(nodes: Sequence[Candidate], image: str) -> _ImageCopies:
     # `node.images` is the same map of name to size as `node.status.images`, but is empty where that is None.
-    rows = [row for row, node in enumerate(nodes) if name in (node.status.images or ())]
-    sizes = np.array([nodes[row].images[name] for row in rows], np.float64)
+    rows = [row for row, node in enumerate(nodes) if image in (node.status.images or ())]
+    sizes = np.array([nodes[row].images[image] for row in rows], np.float64)
     fraction_of_nodes = len(rows) / max(len(nodes), 1)
-    return np.array(rows, np.intp), (sizes * fraction_of_nodes).astype(np.int64)
+    return _ImageCopies(np.array(rows, np.intp), (sizes * fraction_of_nodes).astype(np.int64))
+
+
+def _scale_sizes(total_sizes: Int64s, size_for_max: int) -> Int64s:
+    """Map the sizes from _SIZE_FOR_ZERO to `size_for_max` linearly to the scores from 0 to 100."""
+    # Integer division is slow, so skip the many Nodes that score 0.
+    rows = np.flatnonzero(total_sizes > _SIZE_FOR_ZERO)
+    capped_sizes = np.minimum(total_sizes[rows], size_for_max)
+    scores = np.zeros(len(total_sizes), np.int64)
+    scores[rows] = MAX_NODE_SCORE * (capped_sizes - _SIZE_FOR_ZERO) // (size_for_max - _SIZE_FOR_ZERO)
+    return scores

@@ -12,26 +12,32 @@ In `Affinities`, `required` is the required affinity, `repelled` is the required
 preferred terms of both, with a negative weight for anti-affinity.
 """
 
-from collections.abc import Hashable, Iterable, Mapping, Sequence
-from functools import reduce
-from operator import and_
+from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar
 
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Score
+from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, Codes, Score
 from berth_server.framework.fast_paths import Alike, Excluding, Repeatable
 from berth_server.kinds.pod.holds import held_domains
-from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Term, TermRole
+from berth_server.kinds.pod.model.affinity import Affinities, Term, TermRole
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.plugins.arguments import Percent, argument
+from berth_server.kinds.pod.plugins.affinity_terms import (
+    CountedTerms,
+    count_matching_pods,
+    covers_namespace,
+    holds_matching,
+    holds_repelling,
+    placed_terms_matching,
+    term_matches_pod,
+)
+from berth_server.kinds.pod.plugins.arguments import Percent, parse_argument
 from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import TARGETS
-from berth_server.kinds.pod.related import NAMESPACE, namespace_labels
+from berth_server.kinds.pod.plugins.hints import NEIGHBOURS_CHANGED
+from berth_server.kinds.pod.plugins.nodes import Mask
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
-from berth_server.objects.selectors import EVERYTHING, NOTHING
 from berth_server.queue.events import QueueingHints
 from berth_server.state.holds import HeldRow
 from berth_server.state.pool import Int64s
@@ -42,13 +48,15 @@ _AFFINITY = 1
 _ANTI_AFFINITY = 2
 _EXISTING_ANTI_AFFINITY = 3
 
+_NO_TERMS = Affinities()
+
 
 class _Prepared(Frozen):
     """The affinity terms, evaluated on every row."""
 
     codes: Codes
     """uint8[N]: the filter results."""
-    sums: Int64s
+    weight_sums: Int64s
     """int64[N]: the sum of the weights of the matching terms, both the Pod's own and those of existing Pods."""
 
 
@@ -65,7 +73,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
         "node(s) didn't satisfy existing pods anti-affinity rules",
     )
     RESOLVABLE: ClassVar[tuple[str, ...]] = ("PodAntiAffinity", "ExistingPodAntiAffinity")
-    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, TARGETS)
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, NEIGHBOURS_CHANGED)
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {
         "hardPodAffinityWeight": (),
         "ignorePreferredTermsOfExistingPods": (),
@@ -78,8 +86,8 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
         ignorePreferredTermsOfExistingPods: object = False,  # noqa: N803
     ) -> None:
         """`hardPodAffinityWeight` is the score weight of an existing Pod's required affinity term."""
-        self._hard_weight = argument("hardPodAffinityWeight", hardPodAffinityWeight, Percent)
-        self._ignores_existing = argument(
+        self._hard_weight = parse_argument("hardPodAffinityWeight", hardPodAffinityWeight, Percent)
+        self._ignores_existing = parse_argument(
             "ignorePreferredTermsOfExistingPods", ignorePreferredTermsOfExistingPods, bool
         )
 
@@ -87,31 +95,39 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
     def prepare(self, item: Item, view: View) -> _Prepared | None:
         """Find the Pods that match this Pod's terms, and the terms of existing Pods that match this Pod."""
         own = needs_of(item).affinities
-        # `bears_anywhere` is False if no placed Pod has any term, which saves the search.
-        existing_terms = _terms_matching(item, view) if view.bears_anywhere else []
-        repelling = _repelling_holds(item, view)
-        if own == _NO_TERMS and not existing_terms and not repelling:
+        existing_terms = _existing_terms(item, view)
+        repelling_holds = holds_repelling(item, view)
+        if own == _NO_TERMS and not existing_terms and not repelling_holds:
             return None
+
         # A later check overwrites the code of an earlier one, so they run in the reverse of kube-scheduler's order.
         codes = np.zeros(len(view.columns), np.uint8)
-        for key, holds in repelling.items():
-            codes[held_domains(view, key, holds)] = _EXISTING_ANTI_AFFINITY
-        for placed, counts in existing_terms:
-            if placed.role is TermRole.REPELS:  # required anti-affinity
-                codes[_in_domains(placed.term.topology_key, counts, view)] = _EXISTING_ANTI_AFFINITY
-        for term in own.repelled:
-            codes[_in_domains(term.topology_key, _count((term,), view), view)] = _ANTI_AFFINITY
-            if holds := _matching_holds((term,), view):
-                codes[held_domains(view, term.topology_key, holds)] = _ANTI_AFFINITY
+        _reject_for_existing_anti_affinity(codes, existing_terms, repelling_holds, view)
+        _reject_for_own_anti_affinity(codes, own.repelled, view)
         if own.required:
-            unsatisfied = ~_satisfying(own.required, item, view)
-            # A nominated Pod cannot satisfy the terms. But kube-scheduler first filters with that Pod on its Node, so
-            # it reports an anti-affinity conflict there, if there is one. Keep that code.
-            unsatisfied[[row for row, _ in _matching_holds(own.required, view) if codes[row]]] = False
-            codes[unsatisfied] = _AFFINITY
+            _reject_for_own_affinity(codes, own.required, item, view)
+
+        return _Prepared(codes, self._sum_weights(own, existing_terms, view))
+
+    def _sum_weights(self, own: Affinities, existing_terms: CountedTerms, view: View) -> Int64s:
+        """Return each row's sum of weights, from the Pod's preferred terms and the existing Pods' terms that match it.
+
+        A term adds its weight once for each Pod in the row's domain that it matches, or that has it.
+        """
+        sums = np.zeros(len(view.columns), np.int64)
+        for weight, term in own.preferred:
+            sums += _pods_in_domain_of_row(term, count_matching_pods((term,), view), view) * weight
+
         # Despite its name, kube-scheduler's argument applies only to a Pod without preferred terms of its own.
-        scoring = [] if self._ignores_existing and not own.preferred else existing_terms
-        return _Prepared(codes, _sums(own, scoring, self._hard_weight, view))
+        if self._ignores_existing and not own.preferred:
+            return sums
+
+        for placed, pods_per_node in existing_terms:
+            if placed.role is TermRole.REPELS:
+                continue  # required anti-affinity only filters
+            weight = self._hard_weight if placed.role is TermRole.REQUIRES else placed.weight
+            sums += _pods_in_domain_of_row(placed.term, pods_per_node, view) * weight
+        return sums
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -123,15 +139,15 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
         """Return the class key, or None if the Pod has no terms and no other Pod's term selects it."""
         if needs_of(item).affinities != _NO_TERMS:
             return self.class_key(item)
-        is_selected_by_placed = view.bears_anywhere and _terms_matching(item, view)
-        if is_selected_by_placed or _repelling_holds(item, view):
+        if _existing_terms(item, view) or holds_repelling(item, view):
             return self.class_key(item)
         return None
 
     @override
     def exclusions(self, item: Item, view: View) -> list[tuple[Term, str]]:
         """Return the required anti-affinity terms that match the Pod itself. Two such Pods never share a domain."""
-        return [(term, term.topology_key) for term in needs_of(item).affinities.repelled if _selects(term, item, view)]
+        terms = needs_of(item).affinities.repelled
+        return [(term, term.topology_key) for term in terms if term_matches_pod(term, item, view)]
 
     @override
     def copy_key(self, item: Item, view: View) -> Hashable:
@@ -141,10 +157,13 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
         """
         own = needs_of(item).affinities
         # `bearings` has all the Pod's terms, in the form in which they affect other Pods once this Pod is placed.
-        matches_itself = tuple(_selects(placed.term, item, view) for placed in own.bearings)
-        existing_terms = frozenset(placed for placed, _ in _terms_matching(item, view))
-        held = tuple((key, row) for key, holds in _repelling_holds(item, view).items() for row, _ in holds)
-        return own, item.namespace, matches_itself, existing_terms, held
+        matches_itself = tuple(term_matches_pod(placed.term, item, view) for placed in own.bearings)
+        existing_terms = frozenset(placed for placed, _ in placed_terms_matching(item, view))
+
+        held_rows: list[tuple[str, int]] = []
+        for topology_key, holds in holds_repelling(item, view).items():
+            held_rows.extend((topology_key, row) for row, _ in holds)
+        return own, item.namespace, matches_itself, existing_terms, tuple(held_rows)
 
     @override
     def repulsion(self, prepared: _Prepared, item: Item, view: View) -> tuple[Codes, Codes] | None:
@@ -153,15 +172,16 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
         This works only if a copy affects no other row. So each term that matches the Pod itself must be a required
         anti-affinity whose domains are single Nodes, as with `kubernetes.io/hostname`. Otherwise return None.
         """
-        with_copy = np.zeros(len(view.columns), np.uint8)
+        codes_with_copy = np.zeros(len(view.columns), np.uint8)
         for placed in needs_of(item).affinities.bearings:
-            if _selects(placed.term, item, view):
-                domains = view.domains(placed.term.topology_key)
-                is_mutual = placed.role is TermRole.REPELS and _covers_namespace(placed.term, item.namespace, view)
-                if not (is_mutual and domains.are_rows):  # `are_rows`: each domain is a single Node
-                    return None
-                with_copy[domains.present] = _ANTI_AFFINITY
-        return prepared.codes, with_copy
+            if not term_matches_pod(placed.term, item, view):
+                continue
+            domains = view.domains(placed.term.topology_key)
+            copies_repel = placed.role is TermRole.REPELS and covers_namespace(placed.term, item.namespace, view)
+            if not copies_repel or not domains.are_rows:
+                return None
+            codes_with_copy[domains.present] = _ANTI_AFFINITY
+        return prepared.codes, codes_with_copy
 
     @override
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
@@ -170,7 +190,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
     @override
     def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
         """Return the sum of weights."""
-        return prepared.sums[rows]
+        return prepared.weight_sums[rows]
 
     @override
     def normalize(self, keys: Int64s) -> Int64s:
@@ -184,106 +204,75 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
     @override
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:
         """Return the sum of weights."""
-        return int(prepared.sums[row])
+        return int(prepared.weight_sums[row])
 
 
-_NO_TERMS = Affinities()
+def _existing_terms(item: Item, view: View) -> CountedTerms:
+    """Return the terms of existing Pods that match this Pod."""
+    if not view.bears_anywhere:
+        return []  # no placed Pod has any term, which saves the search
+    return placed_terms_matching(item, view)
 
 
-def _terms_matching(item: Item, view: View) -> list[tuple[PlacedTerm, Int64s]]:
-    """Return the terms of existing Pods that match this Pod, each with the number of Pods that have it on each Node."""
-    labels = item.labels
-    namespace = item.namespace
-    of_namespace = namespace_labels(view, namespace)
-    return view.terms_selecting(item, lambda placed: placed.term.matches(namespace, of_namespace, labels))
+def _reject_for_existing_anti_affinity(
+    codes: Codes, existing_terms: CountedTerms, repelling_holds: Mapping[str, list[HeldRow]], view: View
+) -> None:
+    """Reject the domains that have a Pod whose required anti-affinity matches the new Pod."""
+    for topology_key, holds in repelling_holds.items():
+        codes[held_domains(view, topology_key, holds)] = _EXISTING_ANTI_AFFINITY
+
+    for placed, pods_per_node in existing_terms:
+        if placed.role is TermRole.REPELS:
+            is_occupied = _pods_in_domain_of_row(placed.term, pods_per_node, view) > 0
+            codes[is_occupied] = _EXISTING_ANTI_AFFINITY
 
 
-def _repelling_holds(item: Item, view: View) -> dict[str, list[HeldRow]]:
-    """Return the holds whose owner's required anti-affinity matches this Pod, by topology key."""
-    by_key: dict[str, list[HeldRow]] = {}
-    for row, owner in view.holds:
-        if not owner.terms:
-            continue
-        for term in needs_of(owner).affinities.repelled:
-            if _selects(term, item, view) and view.domains(term.topology_key).present[row]:
-                by_key.setdefault(term.topology_key, []).append((row, owner))
-    return by_key
+def _reject_for_own_anti_affinity(codes: Codes, terms: tuple[Term, ...], view: View) -> None:
+    """Reject the domains that have a Pod which the new Pod's required anti-affinity matches."""
+    for term in terms:
+        pods_per_node = count_matching_pods((term,), view)
+        is_occupied = _pods_in_domain_of_row(term, pods_per_node, view) > 0
+        codes[is_occupied] = _ANTI_AFFINITY
+
+        holds = holds_matching((term,), view)
+        if holds:
+            codes[held_domains(view, term.topology_key, holds)] = _ANTI_AFFINITY
 
 
-def _matching_holds(terms: tuple[Term, ...], view: View) -> list[HeldRow]:
-    """Return the holds whose owner matches all of the terms, on rows that have the topology keys."""
-    return [
-        (row, other)
-        for row, other in view.holds
-        if all(_selects(term, other, view) and view.domains(term.topology_key).present[row] for term in terms)
-    ]
+def _reject_for_own_affinity(codes: Codes, terms: tuple[Term, ...], item: Item, view: View) -> None:
+    """Reject the Nodes that do not satisfy the new Pod's required affinity."""
+    is_unsatisfied = ~_nodes_satisfying(terms, item, view)
+    # A nominated Pod cannot satisfy the terms. But kube-scheduler first filters with that Pod on its Node, so it
+    # reports an anti-affinity conflict there, if there is one. Keep that code.
+    for row, _ in holds_matching(terms, view):
+        if codes[row] != FEASIBLE:
+            is_unsatisfied[row] = False
+    codes[is_unsatisfied] = _AFFINITY
 
 
-def _selects(term: Term, item: Item, view: View) -> bool:
-    return term.matches(item.namespace, namespace_labels(view, item.namespace), item.labels)
-
-
-def _sums(own: Affinities, existing_terms: Iterable[tuple[PlacedTerm, Int64s]], hard_weight: int, view: View) -> Int64s:
-    """Return each row's sum of weights, from the Pod's preferred terms and from the existing Pods' terms that match it.
-
-    A term adds its weight once for each Pod in the row's domain that it matches, or that has it.
-    """
-    sums = np.zeros(len(view.columns), np.int64)
-    weighted = [(term, weight, _count((term,), view)) for weight, term in own.preferred]
-    weighted += [
-        (placed.term, hard_weight if placed.role is TermRole.REQUIRES else placed.weight, counts)
-        for placed, counts in existing_terms
-        if placed.role is not TermRole.REPELS
-    ]
-    for term, weight, counts in weighted:
-        # `around` gives each row the total of its domain.
-        sums += view.domains(term.topology_key).around(counts) * weight
-    return sums
-
-
-def _in_domains(key: str, counts: Int64s, view: View) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:
-    """Return the rows whose topology domain has a nonzero count."""
-    return view.domains(key).around(counts) > 0
-
-
-def _satisfying(terms: tuple[Term, ...], item: Item, view: View) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:
-    """Return a mask of the Nodes that satisfy the required affinity terms.
-
-    If no existing Pod matches the terms but this Pod does, every Node that has the topology keys satisfies them.
-    """
-    counts = _count(terms, view)
-    labelled = np.ones(len(view.columns), np.bool_)
-    met = np.ones(len(view.columns), np.bool_)
-    has_match = False
+def _nodes_satisfying(terms: tuple[Term, ...], item: Item, view: View) -> Mask:
+    """Return the Nodes that satisfy all required affinity terms."""
+    pods_per_node = count_matching_pods(terms, view)
+    has_all_keys = np.ones(len(view.columns), np.bool_)
+    has_matching_neighbours = np.ones(len(view.columns), np.bool_)
+    any_pod_matches = False
     for term in terms:
         domains = view.domains(term.topology_key)
-        sums = domains.sums(counts)  # the matching Pods in each domain
-        has_match = has_match or bool(sums.any())
-        labelled &= domains.present
-        met &= domains.spread(sums) > 0  # `spread` gives each row the sum of its domain
-    if not has_match and all(
-        _covers_namespace(term, item.namespace, view) and term.selector.matches(item.labels) for term in terms
-    ):
-        return labelled
-    return labelled & met
+        pods_per_domain = domains.sums(pods_per_node)
+        any_pod_matches = any_pod_matches or bool(pods_per_domain.any())
+        has_all_keys &= domains.present
+        has_matching_neighbours &= domains.spread(pods_per_domain) > 0  # `spread` gives each row its domain's value
+
+    is_first_of_its_set = not any_pod_matches and _matches_own_terms(item, terms, view)
+    if is_first_of_its_set:
+        return has_all_keys
+    return has_all_keys & has_matching_neighbours
 
 
-def _count(terms: tuple[Term, ...], view: View) -> Int64s:
-    """Count the Pods on each Node that match all of the terms."""
-    selector = reduce(and_, [term.selector for term in terms])
-    first = terms[0]
-    # Without a namespace selector, the first term's list bounds the namespaces that all terms cover.
-    names = first.namespaces if first.namespace_selector == NOTHING else view.namespaces(selector)
-    covered = [name for name in names if all(_covers_namespace(term, name, view) for term in terms)]
-    return view.counts(selector, *covered)
+def _matches_own_terms(item: Item, terms: tuple[Term, ...], view: View) -> bool:
+    return all(covers_namespace(term, item.namespace, view) and term.selector.matches(item.labels) for term in terms)
 
 
-def _covers_namespace(term: Term, namespace: str, view: View) -> bool:
-    """Whether one of the Pod's own terms covers a namespace.
-
-    An unknown namespace is covered only if the term lists it by name or selects all namespaces.
-    """
-    if namespace in term.namespaces or term.namespace_selector == EVERYTHING:
-        return True
-    labels: Mapping[str, str] | None = view.related(NAMESPACE, "", namespace)
-    return labels is not None and term.namespace_selector.matches(labels)
+def _pods_in_domain_of_row(term: Term, pods_per_node: Int64s, view: View) -> Int64s:
+    """Return for each row the number of Pods in its domain of the term's topology key."""
+    return view.domains(term.topology_key).around(pods_per_node)

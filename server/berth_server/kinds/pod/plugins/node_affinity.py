@@ -11,10 +11,10 @@ from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.node_masks import Mask, any_term, term_rows
 from berth_server.kinds.pod.model.node_selectors import NodeTerm, compile_node_selector, names_its_nodes
-from berth_server.kinds.pod.model.spec import needs_of, preferred_nodes
-from berth_server.kinds.pod.plugins.arguments import argument
+from berth_server.kinds.pod.model.spec import PodNeeds, needs_of, preferred_nodes
+from berth_server.kinds.pod.plugins.arguments import parse_argument
 from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import CHANGED
+from berth_server.kinds.pod.plugins.hints import NODE_CHANGED
 from berth_server.kinds.pod.plugins.nodes import selected
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen
@@ -23,7 +23,7 @@ from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
-_ADDED = 2
+_ADDED_AFFINITY = 2
 """The code of the reason AddedNodeAffinity."""
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
@@ -56,7 +56,7 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
         "node(s) didn't match Pod's node affinity/selector",
         "node(s) didn't match scheduler-enforced node affinity",
     )
-    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, CHANGED)
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, NODE_CHANGED)
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"addedAffinity": (), "onlyNodeNames": ()}
 
     def __init__(self, addedAffinity: Any = None, *, onlyNodeNames: object = False) -> None:  # noqa: N803 -- profile keys
@@ -65,51 +65,58 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
         With `onlyNodeNames`, the filter checks only what kube-scheduler's PreFilter does: the Node names in
         `matchFields`.
         """
-        self._only_names = argument("onlyNodeNames", onlyNodeNames, bool)
+        self._only_names = parse_argument("onlyNodeNames", onlyNodeNames, bool)
         self.disabled_checks = (self.NAME,) if self._only_names else ()
-        argument("addedAffinity", addedAffinity, _AddedAffinity)
+
+        parse_argument("addedAffinity", addedAffinity, _AddedAffinity)
         added = addedAffinity or {}
         faults = Faults()
-        self._required = compile_node_selector(added.get(_REQUIRED), f"addedAffinity.{_REQUIRED}", faults)
-        self._preferred = preferred_nodes(added, "addedAffinity", faults)
+        self._added_required = compile_node_selector(added.get(_REQUIRED), f"addedAffinity.{_REQUIRED}", faults)
+        self._added_preferred = preferred_nodes(added, "addedAffinity", faults)
         if fault := faults.first():
             raise ArgumentError(fault.message)
 
     def rules_out(self, name: str, labels: Mapping[str, str]) -> bool:
         """Whether `addedAffinity` keeps every Pod off this Node."""
-        if self._required is None or self._only_names:
+        if self._added_required is None or self._only_names:
             return False
-        return not any(term.matches(name, labels) for term in self._required)
+        return not any(term.matches(name, labels) for term in self._added_required)
 
     @override
     def prepare(self, item: Item, view: View) -> _Prepared | None:
         """Evaluate the selector and all terms on every Node. Return None if there are none."""
         needs = needs_of(item)
-        preferred = needs.preferred_nodes + self._preferred
+        preferred = needs.preferred_nodes + self._added_preferred
         # `needs.selector` is the nodeSelector, and `needs.nodes` has the terms of the required node affinity.
-        if not needs.selector and needs.nodes is None and not preferred and self._required is None:
+        restricts_nodes = needs.selector or needs.nodes is not None or self._added_required is not None
+        if not restricts_nodes and not preferred:
             return None
+
         weights = np.zeros(len(view.columns), np.int64)
         for weight, term in preferred:
             weights += weight * term_rows(view, term)
-        # As a code, True becomes 1, which is the reason NodeAffinity.
+        return _Prepared(self._filter_codes(needs, view), weights)
+
+    def _filter_codes(self, needs: PodNeeds, view: View) -> Codes:
         if self._only_names:
-            return _Prepared((~_named(view, needs.nodes or ())).astype(np.uint8), weights)
-        codes = (~selected(view, needs)).astype(np.uint8)
-        if self._required is not None:
-            codes[~any_term(view, self._required)] = _ADDED  # kube-scheduler checks it first
-        return _Prepared(codes, weights)
+            return _reject_all_but(_nodes_named_by(view, needs.nodes or ()))
+
+        codes = _reject_all_but(selected(view, needs))
+        if self._added_required is not None:
+            # kube-scheduler checks the added affinity first, so its code wins.
+            codes[~any_term(view, self._added_required)] = _ADDED_AFFINITY
+        return codes
 
     def refusal(self, item: Item, view: View) -> Refusal | None:
         """Refuse a Pod that is tied by name to Nodes which do not exist. Implements `RefusingFilter`.
 
         Any other selector may match a Node of a group that an autoscaler has scaled to zero.
         """
-        needs = needs_of(item)
-        is_tied = HOSTNAME in dict(needs.selector) or names_its_nodes(needs.nodes, HOSTNAME)
         if self._only_names:
             return None  # the filter ignores labels
-        if not is_tied or selected(view, needs).any():
+        needs = needs_of(item)
+        is_tied_by_name = HOSTNAME in dict(needs.selector) or names_its_nodes(needs.nodes, HOSTNAME)
+        if not is_tied_by_name or selected(view, needs).any():
             return None
         return Refusal("NodeAffinity", "no Node has the name and the labels that it selects")
 
@@ -143,10 +150,19 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
         return int(prepared.weights[row])
 
 
-def _named(view: View, terms: Sequence[NodeTerm]) -> Mask:
+def _reject_all_but(is_allowed: Mask) -> Codes:
+    """Return the code of the reason NodeAffinity for each row that is not allowed. That code is 1, like True."""
+    return (~is_allowed).astype(np.uint8)
+
+
+def _nodes_named_by(view: View, terms: Sequence[NodeTerm]) -> Mask:
     """Return the Nodes that the terms name with `matchFields`. If some term names no Node, return all Nodes."""
-    # An entry of `names` is (name, True for In or False for NotIn). Keep only the In entries.
-    by_name = [NodeTerm(names=tuple((name, True) for name, equal in term.names if equal)) for term in terms]
-    if by_name and all(term.names for term in by_name):
-        return any_term(view, by_name)
+    name_terms = [_only_required_names(term) for term in terms]
+    if name_terms and all(term.names for term in name_terms):
+        return any_term(view, name_terms)
     return np.ones(len(view.columns), np.bool_)
+
+
+def _only_required_names(term: NodeTerm) -> NodeTerm:
+    """Return the term with only its `matchFields` of the operator In."""
+    return NodeTerm(names=tuple((name, must_equal) for name, must_equal in term.names if must_equal))

@@ -1,6 +1,6 @@
 """Rejects Nodes whose kubelet does not declare a feature that the Pod needs."""
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Sequence
 from typing import ClassVar
 
 import numpy as np
@@ -10,7 +10,8 @@ from berth_server.framework.contracts import Codes, Filter
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import CHANGED
+from berth_server.kinds.pod.plugins.hints import NODE_CHANGED
+from berth_server.objects.candidate import Candidate
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
@@ -33,7 +34,7 @@ class NodeDeclaredFeatures(Flat, Filter):
     FIXED: ClassVar[bool] = True
     REASONS: ClassVar[tuple[str, ...]] = ("MissingFeature",)
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't match Pod's required features",)
-    HINTS: ClassVar[QueueingHints] = {"MissingFeature": CHANGED}
+    HINTS: ClassVar[QueueingHints] = {"MissingFeature": NODE_CHANGED}
 
     @override
     def prepare(self, item: Item, view: View) -> _Prepared | None:
@@ -41,11 +42,7 @@ class NodeDeclaredFeatures(Flat, Filter):
         features = needs_of(item).features
         if not features:
             return None
-        # The code is 1 for a Node that lacks a feature, and else 0. `facet` caches the codes until a Node changes.
-        codes = view.facet(
-            ("features", features),
-            lambda nodes: np.array([not features <= facts_of(node).features for node in nodes], np.uint8),
-        )
+        codes = view.facet(("features", features), lambda nodes: _filter_codes(features, nodes))
         return _Prepared(features, codes)
 
     @override
@@ -63,3 +60,8 @@ class NodeDeclaredFeatures(Flat, Filter):
         missing = prepared.features - facts_of(view.pool.candidates()[row]).features
         names = ", ".join(sorted(missing))
         return f"{self.MESSAGES[code - 1]} {{{names}}}"  # the codes count from 1
+
+
+def _filter_codes(features: frozenset[str], nodes: Sequence[Candidate]) -> Codes:
+    lacks_a_feature = [not features <= facts_of(node).features for node in nodes]
+    return np.array(lacks_a_feature, np.uint8)  # True becomes code 1, MissingFeature

@@ -10,7 +10,7 @@ from berth_server.framework.contracts import Codes, Filter
 from berth_server.framework.fast_paths import Excluding
 from berth_server.kinds.pod.model.spec import HostPort, needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import GONE
+from berth_server.kinds.pod.plugins.hints import POD_REMOVED
 from berth_server.kinds.pod.plugins.nodes import Mask, conflicting
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
@@ -25,7 +25,7 @@ class NodePorts(Flat, Filter, Excluding):
     REASONS: ClassVar[tuple[str, ...]] = ("PortsTaken",)
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't have free ports for the requested pod ports",)
     RESOLVABLE: ClassVar[tuple[str, ...]] = ("PortsTaken",)  # an eviction can free a port
-    HINTS: ClassVar[QueueingHints] = {"PortsTaken": GONE}  # retry when a Pod is removed or a Node is added
+    HINTS: ClassVar[QueueingHints] = {"PortsTaken": POD_REMOVED}  # retry when a Pod is removed or a Node is added
 
     @override
     def prepare(self, item: Item, view: View) -> Mask | None:

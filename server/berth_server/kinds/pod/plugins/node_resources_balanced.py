@@ -4,7 +4,8 @@ This is kube-scheduler's NodeResourcesBalancedAllocation. A Node's *balance* is 
 utilizations), and the score is 50 + (50 + balance with the Pod - balance without it) / 2. For example, a Node at 75 %
 of its cpu and 25 % of its memory has the balance 75. A Pod that brings both to 75 % raises that to 100, and scores 87.
 
-The formula appears three times: for any resources, as a fast path for cpu and memory, and for a single Node.
+The formula appears three times, each in a section below the class: for any resources, as a fast path for cpu and
+memory, and for the cpu and memory of a single Node.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -16,18 +17,17 @@ from typing_extensions import override
 from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError
 from berth_server.framework.fast_paths import RowScore
 from berth_server.kinds.pod.model.requests import CPU, MEMORY
-from berth_server.kinds.pod.plugins.arguments import WeightedResource, argument
-from berth_server.kinds.pod.plugins.shares import (
+from berth_server.kinds.pod.plugins.arguments import WeightedResource, parse_argument
+from berth_server.kinds.pod.plugins.cpu_and_memory import (
     CPU_AND_MEMORY,
     Capacities,
     Float64s,
-    ScoredResources,
-    by_use,
-    capacities,
-    scored_resources,
-    used,
-    used_of,
+    node_capacities,
+    usage_on_row,
+    usage_on_rows,
 )
+from berth_server.kinds.pod.plugins.scored_resources import ScoredResources, select_scored_resources
+from berth_server.kinds.pod.plugins.usage_cache import cached_by_row
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s, of_rows
 from berth_server.state.view import Rows, View
@@ -46,10 +46,12 @@ class NodeResourcesBalancedAllocation(RowScore):
     SCALED: ClassVar[bool] = False
 
     def __init__(self, resources: object = None) -> None:
-        self._resources = argument("resources", resources or [], tuple[WeightedResource, ...]) or CPU_AND_MEMORY
+        configured = parse_argument("resources", resources or [], tuple[WeightedResource, ...])
+        self._resources = configured or CPU_AND_MEMORY
         if any(resource.weight > 1 for resource in self._resources):
             raise ArgumentError("resources: all resources weigh the same here; remove the weights")
-        if len({resource.name for resource in self._resources}) < len(self._resources):
+        distinct_names = {resource.name for resource in self._resources}
+        if len(distinct_names) < len(self._resources):
             raise ArgumentError("resources: names a resource twice; remove one")
 
     @override
@@ -60,8 +62,9 @@ class NodeResourcesBalancedAllocation(RowScore):
         """
         amounts = dict(item.requests)
         if self._resources != CPU_AND_MEMORY:
-            scored = scored_resources(self._resources, amounts, view, tallied_as={})
+            scored = select_scored_resources(self._resources, amounts, view, usage_names={})
             return scored if scored.requested.any() else None
+
         cpu = amounts.get(CPU, 0)
         memory = amounts.get(MEMORY, 0)
         return np.array([[cpu], [memory]], np.int64) if cpu or memory else None
@@ -75,31 +78,14 @@ class NodeResourcesBalancedAllocation(RowScore):
     def score(self, prepared: Int64s | ScoredResources, view: View, rows: Rows | slice) -> Int64s:
         """Score each row by how the Pod changes its balance."""
         if isinstance(prepared, ScoredResources):
-            capacity = prepared.capacity(view, rows)
-            before = prepared.used(view, rows)
-            gain = _balance_of_many(before + prepared.requested, capacity) - _balance_of_many(before, capacity)
-            return _HALF + (_HALF + gain) // 2
-        node_capacity = capacities(view)
-        # float64 represents any usage up to the capacity exactly. Higher usage may be rounded, which is harmless
-        # because utilization is capped at 1.
-        # `by_use` caches each row's value until the row's usage changes.
-        now = by_use(view, "used", _used_now, rows) if node_capacity.exact else used(view, node_capacity.indexes, rows)
-        # 50 + (50 + after - before) / 2, computed as (after + (150 - before)) / 2.
-        score = _balance(now + prepared.astype(now.dtype), node_capacity, rows)
-        score += by_use(view, "balance", _offset_now, rows)
-        score >>= 1  # halve, rounding down
-        return score
+            return _score_any_resources(prepared, view, rows)
+        return _score_cpu_and_memory(prepared, view, rows)
 
     @override
     def score_row(self, prepared: Int64s | ScoredResources, view: View, row: int) -> int:
         if isinstance(prepared, ScoredResources):
             return self.raw(prepared, view, row)
-        node_capacity = capacities(view)
-        cpu, memory = (used_of(view, index, row) for index in node_capacity.indexes)
-        asked_cpu, asked_memory = prepared[:, 0].tolist()
-        after = _balance_of_row(cpu + asked_cpu, memory + asked_memory, node_capacity, row)
-        before = _balance_of_row(cpu, memory, node_capacity, row)
-        return _HALF + (_HALF + after - before) // 2
+        return _score_single_node(prepared, view, row)
 
     @override
     def normalize(self, keys: Int64s) -> Int64s:
@@ -116,54 +102,119 @@ class NodeResourcesBalancedAllocation(RowScore):
         return int(self.score(prepared, view, slice(row, row + 1))[0])
 
 
-def _balance_of_many(taken: Int64s, capacity: Int64s) -> Int64s:
-    """Compute `_balance` for any resources. Those that a Node lacks do not count."""
-    present = capacity > 0
-    count = np.maximum(present.sum(axis=0), 1)
-    shares = np.minimum(np.divide(taken, capacity, out=np.zeros(taken.shape), where=present), 1.0)
-    mean = shares.sum(axis=0) / count
-    deviation = np.sqrt((np.square(shares - mean) * present).sum(axis=0) / count)
+# --- any resources, in arrays of the shape [resources, rows] ---------------------------------------------------------
+
+
+def _score_any_resources(resources: ScoredResources, view: View, rows: Rows | slice) -> Int64s:
+    capacity = resources.capacity(view, rows)
+    usage = resources.usage(view, rows)
+    balance_with_pod = _balance_of_any_resources(usage + resources.requested, capacity)
+    balance_now = _balance_of_any_resources(usage, capacity)
+    return _HALF + (_HALF + balance_with_pod - balance_now) // 2
+
+
+def _balance_of_any_resources(usage: Int64s, capacity: Int64s) -> Int64s:
+    """Return the balance of each row. The resources that a Node lacks do not count."""
+    has_resource = capacity > 0
+    resource_count = np.maximum(has_resource.sum(axis=0), 1)
+    utilizations = _utilizations_or_zero(usage, capacity)
+
+    mean = utilizations.sum(axis=0) / resource_count
+    squared_differences = np.square(utilizations - mean) * has_resource
+    deviation_of_many = np.sqrt(squared_differences.sum(axis=0) / resource_count)
+
     # kube-scheduler has its own formula for two resources, which can round differently.
-    of_two = (shares.max(axis=0) - shares.min(axis=0, initial=1.0, where=present)) / 2
-    score: Int64s = ((1.0 - np.where(count == 2, of_two, deviation)) * MAX_NODE_SCORE).astype(np.int64)
+    highest = utilizations.max(axis=0)
+    lowest = utilizations.min(axis=0, initial=1.0, where=has_resource)
+    deviation_of_two = (highest - lowest) / 2
+
+    deviation = np.where(resource_count == 2, deviation_of_two, deviation_of_many)
+    balance: Int64s = ((1.0 - deviation) * MAX_NODE_SCORE).astype(np.int64)
+    return balance
+
+
+def _utilizations_or_zero(usage: Int64s | Float64s, capacity: Int64s | Float64s) -> Float64s:
+    """Return `usage / capacity`, at most 1. The result is 0 where a Node lacks the resource."""
+    quotients = np.divide(usage, capacity, out=np.zeros(usage.shape), where=capacity > 0)
+    utilizations: Float64s = np.minimum(quotients, 1.0)
+    return utilizations
+
+
+# --- the fast path for cpu and memory, in arrays of the shape [2, rows] ----------------------------------------------
+
+
+def _score_cpu_and_memory(requests: Int64s, view: View, rows: Rows | slice) -> Int64s:
+    """Compute the score as (balance with the Pod + (150 - balance now)) / 2, so that the second part can be cached."""
+    capacities = node_capacities(view)
+    if capacities.is_float_exact:
+        # float64 represents any usage up to the capacity exactly. Higher usage may be rounded, which is harmless
+        # because utilization is capped at 1.
+        usage = cached_by_row(view, "used", _usage_as_floats, rows)
+    else:
+        usage = usage_on_rows(view, capacities.columns, rows)
+
+    score = _balance_of_cpu_and_memory(usage + requests.astype(usage.dtype), capacities, rows)
+    score += cached_by_row(view, "balance", _part_without_pod, rows)
+    score >>= 1  # halve, rounding down
     return score
 
 
-def _balance_of_row(cpu: int, memory: int, node_capacity: Capacities, row: int) -> int:
-    """Compute `_balance` for one row, with the same float64 operations."""
-    cpu_capacity, memory_capacity = node_capacity.amounts[:, row].tolist()
+def _usage_as_floats(view: View, rows: Rows | slice) -> Float64s:
+    return usage_on_rows(view, node_capacities(view).columns, rows).astype(np.float64)
+
+
+def _part_without_pod(view: View, rows: Rows | slice) -> Int64s:
+    """Return 150 minus each row's current balance."""
+    capacities = node_capacities(view)
+    usage = usage_on_rows(view, capacities.columns, rows)
+    return 3 * _HALF - _balance_of_cpu_and_memory(usage, capacities, rows)
+
+
+def _balance_of_cpu_and_memory(usage: Int64s | Float64s, capacities: Capacities, rows: Rows | slice) -> Int64s:
+    """Return the balance of each row, with kube-scheduler's float64 operations. The steps work in place, for speed."""
+    amounts = of_rows(capacities.amounts, rows)
+    if capacities.every_node_has_both:
+        utilizations: Float64s = usage / amounts
+        np.minimum(utilizations, 1.0, out=utilizations)
+    else:
+        utilizations = _utilizations_or_zero(usage, amounts)
+
+    # The standard deviation of two values is half their difference.
+    deviation = utilizations[0] - utilizations[1]
+    deviation *= 0.5
+    np.abs(deviation, out=deviation)
+    if not capacities.every_node_has_both:
+        # On a Node with fewer than two resources, nothing is out of balance.
+        deviation[capacities.resources_per_node[rows] < 2] = 0.0
+
+    balance = np.subtract(1.0, deviation, out=deviation)
+    balance *= MAX_NODE_SCORE
+    rounded_down: Int64s = balance.astype(np.int64)
+    return rounded_down
+
+
+# --- cpu and memory of a single Node, without the overhead of numpy --------------------------------------------------
+
+
+def _score_single_node(requests: Int64s, view: View, row: int) -> int:
+    capacities = node_capacities(view)
+    cpu_column, memory_column = capacities.columns
+    cpu = usage_on_row(view, cpu_column, row)
+    memory = usage_on_row(view, memory_column, row)
+    requested_cpu, requested_memory = requests[:, 0].tolist()
+
+    balance_with_pod = _balance_of_single_node(cpu + requested_cpu, memory + requested_memory, capacities, row)
+    balance_now = _balance_of_single_node(cpu, memory, capacities, row)
+    return _HALF + (_HALF + balance_with_pod - balance_now) // 2
+
+
+def _balance_of_single_node(cpu: int, memory: int, capacities: Capacities, row: int) -> int:
+    """Return the Node's balance at this usage, with the same float64 operations as the fast path."""
+    cpu_capacity, memory_capacity = capacities.amounts[:, row].tolist()
     if not cpu_capacity or not memory_capacity:
         return MAX_NODE_SCORE
-    deviation = abs((min(cpu / cpu_capacity, 1.0) - min(memory / memory_capacity, 1.0)) / 2)
+
+    cpu_utilization = min(cpu / cpu_capacity, 1.0)
+    memory_utilization = min(memory / memory_capacity, 1.0)
+    deviation = abs((cpu_utilization - memory_utilization) / 2)
     return int((1.0 - deviation) * MAX_NODE_SCORE)
-
-
-def _used_now(view: View, rows: Rows | slice) -> Float64s:
-    return used(view, capacities(view).indexes, rows).astype(np.float64)
-
-
-def _offset_now(view: View, rows: Rows | slice) -> Int64s:
-    """Return 150 minus each row's current balance: the part of the score that does not depend on the Pod."""
-    node_capacity = capacities(view)
-    return 3 * _HALF - _balance(used(view, node_capacity.indexes, rows), node_capacity, rows)
-
-
-def _balance(taken: Int64s | Float64s, node_capacity: Capacities, rows: Rows | slice) -> Int64s:
-    """Return (1 - standard deviation of the two utilizations) * 100, with kube-scheduler's float64 operations."""
-    amounts = of_rows(node_capacity.amounts, rows)
-    if node_capacity.complete:  # every Node has both cpu and memory
-        # The standard deviation of two values is half their difference.
-        shares: Float64s = taken / amounts
-        np.minimum(shares, 1.0, out=shares)
-        deviation = shares[0] - shares[1]
-        deviation *= 0.5
-        np.abs(deviation, out=deviation)
-    else:
-        shares = np.minimum(np.divide(taken, amounts, out=np.zeros(taken.shape), where=amounts > 0), 1.0)
-        # `weights` counts how many of the two resources a Node has. With fewer than two, nothing is out of balance.
-        deviation = np.where(node_capacity.weights[rows] > 1, np.abs((shares[0] - shares[1]) / 2), 0.0)
-    # Turn the deviation into the balance in place, to save two arrays.
-    np.subtract(1.0, deviation, out=deviation)
-    deviation *= MAX_NODE_SCORE
-    score: Int64s = deviation.astype(np.int64)
-    return score

@@ -1,24 +1,17 @@
 """Rejects Nodes that lack capacity for a Pod's requests, and scores the rest by the profile's scoring strategy.
 
-This is kube-scheduler's NodeResourcesFit. The default strategy, LeastAllocated, scores the mean percentage of cpu and
-memory that stays free: a Node with 50 % of its cpu and 70 % of its memory left scores 60.
-
-Scores use *assumed* requests, in which a container that requests no cpu or memory counts with a small default amount.
-Otherwise any number of such Pods would go to the same Node. The filter uses the real requests.
-
-`filter_row` and `score_row` repeat `filter` and `score` for a single Node, without the overhead of numpy.
+This is kube-scheduler's NodeResourcesFit. This file reads the profile's arguments and connects the extension points.
+`fit_filter` compares the requests with the free capacity, and `fit_score` computes the scores.
 """
 
-from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
-from typing import ClassVar, Final
+from collections.abc import Hashable, Mapping, Sequence
+from typing import ClassVar
 
-import numpy as np
 from typing_extensions import override
 
 from berth.manifests.schema import Text
 from berth_server.framework.contracts import (
     AN_OBJECT,
-    MAX_NODE_SCORE,
     ArgumentError,
     CapacityFilter,
     Codes,
@@ -27,60 +20,34 @@ from berth_server.framework.contracts import (
     Nearest,
 )
 from berth_server.framework.fast_paths import RowFilter, RowScore
-from berth_server.kinds.pod.devices.extended import delegated, lacking
-from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, EPHEMERAL_STORAGE, MEMORY, PODS
+from berth_server.kinds.pod.devices.extended import delegated
+from berth_server.kinds.pod.model.requests import PODS
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.plugins.arguments import ScoringStrategy, ShapePoint, argument, interpolated
-from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import ROOM
-from berth_server.kinds.pod.plugins.shares import (
-    CPU_AND_MEMORY,
-    Float64s,
-    ScoredResources,
-    by_use,
-    capacities,
-    quotient,
-    scored_resources,
-    used,
-    used_of,
+from berth_server.kinds.pod.plugins.arguments import ScoringStrategy, parse_argument
+from berth_server.kinds.pod.plugins.fit_filter import REASONS, RequestCheck
+from berth_server.kinds.pod.plugins.fit_score import (
+    CAPACITY_RATIO,
+    LEAST_ALLOCATED,
+    MOST_ALLOCATED,
+    ScoredRequests,
+    UtilizationScorer,
 )
+from berth_server.kinds.pod.plugins.flat import Flat
+from berth_server.kinds.pod.plugins.hints import MORE_CAPACITY
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.item import Item, Requests
+from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
-from berth_server.state.pool import Int64s, of_rows
+from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
-LEAST: Final = "LeastAllocated"
-MOST: Final = "MostAllocated"
-RATIO: Final = "RequestedToCapacityRatio"
-_ORDER: Final = {PODS: 1, CPU: 2, MEMORY: 3, EPHEMERAL_STORAGE: 4}
-"""The rejection code of each resource, which is also the order of the checks.
-
-Any other resource has the code _OTHER.
-"""
-_OTHER: Final = 5
-_TALLIED_AS: Final = {CPU: ASSUMED_CPU, MEMORY: ASSUMED_MEMORY}
-"""For scoring, the usage of cpu and memory is read from the columns that add up the assumed requests."""
-_LINEAR: Final = (ShapePoint(utilization=0, score=0), ShapePoint(utilization=100, score=10))
+_STRATEGY_NAMES = (LEAST_ALLOCATED, MOST_ALLOCATED, CAPACITY_RATIO)
 
 
-class _Wanted(Frozen):
-    """The Pod's requests, with the position of each resource in the Nodes' capacity and usage arrays."""
+class _Prepared(Frozen):
+    """The Pod's requests, in the forms that the filter and the score need."""
 
-    requests: Requests
-    """The requests, in the order in which they are checked."""
-    indexes: list[int]
-    """Each request's index in the capacity matrix, or -1 if no Node has the resource."""
-    amounts: Int64s
-    """int64[requests, 1]: the requested amounts."""
-    asked: Sequence[tuple[tuple[str, int], int, int]]
-    """For each request: its (name, amount), its index and its rejection code."""
-    assumed: Int64s
-    """int64[2, 1]: the cpu and memory that the Pod counts as requesting in the score."""
-    delegated: Collection[str]
-    """The resources that DynamicResources checks on the Nodes that do not advertise them."""
-    scored: ScoredResources | None
-    """The resources to score. None for the default strategy, whose fast path does without them."""
+    check: RequestCheck
+    scored: ScoredRequests
 
 
 class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
@@ -88,7 +55,7 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
 
     NAME: ClassVar[str] = "NodeResourcesFit"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {
-        "scoringStrategy": (LEAST, MOST, RATIO, AN_OBJECT),
+        "scoringStrategy": (*_STRATEGY_NAMES, AN_OBJECT),
         "ignoredResources": (),
         "ignoredResourceGroups": (),
     }
@@ -97,37 +64,19 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
     FIXED: ClassVar[bool] = False
     SCALED: ClassVar[bool] = False
     DEFAULT_WEIGHT: ClassVar[int] = 1
-    REASONS: ClassVar[tuple[str, ...]] = (
-        "TooManyPods",
-        "InsufficientCPU",
-        "InsufficientMemory",
-        "InsufficientEphemeralStorage",
-        "InsufficientResource",
-    )
+    REASONS: ClassVar[tuple[str, ...]] = REASONS
     RESOLVABLE: ClassVar[tuple[str, ...]] = REASONS
-    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, ROOM)
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, MORE_CAPACITY)
 
     def __init__(
         self,
-        scoringStrategy: object = LEAST,  # noqa: N803 -- the names in kube-scheduler's profiles
+        scoringStrategy: object = LEAST_ALLOCATED,  # noqa: N803 -- the names in kube-scheduler's profiles
         ignoredResources: object = None,  # noqa: N803
         ignoredResourceGroups: object = None,  # noqa: N803
     ) -> None:
-        """`scoringStrategy` is an object as in kube-scheduler, or a name, which is short for `{type: NAME}`."""
-        given = {"type": scoringStrategy} if scoringStrategy in (LEAST, MOST, RATIO) else scoringStrategy
-        strategy: ScoringStrategy = argument("scoringStrategy", given, ScoringStrategy)
-        ratio = strategy.requested_to_capacity_ratio
-        if ratio is not None and strategy.type != RATIO:
-            raise ArgumentError(f"scoringStrategy.requestedToCapacityRatio: remove it, or set type to {RATIO}")
-        self._strategy = strategy.type
-        self._resources = strategy.resources or CPU_AND_MEMORY
-        self._is_default = strategy.type == LEAST and self._resources == CPU_AND_MEMORY
-        shape = _LINEAR if ratio is None else ratio.shape
-        self._score_by_utilization = interpolated("scoringStrategy.requestedToCapacityRatio.shape", shape)
-        self._ignored = frozenset(argument("ignoredResources", ignoredResources or [], tuple[Text, ...]))
-        self._ignored_groups = frozenset(
-            argument("ignoredResourceGroups", ignoredResourceGroups or [], tuple[Text, ...])
-        )
+        self._scorer = UtilizationScorer(_parse_strategy(scoringStrategy))
+        self._ignored_names = _parse_names("ignoredResources", ignoredResources)
+        self._ignored_groups = _parse_names("ignoredResourceGroups", ignoredResourceGroups)
         if any("/" in group for group in self._ignored_groups):
             raise ArgumentError("ignoredResourceGroups: a group is the part of a name before the slash, as example.com")
 
@@ -135,33 +84,17 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
     def ignores(self, resource: str) -> bool:
         """Whether the profile turns off the check of a resource. As in kube-scheduler, it must be an extended one."""
         group, _, _ = resource.partition("/")
-        if resource not in self._ignored and group not in self._ignored_groups:
-            return False
-        return "/" in resource and "kubernetes.io/" not in resource
+        is_listed = resource in self._ignored_names or group in self._ignored_groups
+        is_extended = "/" in resource and "kubernetes.io/" not in resource
+        return is_listed and is_extended
 
     @override
-    def prepare(self, item: Item, view: View) -> _Wanted:
-        """Look up the array index of each requested resource."""
-        # A request is (name, amount). Sort by the order of the checks, and then by name.
-        requests = sorted(item.requests, key=lambda request: (_ORDER.get(request[0], _OTHER), request[0]))
-        if self._ignored or self._ignored_groups:
-            requests = [(name, units) for name, units in requests if not self.ignores(name)]
-        known = view.columns.resources
-        indexes = [known.get(name, -1) for name, _ in requests]
-        codes = [_ORDER.get(name, _OTHER) for name, _ in requests]
-        return _Wanted(
-            requests=tuple(requests),
-            indexes=indexes,
-            amounts=np.array([[units] for _, units in requests], np.int64),
-            asked=list(zip(requests, indexes, codes, strict=True)),
-            assumed=np.array([[units] for units in needs_of(item).asked.assumed], np.int64),
-            delegated=delegated(item, view),
-            scored=None if self._is_default else self._scored(item.requests, needs_of(item).asked.assumed, view),
-        )
-
-    def _scored(self, requests: Requests, assumed: Sequence[int], view: View) -> ScoredResources:
-        cpu, memory = assumed
-        return scored_resources(self._resources, dict(requests) | {CPU: cpu, MEMORY: memory}, view, _TALLIED_AS)
+    def prepare(self, item: Item, view: View) -> _Prepared:
+        requests = item.requests
+        if self._ignored_names or self._ignored_groups:
+            requests = tuple((name, amount) for name, amount in requests if not self.ignores(name))
+        check = RequestCheck(requests, delegated(item, view), view)
+        return _Prepared(check, self._scorer.prepare(item, view))
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -169,113 +102,34 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
         return item.requests, needs_of(item).asked.assumed
 
     @override
-    def filter(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Codes:
-        """Compare the requests with the free capacity. Adding them to the usage instead could overflow int64."""
-        free = by_use(view, "free", _free_now, rows)  # `by_use` caches each row until its usage changes
-        if view.nominated is not None:
-            free = free - view.nominated[:, rows]  # the capacity that is held for nominated Pods
-        codes = np.zeros(free.shape[-1], np.uint8)
-        # Iterate in reverse, so that the first insufficient resource sets the code.
-        for (name, needs), index, code in reversed(prepared.asked):
-            if name in prepared.delegated:
-                # Check only the Nodes that advertise the resource. On the others, it comes from devices.
-                if index >= 0:
-                    np.putmask(codes, (free[index] < needs) & (view.columns.capacity[index, rows] > 0), code)
-            elif index < 0:  # no Node has the resource
-                codes[:] = code
-            else:
-                short = free[index] < needs
-                if np.count_nonzero(short):
-                    np.putmask(codes, short, code)
-        return codes
+    def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
+        return prepared.check.filter(view, rows)
 
     @override
-    def filter_row(self, prepared: _Wanted, view: View, row: int) -> int:
-        capacity = view.columns.capacity
-        taken = view.used
-        for (name, needs), index, code in prepared.asked:
-            if name in prepared.delegated and (index < 0 or capacity.item(index, row) <= 0):
-                continue  # on this Node, the resource comes from devices
-            if index < 0:
-                return code
-            nominated = 0 if view.nominated is None else view.nominated.item(index, row)
-            if capacity.item(index, row) - taken.item(index, row) - nominated < needs:
-                return code
-        return 0
+    def filter_row(self, prepared: _Prepared, view: View, row: int) -> int:
+        return prepared.check.filter_row(view, row)
 
     @override
-    def words(self, prepared: _Wanted, view: View, row: int, code: int) -> tuple[str, ...]:
+    def words(self, prepared: _Prepared, view: View, row: int, code: int) -> tuple[str, ...]:
         """Return a message for every insufficient resource, as kube-scheduler does."""
-        short = self._short(prepared, view, slice(row, row + 1))[:, 0]
-        return tuple(
-            "Too many pods" if name == PODS else f"Insufficient {name}"
-            for (name, _), lacks in zip(prepared.requests, short, strict=True)
-            if lacks
-        )
+        return tuple(_message_for(lack) for lack in prepared.check.lacks(view, row))
 
     @override
-    def lacks(self, prepared: _Wanted, view: View, row: int, code: int) -> tuple[Lack, ...]:
-        return tuple(self._lacks(prepared, view, row))
+    def lacks(self, prepared: _Prepared, view: View, row: int, code: int) -> tuple[Lack, ...]:
+        return prepared.check.lacks(view, row)
 
     @override
-    def nearest(self, prepared: _Wanted, view: View, rows: Rows, code: int) -> Nearest | None:
-        """Return the Node with the fewest insufficient resources. Ties go to the smallest relative shortfall."""
-        short = self._short(prepared, view, rows)
-        asked = prepared.amounts.astype(np.float64)
-        lack = np.where(short, 1.0 - self._free(prepared, view, rows) / asked, 0.0)
-        # `lexsort` sorts by its last key first.
-        row = int(rows[np.lexsort((lack.sum(axis=0), short.sum(axis=0)))[0]])
-        return Nearest(row, lacks=tuple(self._lacks(prepared, view, row)))
+    def nearest(self, prepared: _Prepared, view: View, rows: Rows, code: int) -> Nearest | None:
+        row = prepared.check.nearest_row(view, rows)
+        return Nearest(row, lacks=prepared.check.lacks(view, row))
 
     @override
-    def score(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Int64s:
-        """Return the weighted mean of the scores of the resources, from 0 to 100."""
-        capacity = capacities(view)
-        if self._is_default and capacity.exact and capacity.complete:
-            # The fast path: every Node has cpu and memory, in amounts for which float64 is exact.
-            amounts = of_rows(capacity.amounts, rows)
-            # An overcommitted row scores 0, not a negative number.
-            scores = by_use(view, "left as assumed", _left_now, rows) - prepared.assumed.astype(np.float64)
-            np.maximum(scores, 0.0, out=scores)
-            scores *= MAX_NODE_SCORE
-            scores /= amounts
-            result: Int64s = scores.astype(np.int64)
-            mean: Int64s = (result[0] + result[1]) >> 1  # of cpu and memory, rounded down
-            return mean
-        # The default strategy has no `scored`, and gets here only if the Nodes rule out its fast path.
-        scored = prepared.scored or self._scored((), prepared.assumed[:, 0].tolist(), view)
-        return self._weighted_mean(scored, view, rows)
-
-    def _weighted_mean(self, scored: ScoredResources, view: View, rows: Rows | slice) -> Int64s:
-        """Score the rows by any strategy and any resources, in exact integers."""
-        capacity = scored.capacity(view, rows)
-        weights = np.where(capacity > 0, scored.weights, 0)  # a resource that the Node lacks does not count
-        capacity = np.maximum(capacity, 1)
-        taken = np.minimum(scored.used(view, rows) + scored.requested, capacity)
-        # The percentage that stays free for LeastAllocated, and the percentage in use for the other strategies.
-        scores = quotient(capacity - taken if self._strategy == LEAST else taken, capacity)
-        if self._strategy == RATIO:
-            scores = self._score_by_utilization[scores]
-            weights *= scores > 0  # kube-scheduler leaves out the resources that score 0
-        total = (scores * weights).sum(axis=0)
-        divisor = np.maximum(weights.sum(axis=0), 1)
-        # kube-scheduler rounds this one strategy to the nearest integer, and the others down.
-        mean: Int64s = (2 * total + divisor) // (2 * divisor) if self._strategy == RATIO else total // divisor
-        return mean
+    def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
+        return self._scorer.score(prepared.scored, view, rows)
 
     @override
-    def score_row(self, prepared: _Wanted, view: View, row: int) -> int:
-        """Score one row with the same float64 operations as `score`, so that both round alike."""
-        capacity = capacities(view)
-        if not self._is_default or not (capacity.exact and capacity.complete):
-            return self.raw(prepared, view, row)
-        scores = [
-            int(max(amount - (used_of(view, index, row) + asked), 0.0) * MAX_NODE_SCORE / amount)
-            for amount, index, asked in zip(
-                capacity.amounts[:, row].tolist(), capacity.assumed, prepared.assumed[:, 0].tolist(), strict=True
-            )
-        ]
-        return sum(scores) // 2  # the mean of cpu and memory
+    def score_row(self, prepared: _Prepared, view: View, row: int) -> int:
+        return self._scorer.score_row(prepared.scored, view, row)
 
     @override
     def normalize(self, keys: Int64s) -> Int64s:
@@ -287,47 +141,21 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
         return keys
 
     @override
-    def raw(self, prepared: _Wanted, view: View, row: int) -> int:
+    def raw(self, prepared: _Prepared, view: View, row: int) -> int:
         """Return the score."""
         return int(self.score(prepared, view, slice(row, row + 1))[0])
 
-    def _free(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Int64s:
-        """Return the free amount of each requested resource, as int64[requests, rows].
 
-        Where DynamicResources checks a resource instead, exactly the requested amount counts as free.
-        """
-        capacity = view.columns.capacity
-        taken = view.used
-        if view.nominated is not None:
-            capacity = capacity - view.nominated
-        nothing = np.zeros(len(view.columns), np.int64)
-        free = [capacity[index] - taken[index] if index >= 0 else nothing for index in prepared.indexes]
-        for position, (name, needs) in enumerate(prepared.requests):
-            if name in prepared.delegated:
-                free[position] = np.where(lacking(view, name), needs, free[position])
-        return np.array(free, np.int64).reshape(len(free), len(nothing))[:, rows]
-
-    def _short(
-        self, prepared: _Wanted, view: View, rows: Rows | slice
-    ) -> np.ndarray[tuple[int, int], np.dtype[np.bool_]]:
-        """Return bool[requests, rows]: whether the row has too little of the resource."""
-        # A resource that a Node lacks has capacity -1, so it is insufficient for any request.
-        return prepared.amounts > self._free(prepared, view, rows)
-
-    def _lacks(self, prepared: _Wanted, view: View, row: int) -> Iterator[Lack]:
-        free = self._free(prepared, view, slice(row, row + 1))[:, 0]
-        for (name, needs), left in zip(prepared.requests, free.tolist(), strict=True):
-            if needs > left:
-                yield Lack(name, needs, max(left, 0))
+def _parse_strategy(value: object) -> ScoringStrategy:
+    """Parse `scoringStrategy`: an object as in kube-scheduler, or a name, which is short for `{type: NAME}`."""
+    as_object = {"type": value} if value in _STRATEGY_NAMES else value
+    strategy: ScoringStrategy = parse_argument("scoringStrategy", as_object, ScoringStrategy)
+    return strategy
 
 
-def _free_now(view: View, rows: Rows | slice) -> Int64s:
-    """Return the free capacity as int64[resources, rows]. It is negative where a Node lacks the resource."""
-    free: Int64s = of_rows(view.columns.capacity, rows) - of_rows(view.used, rows)
-    return free
+def _parse_names(argument_name: str, value: object) -> frozenset[str]:
+    return frozenset(parse_argument(argument_name, value or [], tuple[Text, ...]))
 
 
-def _left_now(view: View, rows: Rows | slice) -> Float64s:
-    """Return the free cpu and memory for scoring, as float64[2, rows]. It is negative on an overcommitted Node."""
-    have = capacities(view)
-    return have.amounts[:, rows] - used(view, have.assumed, rows)
+def _message_for(lack: Lack) -> str:
+    return "Too many pods" if lack.resource == PODS else f"Insufficient {lack.resource}"

@@ -11,7 +11,7 @@ from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import UNSCHEDULABLE, tolerated
 from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import CHANGED, READABLE
+from berth_server.kinds.pod.plugins.hints import NODE_CHANGED, NODE_READABLE
 from berth_server.kinds.pod.plugins.nodes import any_unschedulable, unschedulable
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
@@ -32,7 +32,7 @@ class NodeUnschedulable(Flat, Filter):
     REASONS: ClassVar[tuple[str, ...]] = ("InvalidNode", "NodeUnschedulable")
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) can't be read", "node(s) were unschedulable")
     # A rejected Pod is retried when a Node is added or changed, and for InvalidNode also when one becomes readable.
-    HINTS: ClassVar[QueueingHints] = {"InvalidNode": READABLE, "NodeUnschedulable": CHANGED}
+    HINTS: ClassVar[QueueingHints] = {"InvalidNode": NODE_READABLE, "NodeUnschedulable": NODE_CHANGED}
 
     @override
     def prepare(self, item: Item, view: View) -> bool | None:

@@ -6,7 +6,7 @@ Tolerations are the only Pod field in a cache key here, and most Pods have the s
 """
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
+from typing import Final, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -23,6 +23,9 @@ from berth_server.state.view import View
 Mask = NDArray[np.bool_]
 T = TypeVar("T")
 
+_UNUSED_CODE: Final = -2
+"""The code for a label value that no Node has. It is not -1, which a Node without the label has."""
+
 
 class TaintSets(Frozen):
     """The distinct lists of taints in the pool."""
@@ -34,33 +37,36 @@ class TaintSets(Frozen):
 
 def taint_sets(view: View) -> TaintSets:
     """Return the distinct lists of taints, and which list each row has."""
-    return view.facet("taints", _taint_sets)
+    return view.facet("taints", _group_by_taints)
 
 
 def unschedulable(view: View) -> Mask:
     """Return which Nodes are cordoned."""
-    return view.facet("unschedulable", _unschedulable)
+    return view.facet("unschedulable", _cordoned_nodes)
 
 
 def any_unschedulable(view: View) -> bool:
     """Return whether any Node is cordoned."""
-    return view.facet(
-        "any unschedulable", lambda candidates: any(facts_of(candidate).unschedulable for candidate in candidates)
-    )
+    return view.facet("any unschedulable", _has_cordoned_node)
 
 
-def by_taints(view: View, evaluate: Callable[[tuple[Taint, ...]], int]) -> Int64s:
+def evaluate_taints(view: View, evaluate: Callable[[tuple[Taint, ...]], int]) -> Int64s:
     """Return the result of `evaluate` for the taints of each row."""
-    sets = taint_sets(view)
-    return np.array([evaluate(taints) for taints in sets.sets], np.int64)[sets.codes]
+    distinct = taint_sets(view)
+    result_per_set = np.array([evaluate(taints) for taints in distinct.sets], np.int64)
+    return result_per_set[distinct.codes]
 
 
 def tolerated(view: View, tolerations: tuple[Toleration, ...]) -> Mask:
     """Return the rows whose NoSchedule and NoExecute taints are all tolerated."""
-    return view.facet(
-        ("tolerated", tolerations),
-        lambda _: by_taints(view, lambda taints: first_untolerated(taints, tolerations) is None).astype(np.bool_),
-    )
+    return view.facet(("tolerated", tolerations), lambda _: _compute_tolerated(view, tolerations))
+
+
+def _compute_tolerated(view: View, tolerations: tuple[Toleration, ...]) -> Mask:
+    def are_all_tolerated(taints: tuple[Taint, ...]) -> bool:
+        return first_untolerated(taints, tolerations) is None
+
+    return evaluate_taints(view, are_all_tolerated).astype(np.bool_)
 
 
 def selected(view: View, needs: PodNeeds) -> Mask:
@@ -68,8 +74,8 @@ def selected(view: View, needs: PodNeeds) -> Mask:
     mask = np.ones(len(view.columns), np.bool_)
     for key, value in needs.selector:
         domains = view.domains(key)
-        # If no Node has the value, compare with -2, which is no Node's code. A Node without the label has -1.
-        mask &= domains.codes == domains.values.get(value, -2)
+        wanted_code = domains.values.get(value, _UNUSED_CODE)
+        mask &= domains.codes == wanted_code
     if needs.nodes is not None:
         mask &= any_term(view, needs.nodes)
     return mask
@@ -88,11 +94,16 @@ def conflicting(view: View, term_type: type[T], conflicts: Callable[[T], bool]) 
     return taken
 
 
-def _taint_sets(candidates: Sequence[Candidate]) -> TaintSets:
-    index: dict[tuple[Taint, ...], int] = {}
-    codes = [index.setdefault(facts_of(candidate).taints, len(index)) for candidate in candidates]
-    return TaintSets(np.array(codes, np.intp), tuple(index))
+def _group_by_taints(nodes: Sequence[Candidate]) -> TaintSets:
+    # A list of taints that has not been seen yet gets the next free code.
+    code_of_taints: dict[tuple[Taint, ...], int] = {}
+    codes = [code_of_taints.setdefault(facts_of(node).taints, len(code_of_taints)) for node in nodes]
+    return TaintSets(np.array(codes, np.intp), tuple(code_of_taints))
 
 
-def _unschedulable(candidates: Sequence[Candidate]) -> Mask:
-    return np.array([facts_of(candidate).unschedulable for candidate in candidates], np.bool_)
+def _cordoned_nodes(nodes: Sequence[Candidate]) -> Mask:
+    return np.array([facts_of(node).unschedulable for node in nodes], np.bool_)
+
+
+def _has_cordoned_node(nodes: Sequence[Candidate]) -> bool:
+    return any(facts_of(node).unschedulable for node in nodes)

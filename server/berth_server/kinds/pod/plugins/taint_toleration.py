@@ -17,8 +17,8 @@ from berth_server.kinds.pod.model.taints import (
     tolerated,
 )
 from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import CHANGED
-from berth_server.kinds.pod.plugins.nodes import Mask, by_taints
+from berth_server.kinds.pod.plugins.hints import NODE_CHANGED
+from berth_server.kinds.pod.plugins.nodes import Mask, evaluate_taints
 from berth_server.kinds.pod.plugins.nodes import tolerated as tolerated_rows
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
@@ -48,16 +48,13 @@ class TaintToleration(Flat, Filter, IncrementalScore):
     DEFAULT_WEIGHT: ClassVar[int] = 3
     REASONS: ClassVar[tuple[str, ...]] = ("UntoleratedTaint",)
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) had untolerated taint(s)",)
-    HINTS: ClassVar[QueueingHints] = {"UntoleratedTaint": CHANGED}
+    HINTS: ClassVar[QueueingHints] = {"UntoleratedTaint": NODE_CHANGED}
 
     @override
     def prepare(self, item: Item, view: View) -> _Prepared:
         """Evaluate each distinct list of taints once."""
         tolerations = tolerations_of(item)
-        # Only these tolerations can match a PreferNoSchedule taint. Without the others, more Pods share a cache key.
-        soft = tuple(toleration for toleration in tolerations if toleration.effect in ("", PREFER_NO_SCHEDULE))
-        # `by_taints` gives each row the result for its list of taints, and `facet` caches that until a Node changes.
-        penalties = view.facet(("disliked", soft), lambda _: by_taints(view, lambda taints: _penalty(taints, soft)))
+        penalties = _penalty_per_node(view, tolerations)
         return _Prepared(tolerations, tolerated_rows(view, tolerations), penalties)
 
     @override
@@ -99,6 +96,13 @@ class TaintToleration(Flat, Filter, IncrementalScore):
         return int(prepared.penalties[row])
 
 
-def _penalty(taints: tuple[Taint, ...], tolerations: tuple[Toleration, ...]) -> int:
-    """Count the PreferNoSchedule taints that are not tolerated."""
-    return sum(taint.effect == PREFER_NO_SCHEDULE and not tolerated(taint, tolerations) for taint in taints)
+def _penalty_per_node(view: View, tolerations: tuple[Toleration, ...]) -> Int64s:
+    """Return the number of untolerated PreferNoSchedule taints of each Node. It is cached until a Node changes."""
+    # Only these tolerations can match a PreferNoSchedule taint. Without the others, more Pods share a cache key.
+    relevant = tuple(toleration for toleration in tolerations if toleration.effect in ("", PREFER_NO_SCHEDULE))
+
+    def count_untolerated(taints: tuple[Taint, ...]) -> int:
+        soft_taints = [taint for taint in taints if taint.effect == PREFER_NO_SCHEDULE]
+        return sum(1 for taint in soft_taints if not tolerated(taint, relevant))
+
+    return view.facet(("disliked", relevant), lambda _: evaluate_taints(view, count_untolerated))

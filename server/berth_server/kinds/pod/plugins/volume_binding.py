@@ -14,9 +14,9 @@ from typing_extensions import override
 from berth_server.framework.binding import PreBindStep, Reserve
 from berth_server.framework.contracts import Codes, Nearest, Score
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING, needs_of
-from berth_server.kinds.pod.plugins.arguments import ShapePoint, argument, interpolated
+from berth_server.kinds.pod.plugins.arguments import ShapePoint, parse_argument, score_table
 from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import STORAGE
+from berth_server.kinds.pod.plugins.hints import STORAGE_CHANGED
 from berth_server.kinds.pod.volumes.choices import next_step
 from berth_server.kinds.pod.volumes.facts import VOLUME
 from berth_server.kinds.pod.volumes.planning import VolumePlan, plan_volumes
@@ -43,7 +43,7 @@ class VolumeBinding(Flat, Reserve, Score):
         "node(s) didn't find available persistent volumes to bind",
         "node(s) did not have enough free storage",
     )
-    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, STORAGE)
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, STORAGE_CHANGED)
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"shape": ()}
 
     def __init__(self, shape: object = None) -> None:
@@ -51,9 +51,9 @@ class VolumeBinding(Flat, Reserve, Score):
 
         By default, less is better.
         """
-        points = argument("shape", shape or [], tuple[ShapePoint, ...])
+        points = parse_argument("shape", shape or [], tuple[ShapePoint, ...])
         default_points = (ShapePoint(utilization=0, score=10), ShapePoint(utilization=100, score=0))
-        self._score_by_utilization = interpolated("shape", points or default_points)
+        self._score_by_utilization = score_table("shape", points or default_points)
 
     @override
     def prepare(self, item: Item, view: View) -> VolumePlan | None:
