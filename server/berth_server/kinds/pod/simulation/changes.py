@@ -44,7 +44,7 @@ from berth_server.objects.faults import Faults
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
-from berth_server.objects.template import at
+from berth_server.objects.template import JSON, at
 from berth_server.state.indexes import Indexes
 from berth_server.state.view import View
 
@@ -79,14 +79,9 @@ class PodSimulation(KindSimulation):
     @override
     def replica_rank(self, candidate: Candidate) -> int:
         """Rank a Node as a model for new ones, the best lowest: workers before the control plane, and healthy first."""
-        facts = facts_of(candidate)
-        keys = [taint.key for taint in facts.taints]
-        has_temporary_taint = any(taint.role not in LASTING for taint in facts.taints)
-        is_unwell = bool(candidate.unavailable) or facts.unschedulable or has_temporary_taint
-        is_worker = CONTROL_PLANE_KEYS.isdisjoint([*(candidate.labels or ()), *keys])
-        if is_worker:
-            return 1 if is_unwell else 0
-        return 3 if is_unwell else 2
+        if _is_control_plane(candidate):
+            return 2 if _is_healthy(candidate) else 3
+        return 0 if _is_healthy(candidate) else 1
 
     @override
     def replica(
@@ -97,22 +92,20 @@ class PodSimulation(KindSimulation):
         It has the same labels, features, devices, volume limits and storage capacity. Of the taints it has those that a
         whole node group shares, and not, for example, that of a cordon.
         """
-        taints = tuple(taint for taint in facts_of(candidate).taints if taint.role in LASTING)
-        facts = NodeFacts(taints, features=facts_of(candidate).features)
+        original = facts_of(candidate)
+        lasting_taints = tuple(taint for taint in original.taints if taint.role in LASTING)
+        facts = NodeFacts(lasting_taints, features=original.features)
+
         labels = {HOSTNAME: candidate.name, **(candidate.labels or {})}
-        # The labels that hold the original's name get the name of the copy.
-        name_labels = {
-            key: value
-            for key, value in labels.items()
-            if key.endswith(NAME_LABELS) and value in (candidate.name, labels[HOSTNAME])
-        }
-        new = replace(candidate, name=name, node=name, labels=labels | dict.fromkeys(name_labels, name), status=facts)
+        name_labels = _labels_holding_name(labels, candidate.name)
+        new_labels = labels | dict.fromkeys(name_labels, name)
+        new_node = replace(candidate, name=name, node=name, labels=new_labels, status=facts)
+
+        resource_slices = replica_slices(candidate.name, name, related.values())
+        capacity_reports = replica_reports(name_labels, name, related.values())
         csi_node = related.get((POD, CSI_NODE, "", candidate.name))  # it has the volume limits
-        return new, chain(
-            replica_slices(candidate.name, name, related.values()),  # ResourceSlices
-            replica_reports(name_labels, name, related.values()),  # CSIStorageCapacities
-            () if csi_node is None else [replace(csi_node, name=name)],
-        )
+        csi_nodes = [] if csi_node is None else [replace(csi_node, name=name)]
+        return new_node, chain(resource_slices, capacity_reports, csi_nodes)
 
     @override
     def cordoned(self, candidate: Candidate) -> Candidate:
@@ -121,13 +114,36 @@ class PodSimulation(KindSimulation):
         The taint affects topology spread constraints that set nodeTaintsPolicy to Honor.
         """
         facts = facts_of(candidate)
-        return replace(candidate, status=replace(facts, unschedulable=True, taints=(*facts.taints, UNSCHEDULABLE)))
+        cordoned_facts = replace(facts, unschedulable=True, taints=(*facts.taints, UNSCHEDULABLE))
+        return replace(candidate, status=cordoned_facts)
 
     @override
     def units(self, resource: str, quantity: str) -> int | None:
         """Parse a quantity to whole units, or millicores for cpu. None if malformed, or if no Node can lack it."""
         amount = amounts({resource: quantity}, "", Faults()).get(resource)
-        return ceil(amount) if amount is not None and is_counted(resource) else None
+        if amount is None or not is_counted(resource):
+            return None
+        return ceil(amount)
+
+
+def _is_control_plane(node: Candidate) -> bool:
+    label_keys = node.labels or ()
+    taint_keys = [taint.key for taint in facts_of(node).taints]
+    return any(key in CONTROL_PLANE_KEYS for key in (*label_keys, *taint_keys))
+
+
+def _is_healthy(node: Candidate) -> bool:
+    """Whether the Node is available, is not cordoned, and has only the taints of its node group."""
+    facts = facts_of(node)
+    if node.unavailable or facts.unschedulable:
+        return False
+    return all(taint.role in LASTING for taint in facts.taints)
+
+
+def _labels_holding_name(labels: Mapping[str, str], node_name: str) -> dict[str, str]:
+    """Return the labels whose value is the Node's name or host name. A copy needs its own name there."""
+    names = (node_name, labels[HOSTNAME])
+    return {key: value for key, value in labels.items() if key.endswith(NAME_LABELS) and value in names}
 
 
 def routed_manifest(manifest: bytes, scheduler: str) -> bytes:
@@ -146,18 +162,25 @@ def pinned_manifest(manifest: bytes) -> bytes:
     pod = msgspec.json.decode(manifest)
     pod.pop("status", None)
     spec = pod["spec"]
-    is_named = {"key": "metadata.name", "operator": "In", "values": [spec.pop("nodeName")]}
-    required = at(spec, "affinity", "nodeAffinity", _REQUIRED)
-    # Terms are ORed, so each term must name the Node. A Pod without terms gets one.
-    terms = [
-        term | {"matchFields": [*entries(term.get("matchFields")), is_named]}
-        for term in entries(required.get("nodeSelectorTerms")) or [{}]
-    ]
+    node_name = spec.pop("nodeName")
+    terms = _terms_restricted_to(node_name, spec)
     spec["affinity"] = {"nodeAffinity": {_REQUIRED: {"nodeSelectorTerms": terms}}}
     spec["tolerations"] = [*entries(spec.get("tolerations")), {"operator": "Exists", "effect": "NoSchedule"}]
     spec["preemptionPolicy"] = "Never"
     spec.pop("topologySpreadConstraints", None)
     return msgspec.json.encode(pod)
+
+
+def _terms_restricted_to(node_name: str, spec: JSON) -> list[JSON]:
+    """Return the terms of the Pod's required node affinity, each with the added condition that it names the Node."""
+    required = at(spec, "affinity", "nodeAffinity", _REQUIRED)
+    terms = entries(required.get("nodeSelectorTerms"))
+    if not terms:
+        terms = [{}]
+
+    # Terms are ORed, so each term must name the Node.
+    name_condition = {"key": "metadata.name", "operator": "In", "values": [node_name]}
+    return [term | {"matchFields": [*entries(term.get("matchFields")), name_condition]} for term in terms]
 
 
 def applied_over(new: Related, before: Related) -> Related:
@@ -184,5 +207,6 @@ def daemon_candidates(item: Item, view: View, *, is_running: bool = False) -> li
     if is_running:
         # A NoSchedule taint prevents a new Pod, but removes none that runs.
         tolerations = (Toleration(key="", operator="Exists", value="", effect=NO_SCHEDULE), *tolerations)
-    rows: list[int] = np.flatnonzero(selected(view, needs) & tolerated(view, tolerations)).tolist()
+    is_eligible = selected(view, needs) & tolerated(view, tolerations)
+    rows: list[int] = np.flatnonzero(is_eligible).tolist()
     return rows

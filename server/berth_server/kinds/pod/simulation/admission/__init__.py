@@ -8,9 +8,10 @@ seem to fit anywhere. In reading order:
 - `values`: helpers that read and change JSON of any shape.
 - `defaults`: the API server's defaults.
 - `limits`: the LimitRanger plugin.
-- `validation`: the API server's validation.
+- `class_plugins`: the Priority and RuntimeClass plugins.
+- `validation`: the API server's validation. `resource_validation` and `label_syntax` have parts of it.
 - `quotas`: the ResourceQuota plugin.
-- `claims`: the same steps for PersistentVolumeClaims and ResourceClaims.
+- `claims`: the same steps for PersistentVolumeClaims and ResourceClaims. `claim_usage` has what they count in quotas.
 - `cost`: refuses a manifest that would take too long to evaluate.
 
 Everything here works on plain JSON, and only `cost` raises. A value of the wrong type is left unchanged, and

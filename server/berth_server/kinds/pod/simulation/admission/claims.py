@@ -3,39 +3,42 @@
 A claim comes as a manifest of its own, or from a template in a Pod. Either can keep a workload from starting. For
 example, each Pod of a StatefulSet gets a claim of 100Gi, and a quota allows 250Gi of `requests.storage`.
 
-A claim's *usage* is what it counts against quotas, by key of `spec.hard`. A `Charge` is the usage for one key of one
-quota. A `RelatedIndex` is a class that the state keeps up to date, by calling `apply` for each change of its `KINDS`.
+`claim_usage` computes a claim's *usage*: what it counts against each key of a quota's `spec.hard`. A `Charge` is the
+usage for one key of one quota.
 """
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, NamedTuple
 
 import msgspec
 
-from berth_server.kinds.pod.devices.objects import DeviceClaim, ExactRequest
-from berth_server.kinds.pod.devices.stored import ResourceClaim, ResourceClaimTemplate, StoredClaim
+from berth_server.kinds.pod.devices.objects import DeviceClaim
+from berth_server.kinds.pod.devices.stored import ResourceClaim, ResourceClaimTemplate
 from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
+from berth_server.kinds.pod.model.requests import Amount
 from berth_server.kinds.pod.simulation.admission import limits, quotas
+from berth_server.kinds.pod.simulation.admission.claim_usage import (
+    STORAGE_KEY,
+    ClusterClaimUsage,
+    usage_of_device_claim,
+    usage_of_stored_claim,
+    usage_of_volume_claim,
+)
 from berth_server.kinds.pod.simulation.admission.policies import JSON, LimitRange, Policies, ResourceQuota
-from berth_server.kinds.pod.simulation.admission.values import entries, fill, parsed
-from berth_server.kinds.pod.volumes.facts import CLAIM, UNSUBMITTED, ClaimFacts, ClassFacts, default_class
+from berth_server.kinds.pod.simulation.admission.values import entries, fill_missing, parsed
+from berth_server.kinds.pod.volumes.facts import CLAIM, UNSUBMITTED, ClassFacts, default_class
 from berth_server.kinds.pod.volumes.objects import StorageClass
 from berth_server.kinds.pod.volumes.translation import claim_facts
-from berth_server.objects.admission import APPLIED, Admitted, Charge
+from berth_server.objects.admission import Admitted, Charge
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.template import at
 from berth_server.state.indexes import Indexes
 
-KINDS: Final = (CLAIM, ResourceClaim.kind)
-_STORAGE: Final = "requests.storage"
-_ALL_DEVICES: Final = 32
-"""What a quota counts for the allocation mode All: the most devices that a claim can get."""
-
 
 class _DefaultClasses:
-    """The StorageClasses that are marked as the default. A `RelatedIndex`."""
+    """The StorageClasses that are marked as the default. It is a `RelatedIndex`, which the state keeps current."""
 
     KINDS: ClassVar[frozenset[str]] = frozenset({StorageClass.kind})
 
@@ -45,34 +48,25 @@ class _DefaultClasses:
         """The class that a claim without one gets."""
 
     def apply(self, before: Related | None, after: Related | None) -> None:
-        if before is not None and self._marked.pop(before.name, None) is not None:
+        if before is not None and before.name in self._marked:
+            del self._marked[before.name]
             self.name = default_class(self._marked)
+
         if after is not None and after.value.is_default:
             self._marked[after.name] = after.value
-            self.name = default_class({name: self._marked[name] for name in (self.name, after.name) if name})
+            # Only the new class can displace the current default, so the others need not be compared.
+            contenders = {name: self._marked[name] for name in (self.name, after.name) if name}
+            self.name = default_class(contenders)
 
 
-class _ClaimUsage:
-    """What the claims of the cluster count against quotas. A `RelatedIndex`."""
+class _CheckedClaim(NamedTuple):
+    """What admission has read from the manifest of a claim."""
 
-    KINDS: ClassVar[frozenset[str]] = frozenset(KINDS)
-
-    def __init__(self) -> None:
-        self.totals: dict[str, dict[str, Counter[str]]] = {}
-        """By namespace, VolumeAttributesClass, and key of a quota's `spec.hard`."""
-
-    def apply(self, before: Related | None, after: Related | None) -> None:
-        for claim, is_added in ((before, False), (after, True)):
-            if claim is None or claim.uid.startswith(APPLIED):  # one that a simulation added is not the cluster's
-                continue
-            by_class = self.totals.setdefault(claim.namespace, {})
-            total = by_class.setdefault(_attributes_class(claim), Counter())
-            if is_added:
-                total += _usage(claim)
-            else:
-                total -= _usage(claim)
-            if not any(by_class.values()):
-                del self.totals[claim.namespace]
+    usage: Counter[str]
+    attributes_class: str = ""
+    """The VolumeAttributesClass, which decides whether a quota with scopes covers the claim."""
+    refusal: str = ""
+    """The first reason why the API server would refuse the claim, if there is one."""
 
 
 class ClaimAdmission:
@@ -86,53 +80,57 @@ class ClaimAdmission:
 
     def admit(self, kind: str, claim: JSON) -> Admitted:
         """Admit the manifest of a claim. If the claim exists already, only the growth of its storage is charged."""
-        refusals: list[str] = []
         if kind == CLAIM:
             self._set_defaults(claim)
         manifest = msgspec.json.encode(claim)
         try:
-            if kind == CLAIM:
-                facts = claim_facts(msgspec.json.decode(manifest, type=PersistentVolumeClaim))
-                usage = _of_volume(facts)
-                attributes_class = facts.request.attributes_class
-                refusals += self._violations(at(claim, "spec"))
-            else:
-                decoded = msgspec.json.decode(manifest, type=ResourceClaim)
-                usage = _of_devices(decoded.spec.devices.current(translate=decoded.may_be_v1beta1))
-                attributes_class = ""
+            checked = self._check_volume_claim(manifest, claim) if kind == CLAIM else _check_device_claim(manifest)
         except msgspec.ValidationError:
             return Admitted(manifest)
-        before = self._related.get((POD, kind, self._namespace, claim["metadata"]["name"]))
-        if before is not None:
-            usage_before = _usage(before)
-            growth = usage[_STORAGE] - usage_before[_STORAGE]
-            if not usage_before or growth <= 0:
-                return Admitted(manifest)
-            # The class of a claim cannot change, whatever the default is now.
-            usage = Counter({key: growth for key in usage_before if key.endswith(_STORAGE)})
-        return Admitted(manifest, next(iter(refusals), ""), charges=tuple(self._charges(usage, attributes_class)))
 
-    def of_templates(self, spec: JSON) -> Iterator[Admitted]:
+        existing = self._related.get((POD, kind, self._namespace, claim["metadata"]["name"]))
+        charged_usage = checked.usage if existing is None else _storage_growth(existing, checked.usage)
+        if not charged_usage:
+            return Admitted(manifest)
+        charges = tuple(self._charges(charged_usage, checked.attributes_class))
+        return Admitted(manifest, checked.refusal, charges=charges)
+
+    def admit_templates(self, spec: JSON) -> Iterator[Admitted]:
         """Admit the claims that controllers would create for the spec of a Pod or a PodGroup."""
+        yield from self._admit_volume_templates(spec)
+        yield from self._admit_device_templates(spec)
+
+    def _admit_volume_templates(self, spec: JSON) -> Iterator[Admitted]:
         for volume in entries(spec.get("volumes")):
             # This field is Berth's own. It holds the claim's template, such as a StatefulSet's volumeClaimTemplate.
-            if template := at(volume, "persistentVolumeClaim", "template"):
-                claim = {"metadata": at(template, "metadata") | {"name": ""}, "spec": dict(at(template, "spec"))}
-                yield self.admit(CLAIM, claim).of_part(f"the claim of volume {volume.get('name')}")
+            template = at(volume, "persistentVolumeClaim", "template")
+            if not template:
+                continue
+            claim = {"metadata": at(template, "metadata") | {"name": ""}, "spec": dict(at(template, "spec"))}
+            yield self.admit(CLAIM, claim).of_part(f"the claim of volume {volume.get('name')}")
+
+    def _admit_device_templates(self, spec: JSON) -> Iterator[Admitted]:
         for entry in entries(spec.get("resourceClaims")):
-            key = POD, ResourceClaimTemplate.kind, self._namespace, str(entry.get("resourceClaimTemplateName"))
-            if key in self._related:
-                devices = msgspec.json.decode(self._related[key].value.json, type=DeviceClaim)
-                charges = (
-                    replace(charge, entry=str(entry.get("name"))) for charge in self._charges(_of_devices(devices))
-                )
-                yield Admitted(b"", charges=tuple(charges))
+            template_name = str(entry.get("resourceClaimTemplateName"))
+            template = self._related.get((POD, ResourceClaimTemplate.kind, self._namespace, template_name))
+            if template is None:
+                continue
+            usage = usage_of_device_claim(msgspec.json.decode(template.value.json, type=DeviceClaim))
+            entry_name = str(entry.get("name"))
+            charges = tuple(replace(charge, entry=entry_name) for charge in self._charges(usage))
+            yield Admitted(b"", charges=charges)
 
     def _set_defaults(self, claim: JSON) -> None:
         """Give a PersistentVolumeClaim the default StorageClass, and mark it as one that no controller has seen."""
         claim["metadata"]["annotations"] = at(claim, "metadata", "annotations") | {UNSUBMITTED: ""}
-        if default := self._indexes.get(_DefaultClasses).name:
-            fill(claim, ("spec",), {"storageClassName": default})
+        default = self._indexes.get(_DefaultClasses).name
+        if default:
+            fill_missing(claim, ("spec",), {"storageClassName": default})
+
+    def _check_volume_claim(self, manifest: bytes, claim: JSON) -> _CheckedClaim:
+        facts = claim_facts(msgspec.json.decode(manifest, type=PersistentVolumeClaim))
+        refusal = next(self._violations(at(claim, "spec")), "")
+        return _CheckedClaim(usage_of_volume_claim(facts), facts.request.attributes_class, refusal)
 
     def _violations(self, spec: JSON) -> Iterator[str]:
         """Yield the reasons for which the API server would refuse a PersistentVolumeClaim with this spec."""
@@ -142,11 +140,7 @@ class ClaimAdmission:
             yield "resources.requests.storage must be a size above 0, such as 1Gi"
         if not modes:
             yield "accessModes must have a mode, such as ReadWriteOnce"
-        elif (
-            isinstance(modes, list)
-            and "ReadWriteOncePod" in modes
-            and any(mode != "ReadWriteOncePod" for mode in modes)
-        ):
+        elif _mixes_read_write_once_pod(modes):
             yield "ReadWriteOncePod must be the only access mode"
         yield from limits.claim_violations(requests, self._policies.of(LimitRange, self._namespace))
 
@@ -155,48 +149,37 @@ class ClaimAdmission:
         for name, quota in self._policies.of(ResourceQuota, self._namespace).items():
             if not quotas.covers_claim(quota, attributes_class):
                 continue
-            for limit, hard in parsed(at(quota, "spec", "hard")).items():
-                if usage[limit]:
-                    used: Any = parsed(at(quota, "status", "used")).get(limit)
-                    used = self._used(limit, quota) if used is None else used
-                    yield Charge(f"{self._namespace}/{name}", limit, POD, limit, usage[limit], hard, used)
+            for key, hard in parsed(at(quota, "spec", "hard")).items():
+                if usage[key]:
+                    used = self._used_so_far(quota, key)
+                    yield Charge(f"{self._namespace}/{name}", key, POD, key, usage[key], hard, used)
 
-    def _used(self, limit: str, quota: JSON) -> int:
-        """Sum the claims of the cluster, for a quota that has no status yet."""
-        by_class = self._indexes.get(_ClaimUsage).totals.get(self._namespace, {})
-        return sum(usage[limit] for name, usage in by_class.items() if quotas.covers_claim(quota, name))
-
-
-def _attributes_class(claim: Related) -> str:
-    return claim.value.request.attributes_class if isinstance(claim.value, ClaimFacts) else ""
+    def _used_so_far(self, quota: JSON, key: str) -> Amount:
+        """Return the usage in the quota's status. If it has no status yet, sum the claims of the cluster."""
+        used = parsed(at(quota, "status", "used")).get(key)
+        if used is not None:
+            return used
+        usage_by_class = self._indexes.get(ClusterClaimUsage).totals.get(self._namespace, {})
+        return sum(usage[key] for name, usage in usage_by_class.items() if quotas.covers_claim(quota, name))
 
 
-def _usage(claim: Related) -> Counter[str]:
-    """Return the usage of a stored claim of either kind."""
-    if claim.kind == ResourceClaim.kind:
-        return _of_devices(msgspec.json.decode(claim.value.json, type=StoredClaim).devices)
-    # A dump of format 1 has only the name of the claim's volume.
-    return _of_volume(claim.value) if isinstance(claim.value, ClaimFacts) else Counter()
+def _check_device_claim(manifest: bytes) -> _CheckedClaim:
+    claim = msgspec.json.decode(manifest, type=ResourceClaim)
+    devices = claim.spec.devices.current(translate=claim.may_be_v1beta1)
+    return _CheckedClaim(usage_of_device_claim(devices))
 
 
-def _of_volume(claim: ClaimFacts) -> Counter[str]:
-    """Return the usage of a PersistentVolumeClaim. It counts in the namespace's total, and in that of its class."""
-    usage = Counter({"count/persistentvolumeclaims": 1})
-    for prefix in ("", f"{claim.storage_class}.storageclass.storage.k8s.io/"):
-        usage.update({f"{prefix}persistentvolumeclaims": 1, f"{prefix}requests.storage": claim.request.size})
-    return usage
+def _mixes_read_write_once_pod(modes: Any) -> bool:
+    if not isinstance(modes, list) or "ReadWriteOncePod" not in modes:
+        return False
+    return any(mode != "ReadWriteOncePod" for mode in modes)
 
 
-def _of_devices(claim: DeviceClaim) -> Counter[str]:
-    """Return the usage of a ResourceClaim. If a request has alternatives, the largest of each DeviceClass counts."""
-    usage = Counter({"count/resourceclaims.resource.k8s.io": 1})
-    for request in claim.requests or ():
-        largest = Counter[str]()
-        for option in [request.exactly] if request.exactly else request.first_available or ():
-            largest |= Counter({f"{option.device_class_name}.deviceclass.resource.k8s.io/devices": _count(option)})
-        usage += largest
-    return usage
-
-
-def _count(request: ExactRequest) -> int:
-    return _ALL_DEVICES if request.allocation_mode == "All" else request.count or 1
+def _storage_growth(existing: Related, new_usage: Counter[str]) -> Counter[str]:
+    """Return the usage that a manifest adds to an existing claim. It is empty unless the storage grows."""
+    old_usage = usage_of_stored_claim(existing)
+    growth = new_usage[STORAGE_KEY] - old_usage[STORAGE_KEY]
+    if growth <= 0:
+        return Counter()
+    # The keys come from the existing claim, because its class cannot change, whatever the default is now.
+    return Counter({key: growth for key in old_usage if key.endswith(STORAGE_KEY)})

@@ -28,7 +28,7 @@ def check_policies(spec: JSON, namespace: str, policies: Policies) -> None:
 
     Every rule is applied to every container and claim, and a caller can supply both the rules and the spec.
     """
-    parts = len(list(containers(spec))) + _volume_claims(spec) + len(entries(spec.get("resourceClaims")))
+    parts = _count_containers(spec) + _count_volume_claims(spec) + _count_resource_claims(spec)
     size = policies.size(LimitRange, namespace) + policies.size(ResourceQuota, namespace)
     if max(parts, 1) * size > MAX_COMPARED_BYTES:
         raise TooCostlyError(
@@ -39,32 +39,60 @@ def check_policies(spec: JSON, namespace: str, policies: Policies) -> None:
 
 def check_constraints(pod: JSON) -> None:
     """Raise TooCostlyError if the constraints of a Pod, with those that admission has added, are above MAX_POINTS."""
+    points = _points_by_field(pod)
+    if points.total() > MAX_POINTS:
+        field, field_points = points.most_common(1)[0]
+        raise TooCostlyError(
+            f"the constraints of its Pod count {points.total():,} points, and the limit is {MAX_POINTS}:"
+            f" use fewer entries in {field} ({field_points:,} points)"
+        )
+
+
+def _points_by_field(pod: JSON) -> Counter[str]:
+    """Return the points of each part of the Pod, under the name that an error gives to the part."""
     spec = pod["spec"]
     points = Counter[str]()
     for field in ("nodeSelector", "affinity", "topologySpreadConstraints"):
         points[field] = selector_points(field, spec.get(field))
     # Default spreading uses the selector of the controller.
     points["selector"] = selector_points("", at(pod, "metadata").get("ownerReferences"))
-    points["volumes and volumeClaimTemplates"] = CLAIM * _volume_claims(spec)
-    points["resourceClaims"] = CLAIM * len(entries(spec.get("resourceClaims")))
-    disks = sum(not _DISKS.isdisjoint(volume) for volume in entries(spec.get("volumes")))
-    points["volumes"] = PORT_OR_DISK * disks
-    ports = [port for container in containers(spec) for port in entries(container.get("ports"))]
-    points["ports"] = PORT_OR_DISK * sum(bool(port.get("hostPort")) for port in ports)
+
+    points["volumes and volumeClaimTemplates"] = CLAIM * _count_volume_claims(spec)
+    points["resourceClaims"] = CLAIM * _count_resource_claims(spec)
+    points["volumes"] = PORT_OR_DISK * _count_disks(spec)
+    points["ports"] = PORT_OR_DISK * _count_host_ports(spec)
     points["labels"] = LABEL * len(at(pod, "metadata", "labels"))
-    points["containers"] = CONTAINER * len(list(containers(spec)))
+    points["containers"] = CONTAINER * _count_containers(spec)
     points["resources"] = RESOURCE * len(_resource_names(spec))
-    if points.total() > MAX_POINTS:
-        ((field, most),) = points.most_common(1)
-        raise TooCostlyError(
-            f"the constraints of its Pod count {points.total():,} points, and the limit is {MAX_POINTS}:"
-            f" use fewer entries in {field} ({most:,} points)"
-        )
+    return points
 
 
-def _volume_claims(spec: JSON) -> int:
+def _count_containers(spec: JSON) -> int:
+    return len(list(containers(spec)))
+
+
+def _count_volume_claims(spec: JSON) -> int:
     """Count the volumes that need a claim. A StatefulSet's volumeClaimTemplates have become such volumes by now."""
-    return sum("persistentVolumeClaim" in volume or "ephemeral" in volume for volume in entries(spec.get("volumes")))
+    volumes = entries(spec.get("volumes"))
+    return sum(1 for volume in volumes if "persistentVolumeClaim" in volume or "ephemeral" in volume)
+
+
+def _count_resource_claims(spec: JSON) -> int:
+    return len(entries(spec.get("resourceClaims")))
+
+
+def _count_disks(spec: JSON) -> int:
+    volumes = entries(spec.get("volumes"))
+    return sum(1 for volume in volumes if not _DISKS.isdisjoint(volume))
+
+
+def _count_host_ports(spec: JSON) -> int:
+    count = 0
+    for container in containers(spec):
+        for port in entries(container.get("ports")):
+            if port.get("hostPort"):
+                count += 1
+    return count
 
 
 def _resource_names(spec: JSON) -> set[str]:

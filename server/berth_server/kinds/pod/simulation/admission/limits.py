@@ -6,9 +6,17 @@ functions, `ranges` has the LimitRanges of the namespace as JSON, by name. A *ru
 
 from collections.abc import Iterator, Mapping
 
-from berth_server.kinds.pod.model.requests import CPU, MILLI, Amounts
+from berth_server.kinds.pod.model.requests import CPU, MILLI, Amount, Amounts
 from berth_server.kinds.pod.simulation.admission.policies import JSON
-from berth_server.kinds.pod.simulation.admission.values import containers, entries, fill, of_pod, parsed, written
+from berth_server.kinds.pod.simulation.admission.values import (
+    container_amounts,
+    containers,
+    entries,
+    fill_missing,
+    format_amount,
+    parsed,
+    pod_amounts,
+)
 from berth_server.objects.template import at
 
 
@@ -17,8 +25,8 @@ def apply_defaults(spec: JSON, ranges: Mapping[str, JSON]) -> None:
     for content in ranges.values():
         limits, requests = defaults_of(content)
         for container in containers(spec):
-            fill(container, ("resources", "limits"), limits)
-            fill(container, ("resources", "requests"), requests)
+            fill_missing(container, ("resources", "limits"), limits)
+            fill_missing(container, ("resources", "requests"), requests)
 
 
 def defaults_of(limit_range: JSON) -> tuple[JSON, JSON]:
@@ -36,42 +44,63 @@ def defaults_of(limit_range: JSON) -> tuple[JSON, JSON]:
 
 def violations(spec: JSON, ranges: Mapping[str, JSON]) -> Iterator[str]:
     """Yield the reasons for which the LimitRanges would refuse a Pod."""
-    for name, rule in _rules(ranges, "Container"):
+    for name, rule in _rules_of_type(ranges, "Container"):
         for container in containers(spec):
-            requests, limits = (parsed(at(container, "resources", field)) for field in ("requests", "limits"))
-            for problem in _outside(rule, requests, limits):
+            requests = container_amounts(container, "requests")
+            limits = container_amounts(container, "limits")
+            for problem in _rule_violations(rule, requests, limits):
                 yield f"LimitRange {name}: container {container.get('name')} {problem}"
-    for name, rule in _rules(ranges, "Pod"):
-        for problem in _outside(rule, of_pod(spec, "requests"), of_pod(spec, "limits")):
+    for name, rule in _rules_of_type(ranges, "Pod"):
+        for problem in _rule_violations(rule, pod_amounts(spec, "requests"), pod_amounts(spec, "limits")):
             yield f"LimitRange {name}: the Pod {problem}"
 
 
 def claim_violations(requests: Amounts, ranges: Mapping[str, JSON]) -> Iterator[str]:
     """Yield the reasons for which the LimitRanges would refuse a PersistentVolumeClaim."""
-    for name, rule in _rules(ranges, "PersistentVolumeClaim"):
+    for name, rule in _rules_of_type(ranges, "PersistentVolumeClaim"):
         for resource, least in parsed(rule.get("min")).items():
             if resource not in requests or requests[resource] < least:
-                yield f"LimitRange {name}: a claim must request at least {written(resource, least)} {resource}"
+                yield f"LimitRange {name}: a claim must request at least {format_amount(resource, least)} {resource}"
         for resource, most in parsed(rule.get("max")).items():
             if resource not in requests or requests[resource] > most:
-                yield f"LimitRange {name}: a claim must request at most {written(resource, most)} {resource}"
+                yield f"LimitRange {name}: a claim must request at most {format_amount(resource, most)} {resource}"
 
 
-def _rules(ranges: Mapping[str, JSON], kind: str) -> Iterator[tuple[str, JSON]]:
+def _rules_of_type(ranges: Mapping[str, JSON], kind: str) -> Iterator[tuple[str, JSON]]:
     """Yield each rule whose `type` is `kind`, as (name of its LimitRange, rule)."""
     for name, content in ranges.items():
-        yield from ((name, rule) for rule in entries(at(content, "spec").get("limits")) if rule.get("type") == kind)
+        for rule in entries(at(content, "spec").get("limits")):
+            if rule.get("type") == kind:
+                yield name, rule
 
 
-def _outside(rule: JSON, requests: Amounts, limits: Amounts) -> Iterator[str]:
+def _rule_violations(rule: JSON, requests: Amounts, limits: Amounts) -> Iterator[str]:
     """Yield each way in which the amounts break a rule, worded to follow "the Pod" or "container app"."""
     for name, least in parsed(rule.get("min")).items():
-        if name not in requests or min(requests[name], limits.get(name, least)) < least:
-            yield f"must request at least {written(name, least)} {name}"
+        if not _meets_minimum(requests.get(name), limits.get(name), least):
+            yield f"must request at least {format_amount(name, least)} {name}"
+
     for name, most in parsed(rule.get("max")).items():
-        if name not in limits or max(limits[name], requests.get(name, 0)) > most:
-            yield f"must have a {name} limit of at most {written(name, most)}"
+        if not _meets_maximum(requests.get(name), limits.get(name), most):
+            yield f"must have a {name} limit of at most {format_amount(name, most)}"
+
     for name, ratio in parsed(rule.get("maxLimitRequestRatio")).items():
         scale = MILLI if name == CPU else 1  # `parsed` reads cpu in millicores, but a ratio has no unit
-        if not requests.get(name) or not limits.get(name) or limits[name] * scale > requests[name] * ratio:
+        request = requests.get(name)
+        limit = limits.get(name)
+        if not request or not limit or limit * scale > request * ratio:
             yield f"must have a {name} limit of at most {float(ratio / scale):g} times its request"
+
+
+def _meets_minimum(request: Amount | None, limit: Amount | None, least: Amount) -> bool:
+    """Whether there is a request, and neither it nor the limit is below `least`."""
+    if request is None or request < least:
+        return False
+    return limit is None or limit >= least
+
+
+def _meets_maximum(request: Amount | None, limit: Amount | None, most: Amount) -> bool:
+    """Whether there is a limit, and neither it nor the request is above `most`."""
+    if limit is None or limit > most:
+        return False
+    return request is None or request <= most

@@ -101,16 +101,24 @@ def policy_of(resource: PolicyResource) -> Related:
     content = msgspec.to_builtins(resource)
     del content["metadata"]
     return Related(
-        _NO_POOL, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, _policy(content)
+        _NO_POOL,
+        resource.kind,
+        metadata.namespace,
+        metadata.name,
+        metadata.uid,
+        metadata.version,
+        _encode_policy(content),
     )
 
 
 def with_usage(quota: Related, before: Related) -> Related:
     """Return a ResourceQuota with the status of its previous version."""
-    return replace(quota, value=_policy({**quota.value.decoded(), "status": before.value.decoded().get("status")}))
+    content = quota.value.decoded()
+    content["status"] = before.value.decoded().get("status")
+    return replace(quota, value=_encode_policy(content))
 
 
-def _policy(content: JSON) -> Policy:
+def _encode_policy(content: JSON) -> Policy:
     return Policy(msgspec.json.encode(content).decode())
 
 
@@ -120,7 +128,7 @@ class Policies:
     KINDS: ClassVar[frozenset[str]] = KINDS
 
     def __init__(self, every: Iterable[Related] = ()) -> None:
-        self._found: dict[tuple[str, str], dict[str, Policy]] = {}
+        self._by_kind_and_namespace: dict[tuple[str, str], dict[str, Policy]] = {}
         for related in every:
             if related.kind in KINDS:
                 self.apply(None, related)
@@ -128,18 +136,21 @@ class Policies:
     def apply(self, before: Related | None, after: Related | None) -> None:
         """Apply the addition, update or removal of one policy."""
         if after is not None:
-            self._found.setdefault((after.kind, after.namespace), {})[after.name] = after.value
+            by_name = self._by_kind_and_namespace.setdefault((after.kind, after.namespace), {})
+            by_name[after.name] = after.value
         elif before is not None:
             key = before.kind, before.namespace
-            del self._found[key][before.name]
-            if not self._found[key]:
-                del self._found[key]
+            by_name = self._by_kind_and_namespace[key]
+            del by_name[before.name]
+            if not by_name:
+                del self._by_kind_and_namespace[key]
 
     def size(self, struct: type[PolicyResource], namespace: str = "") -> int:
         """Return the length of the JSON that `of` would decode."""
-        return sum(len(policy.content) for policy in self._found.get((struct.kind, namespace), {}).values())
+        by_name = self._by_kind_and_namespace.get((struct.kind, namespace), {})
+        return sum(len(policy.content) for policy in by_name.values())
 
     def of(self, struct: type[PolicyResource], namespace: str = "") -> Mapping[str, JSON]:
         """Return the content of the objects of one kind by name, in name order. A class has the namespace ""."""
-        by_name = self._found.get((struct.kind, namespace), {})
+        by_name = self._by_kind_and_namespace.get((struct.kind, namespace), {})
         return {name: by_name[name].decoded() for name in sorted(by_name)}

@@ -6,12 +6,12 @@ Pods, and compares them with the limit. `quotas` always has ResourceQuotas as JS
 
 from collections.abc import Iterator, Mapping
 from functools import cache, partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, added
+from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, Amount, Amounts, added
 from berth_server.kinds.pod.simulation.admission.policies import JSON
-from berth_server.kinds.pod.simulation.admission.values import containers, entries, of_pod, parsed
+from berth_server.kinds.pod.simulation.admission.values import containers, entries, parsed, pod_amounts
 from berth_server.objects.admission import Charge
 from berth_server.objects.template import at
 
@@ -19,116 +19,179 @@ _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 
 
-def covering(spec: JSON, quotas: Mapping[str, JSON]) -> dict[str, JSON]:
+# --- which quotas cover an object ------------------------------------------------------------------------------------
+
+
+def quotas_covering(spec: JSON, quotas: Mapping[str, JSON]) -> dict[str, JSON]:
     """Return the quotas whose scopes all match the Pod."""
-    # Cached, because `_has_trait` walks the whole Pod, and a caller's quotas can repeat a scope thousands of times.
-    has_trait = cache(partial(_has_trait, spec))
+    # Cached, because the check walks the whole Pod, and a caller's quotas can repeat a scope thousands of times.
+    is_in_named_scope = cache(partial(_is_in_named_scope, spec))
 
-    def in_scope(scope: JSON) -> bool:
-        name = str(scope.get("scopeName"))
-        return _selects(scope, spec.get("priorityClassName")) if name == "PriorityClass" else has_trait(name)
+    def matches_pod(scope: JSON) -> bool:
+        scope_name = str(scope.get("scopeName"))
+        if scope_name == "PriorityClass":
+            return _matches_class(scope, spec.get("priorityClassName"))
+        return is_in_named_scope(scope_name)
 
-    return {name: quota for name, quota in quotas.items() if all(map(in_scope, _scopes(quota)))}
+    return {name: quota for name, quota in quotas.items() if all(map(matches_pod, _scopes_of(quota)))}
 
 
 def covers_claim(quota: JSON, attributes_class: str) -> bool:
     """Whether all scopes of a quota match a claim. Only the scope VolumeAttributesClass can match a claim."""
     return all(
-        scope.get("scopeName") == "VolumeAttributesClass" and _selects(scope, attributes_class)
-        for scope in _scopes(quota)
+        scope.get("scopeName") == "VolumeAttributesClass" and _matches_class(scope, attributes_class)
+        for scope in _scopes_of(quota)
     )
 
 
-def _scopes(quota: JSON) -> list[JSON]:
+def _scopes_of(quota: JSON) -> list[JSON]:
     """Return a quota's `scopes` and `scopeSelector` as one list of match expressions."""
-    plain = at(quota, "spec").get("scopes")
-    named = [{"scopeName": name, "operator": "Exists"} for name in plain] if isinstance(plain, list) else []
-    return [*named, *entries(at(quota, "spec", "scopeSelector").get("matchExpressions"))]
+    expressions: list[JSON] = []
+    scope_names = at(quota, "spec").get("scopes")
+    if isinstance(scope_names, list):
+        expressions += [{"scopeName": name, "operator": "Exists"} for name in scope_names]
+    expressions += entries(at(quota, "spec", "scopeSelector").get("matchExpressions"))
+    return expressions
+
+
+def _matches_class(scope: JSON, class_name: Any) -> bool:
+    """Whether a scope's match expression holds for the name of a class. An empty name means no class."""
+    operator = scope.get("operator")
+    if operator == "Exists":
+        return bool(class_name)
+    if operator == "DoesNotExist":
+        return not class_name
+
+    values = scope.get("values")
+    is_listed = bool(class_name) and isinstance(values, list) and class_name in values
+    return is_listed if operator == "In" else not is_listed
+
+
+def _is_in_named_scope(spec: JSON, scope_name: str) -> bool:
+    """Whether a Pod is in a quota scope other than PriorityClass."""
+    match scope_name:
+        case "Terminating":
+            return spec.get("activeDeadlineSeconds") is not None
+        case "NotTerminating":
+            return spec.get("activeDeadlineSeconds") is None
+        case "BestEffort":
+            return not _asks_for_cpu_or_memory(spec)
+        case "NotBestEffort":
+            return _asks_for_cpu_or_memory(spec)
+        case "CrossNamespacePodAffinity":
+            return any(_names_namespaces(term) for term in _pod_affinity_terms(spec))
+    return False
+
+
+def _asks_for_cpu_or_memory(spec: JSON) -> bool:
+    for field in ("requests", "limits"):
+        amounts = pod_amounts(spec, field)
+        if amounts.get(CPU) or amounts.get(MEMORY):
+            return True
+    return False
+
+
+def _names_namespaces(term: JSON) -> bool:
+    return bool(term.get("namespaces")) or term.get("namespaceSelector") is not None
+
+
+def _pod_affinity_terms(spec: JSON) -> Iterator[JSON]:
+    """Yield all of a Pod's affinity and anti-affinity terms, both required and preferred."""
+    for side in ("podAffinity", "podAntiAffinity"):
+        affinity = at(spec, "affinity", side)
+        yield from entries(affinity.get(_REQUIRED))
+        for weighted in entries(affinity.get(_PREFERRED)):
+            yield at(weighted, "podAffinityTerm")
+
+
+# --- what a Pod counts against the quotas ----------------------------------------------------------------------------
+
+
+class _Counted(NamedTuple):
+    """The amount of a Pod that a key of `spec.hard` limits."""
+
+    field: str
+    """`requests` or `limits`."""
+    resource: str
+
+
+_NOT_ABOUT_PODS: Final = _Counted("requests", "")
+"""For a key such as `services`. No Pod requests a resource without a name."""
 
 
 def violations(spec: JSON, quotas: Mapping[str, JSON]) -> Iterator[str]:
-    """Yield the reasons for which the quotas would refuse the Pod, however much they have left.
+    """Yield the reasons for which the quotas would refuse the Pod, however much they have left."""
+    for name, quota in quotas.items():
+        for key in at(quota, "spec", "hard"):
+            counted = _counted_by(key)
+            for container in _containers_not_stating(counted, spec):
+                who = f"container {container.get('name')}"
+                yield f"ResourceQuota {name}: {who} must set resources.{counted.field}.{counted.resource}"
+
+
+def _containers_not_stating(counted: _Counted, spec: JSON) -> Iterator[JSON]:
+    """Yield the containers that must state an amount and do not.
 
     If a quota limits cpu or memory, each container must state that amount, unless the Pod states it as a whole.
     """
-    for name, quota in quotas.items():
-        for limit in at(quota, "spec", "hard"):
-            field, resource = _counted(limit)
-            is_required = resource in (CPU, MEMORY) and resource not in at(spec, "resources", field)
-            if not is_required:
-                continue
-            for container in containers(spec):
-                if resource not in at(container, "resources", field):
-                    who = f"container {container.get('name')}"
-                    yield f"ResourceQuota {name}: {who} must set resources.{field}.{resource}"
+    if counted.resource not in (CPU, MEMORY) or counted.resource in at(spec, "resources", counted.field):
+        return
+    for container in containers(spec):
+        if counted.resource not in at(container, "resources", counted.field):
+            yield container
 
 
 def charges(spec: JSON, namespace: str, quotas: Mapping[str, JSON]) -> Iterator[Charge]:
     """Yield what the Pod counts against each limit of the quotas."""
     if not quotas:
         return
-    overhead = parsed(spec.get("overhead"))
-    limits = of_pod(spec, "limits")
-    totals = {
-        "requests": {**added(of_pod(spec, "requests"), overhead), PODS: 1},
-        "limits": added(limits, {name: amount for name, amount in overhead.items() if name in limits}),
-    }
+    pod_totals = _totals_with_overhead(spec)
     for name, quota in quotas.items():
-        for limit, quantity in at(quota, "spec", "hard").items():
-            field, resource = _counted(limit)
-            hard = parsed({resource: quantity}).get(resource)
-            used = parsed({resource: at(quota, "status", "used").get(limit)}).get(resource)
-            # The quota has no status. With None, the caller sums the requests of all Pods in the namespace. That would
-            # be wrong for limits, and for a quota that covers only some Pods.
-            if used is None and (field == "limits" or at(quota, "spec").keys() & {"scopes", "scopeSelector"}):
-                used = 0
-            if hard is not None and (amount := totals[field].get(resource)):
-                yield Charge(f"{namespace}/{name}", limit, POD, resource, amount, hard, used)
+        for key, hard_quantity in at(quota, "spec", "hard").items():
+            counted = _counted_by(key)
+            amount = pod_totals[counted.field].get(counted.resource)
+            hard = _parse_amount(counted.resource, hard_quantity)
+            if amount and hard is not None:
+                used = _used_so_far(quota, key, counted)
+                yield Charge(f"{namespace}/{name}", key, POD, counted.resource, amount, hard, used)
 
 
-def _counted(limit: str) -> tuple[str, str]:
-    """Return the field and the resource that a key of `spec.hard` counts. The resource is "" if Pods do not count.
-
-    For example, `limits.cpu` gives ("limits", "cpu"), `memory` gives ("requests", "memory"), and `services` gives
-    ("requests", "").
-    """
-    field, _, resource = limit.partition(".")
-    if (field == "requests" and resource != "storage") or (
-        field == "limits" and resource in (CPU, MEMORY, EPHEMERAL_STORAGE)
-    ):
-        return field, resource
-    if limit in (CPU, MEMORY, EPHEMERAL_STORAGE) or limit.startswith("hugepages-"):
-        return "requests", limit
-    return "requests", PODS if limit in (PODS, "count/pods") else ""
+def _totals_with_overhead(spec: JSON) -> dict[str, Amounts]:
+    """Return the Pod's `requests` and `limits`. The overhead adds only to the limits that the Pod has."""
+    overhead = parsed(spec.get("overhead"))
+    requests = added(pod_amounts(spec, "requests"), overhead)
+    limits = pod_amounts(spec, "limits")
+    limited_overhead = {name: amount for name, amount in overhead.items() if name in limits}
+    return {"requests": {**requests, PODS: 1}, "limits": added(limits, limited_overhead)}
 
 
-def _has_trait(spec: JSON, scope: str) -> bool:
-    """Whether a Pod is in a quota scope other than PriorityClass. `Terminating` means that it has a deadline."""
-    match scope:
-        case "Terminating" | "NotTerminating" as name:
-            return (spec.get("activeDeadlineSeconds") is not None) == bool(name == "Terminating")
-        case "BestEffort" | "NotBestEffort" as name:
-            asks = any(
-                of_pod(spec, field).get(resource) for field in ("requests", "limits") for resource in (CPU, MEMORY)
-            )
-            return asks == bool(name == "NotBestEffort")
-        case "CrossNamespacePodAffinity":
-            return any(term.get("namespaces") or term.get("namespaceSelector") is not None for term in _terms(spec))
-    return False
+def _used_so_far(quota: JSON, key: str, counted: _Counted) -> Amount | None:
+    """Return the usage in the quota's status, or None to have the caller sum the requests of the namespace's Pods."""
+    used = _parse_amount(counted.resource, at(quota, "status", "used").get(key))
+    if used is not None:
+        return used
+
+    # The quota has no status. That sum would be wrong for limits, and for a quota that covers only some Pods.
+    quota_spec = at(quota, "spec")
+    has_scopes = "scopes" in quota_spec or "scopeSelector" in quota_spec
+    if counted.field == "limits" or has_scopes:
+        return 0
+    return None
 
 
-def _selects(scope: JSON, name: Any) -> bool:
-    """Whether a scope's match expression holds for the name of a class. An empty `name` means no class."""
-    operator = scope.get("operator")
-    values = scope.get("values")
-    matches = bool(name) and (operator in ("Exists", "DoesNotExist") or (isinstance(values, list) and name in values))
-    # NotIn and DoesNotExist are the negations of In and Exists.
-    return matches == (operator in ("In", "Exists"))
+def _parse_amount(resource: str, quantity: Any) -> Amount | None:
+    return parsed({resource: quantity}).get(resource)
 
 
-def _terms(spec: JSON) -> Iterator[JSON]:
-    """Yield all of a Pod's affinity and anti-affinity terms, both required and preferred."""
-    for side in ("podAffinity", "podAntiAffinity"):
-        affinity = at(spec, "affinity", side)
-        yield from entries(affinity.get(_REQUIRED))
-        yield from (at(weighted, "podAffinityTerm") for weighted in entries(affinity.get(_PREFERRED)))
+def _counted_by(key: str) -> _Counted:
+    """Return what a key of `spec.hard` counts: `limits.cpu` counts cpu limits, and `memory` memory requests."""
+    prefix, _, resource = key.partition(".")
+    if prefix == "requests" and resource != "storage":
+        return _Counted("requests", resource)
+    if prefix == "limits" and resource in (CPU, MEMORY, EPHEMERAL_STORAGE):
+        return _Counted("limits", resource)
+    if key in (CPU, MEMORY, EPHEMERAL_STORAGE) or key.startswith("hugepages-"):
+        return _Counted("requests", key)
+    if key in (PODS, "count/pods"):
+        return _Counted("requests", PODS)
+    return _NOT_ABOUT_PODS

@@ -18,7 +18,9 @@ from berth_server.objects.template import at
 
 def entries(value: Any) -> list[JSON]:
     """Return the objects in a list, or none if the value is not a list."""
-    return [entry for entry in value if isinstance(entry, dict)] if isinstance(value, list) else []
+    if not isinstance(value, list):
+        return []
+    return [entry for entry in value if isinstance(entry, dict)]
 
 
 def containers(spec: JSON) -> Iterator[JSON]:
@@ -27,17 +29,19 @@ def containers(spec: JSON) -> Iterator[JSON]:
     yield from entries(spec.get("initContainers"))
 
 
-def fill(parent: JSON, path: tuple[str, ...], defaults: JSON) -> None:
+def fill_missing(parent: JSON, path: tuple[str, ...], defaults: JSON) -> None:
     """Add the missing keys of `defaults` to the object at a path. Creates the object, but replaces no other value."""
     if not defaults:
         return
+    target = parent
     for step in path:
-        if parent.get(step) is None:
-            parent[step] = {}
-        if not isinstance(parent[step], dict):
+        if target.get(step) is None:
+            target[step] = {}
+        if not isinstance(target[step], dict):
             return
-        parent = parent[step]
-    parent.update({key: value for key, value in defaults.items() if key not in parent})
+        target = target[step]
+    for key, value in defaults.items():
+        target.setdefault(key, value)
 
 
 def parsed(quantities: Any) -> Amounts:
@@ -45,28 +49,36 @@ def parsed(quantities: Any) -> Amounts:
     return amounts(quantities, "", Faults())
 
 
-def written(resource: str, amount: Amount) -> str:
+def format_amount(resource: str, amount: Amount) -> str:
     """Format an amount as a quantity."""
     return of_item(POD, resource, ceil(amount))
 
 
-def of_containers(spec: JSON, field: str) -> Amounts:
+def container_amounts(container: JSON, field: str) -> Amounts:
+    """Return the `requests` or the `limits` of one container."""
+    return parsed(at(container, "resources", field))
+
+
+def containers_peak(spec: JSON, field: str) -> Amounts:
     """Return the most that the containers need at one time. `field` is `requests` or `limits`.
 
     Init containers run one by one, each beside the sidecars before it. Then the containers run beside all sidecars.
     """
-    running: Amounts = {}
-    peak: Amounts = {}
+    sidecars: Amounts = {}
+    peak_during_init: Amounts = {}
     for container in entries(spec.get("initContainers")):
-        total = added(running, parsed(at(container, "resources", field)))
-        peak = largest(peak, total)
-        if container.get("restartPolicy") == "Always":
-            running = total
+        with_container = added(sidecars, container_amounts(container, field))
+        peak_during_init = largest(peak_during_init, with_container)
+        is_sidecar = container.get("restartPolicy") == "Always"
+        if is_sidecar:
+            sidecars = with_container
+
+    after_init = sidecars
     for container in entries(spec.get("containers")):
-        running = added(running, parsed(at(container, "resources", field)))
-    return largest(running, peak)
+        after_init = added(after_init, container_amounts(container, field))
+    return largest(after_init, peak_during_init)
 
 
-def of_pod(spec: JSON, field: str) -> Amounts:
+def pod_amounts(spec: JSON, field: str) -> Amounts:
     """Return a Pod's `requests` or `limits`, without overhead. Pod-level resources replace those of the containers."""
-    return {**of_containers(spec, field), **parsed(at(spec, "resources", field))}
+    return {**containers_peak(spec, field), **parsed(at(spec, "resources", field))}

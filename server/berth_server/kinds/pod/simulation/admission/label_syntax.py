@@ -1,0 +1,68 @@
+"""Checks the syntax of the label keys and values in a Pod's selectors, as the API server's validation does."""
+
+import re
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
+
+from berth_server.kinds.pod.simulation.admission.policies import JSON
+from berth_server.kinds.pod.simulation.admission.values import entries
+from berth_server.objects.faults import shown
+from berth_server.objects.template import at
+
+_DNS_LABEL: Final = r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
+_PREFIX: Final = rf"(?=[^/]{{1,253}}/){_DNS_LABEL}(?:\.{_DNS_LABEL})*/"
+"""A DNS name of up to 253 characters and a slash, such as `example.com/`."""
+_NAME: Final = r"[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?"
+"""Up to 63 characters, with a letter or digit at both ends."""
+LABEL_KEY: Final = re.compile(rf"(?:{_PREFIX})?{_NAME}")
+_LABEL_VALUE: Final = re.compile(rf"(?:{_NAME})?")
+_MAX_DEPTH: Final = 10
+"""How deep the search for selectors goes."""
+
+
+class _NamedLabel(NamedTuple):
+    """A label key that a selector names, with its list of values. Both come from JSON, and may have any type."""
+
+    key: Any
+    values: Any
+
+
+def label_violations(spec: JSON) -> Iterator[str]:
+    """Yield a message for each malformed key or value in the Pod's selectors, except in preferred terms."""
+    for field in ("affinity", "topologySpreadConstraints", "nodeSelector"):
+        for label in _find_labels({field: spec.get(field)}, _MAX_DEPTH):
+            for problem in _syntax_problems(label):
+                yield f"spec.{field}: {problem}"
+
+
+def _find_labels(part: Any, depth_left: int) -> Iterator[_NamedLabel]:
+    """Yield the labels of all selectors in a part of the spec, which is an object or a list of objects."""
+    if depth_left == 0:
+        return
+    objects = entries(part if isinstance(part, list) else [part])
+    for mapping in objects:
+        for field, value in mapping.items():
+            yield from _find_labels_in_field(field, value, depth_left)
+
+
+def _find_labels_in_field(field: str, value: Any, depth_left: int) -> Iterator[_NamedLabel]:
+    if field in ("nodeSelector", "matchLabels"):
+        for key, label_value in at(value).items():
+            yield _NamedLabel(key, [label_value])
+    elif field == "matchExpressions":
+        for expression in entries(value):
+            # The bounds of Gt and Lt are numbers, which may have a sign.
+            if expression.get("operator") not in ("Gt", "Lt"):
+                yield _NamedLabel(expression.get("key"), expression.get("values"))
+    elif not field.startswith("preferred"):
+        yield from _find_labels(value, depth_left - 1)
+
+
+def _syntax_problems(label: _NamedLabel) -> Iterator[str]:
+    if label.key and isinstance(label.key, str) and not LABEL_KEY.fullmatch(label.key):
+        yield f"{shown(label.key)} is not the key of a label, such as example.com/zone"
+    if not isinstance(label.values, list):
+        return
+    for value in label.values:
+        if isinstance(value, str) and not _LABEL_VALUE.fullmatch(value):
+            yield f"{shown(value)} is not the value of a label, which has up to 63 letters, digits, dots and hyphens"
