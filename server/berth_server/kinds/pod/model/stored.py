@@ -3,7 +3,7 @@
 Of the template it keeps only what affects placement. Commands, variables and annotations are large, and may be secret.
 """
 
-from collections.abc import Container
+from collections.abc import Container, Mapping
 from typing import Any, Final
 
 import msgspec
@@ -14,21 +14,24 @@ from berth_server.kinds.pod.model.pod_selectors import Replicating, ReplicatingS
 from berth_server.objects.template import JSON, at
 from berth_server.objects.workload import direct_owner
 
-_OF_POD: Final = frozenset((*objects.PodSpec.__struct_encode_fields__, "priorityClassName", "runtimeClassName", "os"))
-"""The fields that are kept of a template's spec: those that Berth decodes of a Pod, and three that admission reads."""
-_OF_ENTRIES: Final = {
+_ADMISSION_FIELDS: Final = ("priorityClassName", "runtimeClassName", "os")
+_KEPT_SPEC_FIELDS: Final = frozenset((*objects.PodSpec.__struct_encode_fields__, *_ADMISSION_FIELDS))
+"""The fields that are kept of a template's spec: those that Berth decodes of a Pod, and those that admission reads."""
+_KEPT_ENTRY_FIELDS: Final = {
     "containers": frozenset(objects.Container.__struct_encode_fields__),
     "initContainers": frozenset(objects.Container.__struct_encode_fields__),
     "volumes": frozenset(objects.Volume.__struct_encode_fields__),
 }
 """The fields that are kept of each entry of these lists."""
-_COUNTERS: Final = {
+_FIELD_OF_ANNOTATION: Final = {
     "deployment.kubernetes.io/desired-replicas": "desired",
     "deployment.kubernetes.io/max-replicas": "allowed",
     "deployment.kubernetes.io/revision": "serial",
     "deprecated.daemonset.template.generation": "serial",
 }
 """The field of `StoredController` that holds the number in each of these annotations."""
+_MAX_DIGITS: Final = 10
+"""Anybody can write an annotation, so a number is cut to the length of an int32."""
 
 
 class StoredController(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -64,20 +67,15 @@ class StoredController(msgspec.Struct, frozen=True, omit_defaults=True):
 def stored_controller(controller: Replicating, spec: ReplicatingSpec) -> bytes:
     """Return the JSON of a `StoredController`."""
     metadata = controller.metadata
-    pod = _only(at(spec.template, "spec"), _OF_POD)
-    for key, fields in _OF_ENTRIES.items():
-        if isinstance(pod.get(key), list):
-            pod[key] = [_only(entry, fields) for entry in pod[key]]
-    template = {"metadata": {"labels": at(spec.template, "metadata", "labels")}, "spec": pod}
-    texts = {field: text for key, field in _COUNTERS.items() if (text := (metadata.annotations or {}).get(key))}
-    # Anybody can write an annotation, so a number is cut to the ten digits of an int32.
-    counters = {field: int(text[:10]) for field, text in texts.items() if text.isdecimal()}
+    template = _trim_template(spec.template)
+    numbers = _numbers_in_annotations(metadata.annotations or {})
+    status = controller.status or ReplicatingStatus()
     stored = StoredController(
         owners=owners_above(controller.kind, metadata),
-        spec=msgspec.structs.replace(spec, template=template if pod else None),
-        status=msgspec.structs.replace(controller.status or ReplicatingStatus(), conditions=None),
+        spec=msgspec.structs.replace(spec, template=template),
+        status=msgspec.structs.replace(status, conditions=None),
         created=metadata.creation_timestamp or "",
-        **counters,
+        **numbers,
     )
     return msgspec.json.encode(stored)
 
@@ -88,6 +86,28 @@ def deleted_controller(controller: Replicating) -> bytes:
     return msgspec.json.encode(StoredController(owners, ReplicatingSpec(replicas=0), ReplicatingStatus()))
 
 
-def _only(value: Any, fields: Container[str]) -> JSON:
+def _trim_template(template: Any) -> JSON | None:
+    """Return a Pod template with only its labels and the kept fields of its spec. None if it has no such field."""
+    pod_spec = _keep_fields(at(template, "spec"), _KEPT_SPEC_FIELDS)
+    if not pod_spec:
+        return None
+    for list_name, fields in _KEPT_ENTRY_FIELDS.items():
+        entries = pod_spec.get(list_name)
+        if isinstance(entries, list):
+            pod_spec[list_name] = [_keep_fields(entry, fields) for entry in entries]
+    return {"metadata": {"labels": at(template, "metadata", "labels")}, "spec": pod_spec}
+
+
+def _numbers_in_annotations(annotations: Mapping[str, str]) -> dict[str, int]:
+    """Return the numbers that Kubernetes' controllers keep in annotations, by field of `StoredController`."""
+    texts = {}
+    for annotation, field in _FIELD_OF_ANNOTATION.items():
+        text = annotations.get(annotation)
+        if text:
+            texts[field] = text
+    return {field: int(text[:_MAX_DIGITS]) for field, text in texts.items() if text.isdecimal()}
+
+
+def _keep_fields(value: Any, fields: Container[str]) -> JSON:
     """Return the JSON object `value` with only these fields. Any other type of value gives {}."""
     return {key: field for key, field in at(value).items() if key in fields}

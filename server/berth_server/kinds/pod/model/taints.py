@@ -32,17 +32,19 @@ CONTROL_PLANE_KEYS: Final = frozenset(
     f"node-role.kubernetes.io/{role}" for role in ("control-plane", "controlplane", "master", "etcd")
 )
 """The keys of the labels and taints of control-plane Nodes."""
-_OF_CONDITION: Final = "node.kubernetes.io/"
+_CONDITION_PREFIX: Final = "node.kubernetes.io/"
 """The prefix of the taints that Kubernetes sets for a Node's conditions, and for a cordon."""
-_OF_START: Final = re.compile(
-    r"(not-?ready|/uninitialized|/unregistered)$|^((startup|ignore)-taint\.cluster-autoscaler\.|readiness\.k8s\.io/)",
+_STARTUP_KEYS: Final = re.compile(
+    r"(not-?ready|/uninitialized|/unregistered)$"
+    r"|^(startup|ignore)-taint\.cluster-autoscaler\."
+    r"|^readiness\.k8s\.io/",
     re.IGNORECASE,
 )
 """Matches the keys of the taints that a Node starts with.
 
 An agent, such as Cilium's, or a controller removes such a taint once the Node is set up.
 """
-_OF_TRANSITION: Final = (
+_TRANSITION_PREFIXES: Final = (
     "node.cloudprovider.kubernetes.io/",
     "status-taint.cluster-autoscaler.kubernetes.io/",
     "ToBeDeletedByClusterAutoscaler",
@@ -91,22 +93,26 @@ class Taint:
         """What the taint says about its Node."""
         if self.key in CONTROL_PLANE_KEYS or self.key == "CriticalAddonsOnly":
             return TaintRole.CONTROL_PLANE
-        if self.key.startswith(_OF_CONDITION):
-            return TaintRole.CORDON if self.key == UNSCHEDULABLE.key else TaintRole.CONDITION
-        is_temporary = self.key.startswith(_OF_TRANSITION) or _OF_START.search(self.key)
-        return TaintRole.TRANSITION if is_temporary else TaintRole.DEDICATED
+        if self.key == UNSCHEDULABLE.key:
+            return TaintRole.CORDON
+        if self.key.startswith(_CONDITION_PREFIX):
+            return TaintRole.CONDITION
+        if self.key.startswith(_TRANSITION_PREFIXES) or _STARTUP_KEYS.search(self.key):
+            return TaintRole.TRANSITION
+        return TaintRole.DEDICATED
 
     @property
     def is_defect(self) -> bool:
         """Whether the taint says that the Node does not work, as opposed to what somebody has decided about it."""
-        return self.role is TaintRole.CONDITION or bool(_OF_START.search(self.key))
+        return self.role is TaintRole.CONDITION or bool(_STARTUP_KEYS.search(self.key))
 
     @property
     def condition(self) -> str:
         """The state for which Kubernetes has set the taint, such as `NotReady`, or ""."""
-        is_of_condition = self.key.startswith(_OF_CONDITION)
-        # `node.kubernetes.io/not-ready` becomes `NotReady`.
-        return self.key.removeprefix(_OF_CONDITION).title().replace("-", "") if is_of_condition else ""
+        if not self.key.startswith(_CONDITION_PREFIX):
+            return ""
+        name = self.key.removeprefix(_CONDITION_PREFIX)
+        return name.title().replace("-", "")  # `not-ready` becomes `NotReady`
 
     def __str__(self) -> str:
         return f"{self.key}={self.value}:{self.effect}" if self.value else f"{self.key}:{self.effect}"
@@ -130,11 +136,18 @@ class Toleration(Frozen):
             return self.value == taint.value
         if self.operator == "Exists":
             return True
-        # Gt and Lt compare the values as integers, which must have no plus sign and no leading zero.
-        number, bound = (integer(text) if _DECIMAL.fullmatch(text) else None for text in (taint.value, self.value))
+
+        # The operator is Gt or Lt.
+        number = _strict_integer(taint.value)
+        bound = _strict_integer(self.value)
         if number is None or bound is None:
             return False
         return number > bound if self.operator == "Gt" else number < bound
+
+
+def _strict_integer(text: str) -> int | None:
+    """Parse an integer without a plus sign or a leading zero. Return None for any other text."""
+    return integer(text) if _DECIMAL.fullmatch(text) else None
 
 
 UNSCHEDULABLE: Final = Taint("node.kubernetes.io/unschedulable", "", NO_SCHEDULE)
@@ -149,7 +162,10 @@ def tolerated(taint: Taint, tolerations: Iterable[Toleration]) -> bool:
 
 def first_untolerated(taints: Sequence[Taint], tolerations: Sequence[Toleration]) -> Taint | None:
     """Return the first NoSchedule or NoExecute taint that is not tolerated."""
-    return next((taint for taint in taints if taint.repels and not tolerated(taint, tolerations)), None)
+    for taint in taints:
+        if taint.repels and not tolerated(taint, tolerations):
+            return taint
+    return None
 
 
 def parse_tolerations(raw: Any, faults: Faults) -> tuple[Toleration, ...]:
@@ -163,7 +179,7 @@ def parse_tolerations(raw: Any, faults: Faults) -> tuple[Toleration, ...]:
     if len(raw) > _MAX_TOLERATIONS:
         faults.invalid(INVALID_TOLERATION, path, f"{len(raw)} tolerations; the limit is {_MAX_TOLERATIONS}")
         return ()
-    tolerations = [_toleration(entry, f"{path}[{index}]", faults) for index, entry in enumerate(raw)]
+    tolerations = [_parse_toleration(entry, f"{path}[{index}]", faults) for index, entry in enumerate(raw)]
     return tuple(toleration for toleration in tolerations if toleration is not None)
 
 
@@ -175,37 +191,42 @@ def parse_taints(raw: Any, faults: Faults) -> tuple[Taint, ...]:
     if not isinstance(raw, list):
         faults.unsupported(path, raw)
         return ()
-    taints = []
-    for index, entry in enumerate(raw):
-        texts = _texts(entry, ("key", "value", "effect"), f"{path}[{index}]", faults)
-        if texts is None:
-            continue
-        key, value, effect = texts
-        if not key or not effect or effect not in _EFFECTS:
-            faults.invalid(INVALID_TAINT, f"{path}[{index}]", "a taint needs a key and a known effect")
-            continue
-        added = entry.get("timeAdded")
-        taints.append(Taint(key, value, effect, added if isinstance(added, str) else ""))
-    return tuple(taints)
+    taints = [_parse_taint(entry, f"{path}[{index}]", faults) for index, entry in enumerate(raw)]
+    return tuple(taint for taint in taints if taint is not None)
 
 
-def _toleration(raw: Any, path: str, faults: Faults) -> Toleration | None:
-    texts = _texts(raw, ("key", "operator", "value", "effect"), path, faults)
+def _parse_taint(raw: Any, path: str, faults: Faults) -> Taint | None:
+    """Read one taint. Report a fault and return None if it is malformed."""
+    texts = _string_fields(raw, ("key", "value", "effect"), path, faults)
     if texts is None:
         return None
-    key, operator, _, effect = texts
+    key, value, effect = texts
+    if not key or not effect or effect not in _EFFECTS:
+        faults.invalid(INVALID_TAINT, path, "a taint needs a key and a known effect")
+        return None
+    time_added = raw.get("timeAdded")
+    return Taint(key, value, effect, time_added if isinstance(time_added, str) else "")
+
+
+def _parse_toleration(raw: Any, path: str, faults: Faults) -> Toleration | None:
+    """Read one toleration. Report a fault and return None if it is malformed."""
+    texts = _string_fields(raw, ("key", "operator", "value", "effect"), path, faults)
+    if texts is None:
+        return None
+    key, operator, value, effect = texts
     if operator not in _OPERATORS:
         faults.unsupported(f"{path}.operator", operator)
-    elif effect not in _EFFECTS:
+        return None
+    if effect not in _EFFECTS:
         faults.unsupported(f"{path}.effect", effect)
-    elif not key and operator != "Exists":
+        return None
+    if not key and operator != "Exists":
         faults.invalid(INVALID_TOLERATION, f"{path}.operator", "a toleration without a key needs operator Exists")
-    else:
-        return Toleration(*texts)
-    return None
+        return None
+    return Toleration(key, operator, value, effect)
 
 
-def _texts(raw: Any, names: Sequence[str], path: str, faults: Faults) -> list[str] | None:
+def _string_fields(raw: Any, names: Sequence[str], path: str, faults: Faults) -> list[str] | None:
     """Return the named string fields of an object, with "" for an absent one. None if a type is wrong."""
     if not isinstance(raw, dict):
         faults.unsupported(path, raw)

@@ -35,6 +35,7 @@ NEW_VOLUME_SECONDS: Final = 120
 
 Drivers poll their capacity every minute, but write it only if it has changed, so a renewal may never come.
 """
+_UNKNOWN_TIME: Final = 0
 
 
 class Unreported(NamedTuple):
@@ -59,7 +60,7 @@ class _Reports(Frozen):
     largest: Int64s
     """The largest volume that can be provisioned."""
     renewed: list[int]
-    """The wall time of the driver's last write, or 0 if that is unknown."""
+    """The wall time of the driver's last write, or _UNKNOWN_TIME."""
 
 
 class ClassCapacity:
@@ -70,42 +71,38 @@ class ClassCapacity:
     """
 
     def __init__(self, view: View, storage_class: str, unreported: Iterable[Unreported]) -> None:
-        index = view.index(StorageIndex)
-        # The arrays are cached until a report changes, which raises this count.
-        stamp = index, index.changes[CSIStorageCapacity.kind]
-        by_name = index.reports.get(storage_class, {})
-        reports = cached(view, ("reports", storage_class), stamp, lambda: _reports(view, by_name))
+        reports = _cached_reports(view, storage_class)
 
-        used = np.zeros(len(reports.capacity), np.int64)
-        for taken in unreported:
-            row = view.columns.row_of_name.get(taken.node)
+        used_per_report = np.zeros(len(reports.capacity), np.int64)
+        for storage in unreported:
+            row = view.columns.row_of_name.get(storage.node)
             if row is not None:
-                _charge(reports, used, row, taken)
+                _charge_unreported(reports, used_per_report, row, storage)
 
         # Entry [k, row] of these three arrays belongs to the k-th report that selects the row.
         self._capacity = reports.capacity[reports.of_row]
         self._largest = reports.largest[reports.of_row]
-        self._used = used[reports.of_row]
+        self._used = used_per_report[reports.of_row]
         self.scored = np.zeros(len(view.columns), np.int64)
         """For the score: the capacity of the report that was charged last on each row, or 0 if it states none."""
 
     def available(self) -> Int64s:
         """Return the size of the largest claim that fits on each row."""
-        largest: Int64s = self._limits().max(axis=0, initial=0)
+        largest: Int64s = self._largest_claims().max(axis=0, initial=0)
         return largest
 
     def take(self, size: int, rows: Mask) -> Mask:
         """Charge a claim of `size` bytes on `rows`, and return the rows on which it does not fit."""
         unserved = rows.copy()
         # Each round tries the next report of all rows at once.
-        for limits, used, capacity in zip(self._limits(), self._used, self._capacity, strict=True):
-            fits = unserved & (limits >= size)
+        for largest_claim, used, capacity in zip(self._largest_claims(), self._used, self._capacity, strict=True):
+            fits = unserved & (largest_claim >= size)
             used[fits] += size
             self.scored[fits] = np.where(capacity[fits] == NOT_STATED, 0, capacity[fits])
             unserved &= ~fits
         return unserved
 
-    def _limits(self) -> Int64s:
+    def _largest_claims(self) -> Int64s:
         """Return the largest claim that each report of each row still takes."""
         remaining = np.minimum(self._largest, self._capacity - self._used)
         # As in kube-scheduler, only `maximumVolumeSize` limits the first claim, even if `capacity` is smaller.
@@ -120,17 +117,19 @@ def no_longer_new(related: Related) -> tuple[int, Related] | None:
     volume = related.value
     if not isinstance(volume, VolumeFacts) or not volume.new_since:
         return None
-    return volume.new_since + NEW_VOLUME_SECONDS * SECOND, replace(related, value=replace(volume, new_since=0))
+    ends_at = volume.new_since + NEW_VOLUME_SECONDS * SECOND
+    old_volume = replace(volume, new_since=0)
+    return ends_at, replace(related, value=old_volume)
 
 
-def replica_reports(own: Mapping[str, str], name: str, related: Iterable[Related]) -> Iterator[Related]:
+def replica_reports(name_labels: Mapping[str, str], name: str, related: Iterable[Related]) -> Iterator[Related]:
     """Yield copies of the reports that select a Node by name, for its simulated copy `name`.
 
-    `own` has the labels whose value names the original Node, such as `kubernetes.io/hostname`.
+    `name_labels` has the labels whose value names the original Node, such as `kubernetes.io/hostname`.
     """
     renamed = {
         NodeRequirement(key, NodeOperator.IN, (value,)): NodeRequirement(key, NodeOperator.IN, (name,))
-        for key, value in own.items()
+        for key, value in name_labels.items()
     }
     for original in related:
         report = original.value
@@ -141,46 +140,70 @@ def replica_reports(own: Mapping[str, str], name: str, related: Iterable[Related
         if renamed.keys().isdisjoint(rules):
             continue  # a new Node shares the report of its zone, and adds no capacity to it
         selector = NodeTerm(tuple(renamed.get(rule, rule) for rule in rules))
-        yield replace(original, name=f"{name}/{original.name}", uid="", value=replace(report, nodes=(selector,)))
+        copy = replace(report, nodes=(selector,))
+        yield replace(original, name=f"{name}/{original.name}", uid="", value=copy)
 
 
-def _charge(reports: _Reports, used: Int64s, row: int, taken: Unreported) -> None:
-    """Add another Pod's storage to `used`, by report. If it fits no report of its Node, charge the first one."""
-    of_node = reports.of_row[:, row].tolist()
-    if taken.created is not None:
-        # The volume exists, so only a report from before its creation still shows its storage as free. Both times are
-        # whole seconds. A prompt driver renews its report in the second in which it creates the volume, often just
-        # before it, so an equal time counts as renewed.
-        # A report whose time is unknown (0) is not charged.
-        of_node = [report for report in of_node if 0 < reports.renewed[report] < taken.created]
-    if not of_node:
+def _charge_unreported(reports: _Reports, used: Int64s, row: int, storage: Unreported) -> None:
+    """Add another Pod's storage to `used`, for one of the reports of its Node that still show it as free."""
+    numbers: list[int] = reports.of_row[:, row].tolist()
+    if storage.created is not None:
+        numbers = [number for number in numbers if _predates_volume(reports.renewed[number], storage.created)]
+    if not numbers:
         return
-
-    def fits(report: int) -> bool:
-        remaining = reports.capacity[report] - used[report]
-        return bool(taken.size <= min(reports.largest[report], remaining))
-
-    charged = of_node[0]
-    if len(of_node) > 1:
-        charged = next(filter(fits, of_node), charged)
-    used[charged] = min(used.item(charged) + taken.size, MAX_UNITS)
+    charged = _choose_report(reports, numbers, used, storage.size)
+    used[charged] = min(used.item(charged) + storage.size, MAX_UNITS)
 
 
-def _reports(view: View, by_name: Mapping[tuple[str, str], CapacityReport]) -> _Reports:
+def _predates_volume(renewed: int, created: int) -> bool:
+    """Whether a report is known to be from before the creation of a volume, and so still shows its storage as free.
+
+    Both times are whole seconds. A prompt driver renews its report in the second in which it creates the volume, often
+    just before it, so an equal time counts as renewed.
+    """
+    return _UNKNOWN_TIME < renewed < created
+
+
+def _choose_report(reports: _Reports, numbers: list[int], used: Int64s, size: int) -> int:
+    """Return the first of the reports `numbers` that has `size` bytes left. If none has, return the first."""
+    if len(numbers) == 1:
+        return numbers[0]
+    for number in numbers:
+        remaining = reports.capacity[number] - used[number]
+        if size <= min(reports.largest[number], remaining):
+            return number
+    return numbers[0]
+
+
+def _cached_reports(view: View, storage_class: str) -> _Reports:
+    """Return the reports of a class. The arrays are cached until any report changes."""
+    index = view.index(StorageIndex)
+    report_changes = index.changes[CSIStorageCapacity.kind]
+    by_name = index.reports.get(storage_class, {})
+    return cached(view, ("reports", storage_class), (index, report_changes), lambda: _build_arrays(view, by_name))
+
+
+def _build_arrays(view: View, by_name: Mapping[tuple[str, str], CapacityReport]) -> _Reports:
     reports = [by_name[name] for name in sorted(by_name)]
     capacity = [NOT_STATED if report.capacity is None else report.capacity for report in reports]
-    # Without `maximumVolumeSize`, the free capacity is the limit for one volume.
-    largest = [(report.capacity or 0) if report.largest_volume is None else report.largest_volume for report in reports]
+    largest = [_largest_volume(report) for report in reports]
     renewed = [report.renewed for report in reports]
     return _Reports(
-        of_row=_by_row(view, reports),
+        of_row=_reports_by_row(view, reports),
         capacity=np.array([*capacity, 0], np.int64),
         largest=np.array([*largest, 0], np.int64),
-        renewed=[*renewed, 0],
+        renewed=[*renewed, _UNKNOWN_TIME],
     )
 
 
-def _by_row(view: View, reports: Iterable[CapacityReport]) -> Rows:
+def _largest_volume(report: CapacityReport) -> int:
+    if report.largest_volume is not None:
+        return report.largest_volume
+    # Without `maximumVolumeSize`, the free capacity is the limit for one volume.
+    return report.capacity or 0
+
+
+def _reports_by_row(view: View, reports: Iterable[CapacityReport]) -> Rows:
     """Return `_Reports.of_row`: for each row, the numbers of the reports that select it."""
     # Entry i of these arrays says that the report numbers[i] selects the row rows[i].
     numbers, rows = pairs(view, [report.nodes for report in reports])
@@ -188,9 +211,12 @@ def _by_row(view: View, reports: Iterable[CapacityReport]) -> Rows:
     order = np.argsort(rows, kind="stable")
     numbers = numbers[order]
     rows = rows[order]
+
     # For the rows [2, 2, 5], the starts are [0, 0, 2] and the places are [0, 1, 0].
     start_of_row = np.searchsorted(rows, rows)
     place_in_row = np.arange(len(rows)) - start_of_row
-    of_row = np.full((place_in_row.max(initial=0) + 1, len(view.columns)), NO_REPORT, np.intp)
+
+    most_reports_per_row = place_in_row.max(initial=0) + 1
+    of_row = np.full((most_reports_per_row, len(view.columns)), NO_REPORT, np.intp)
     of_row[place_in_row, rows] = numbers
     return of_row

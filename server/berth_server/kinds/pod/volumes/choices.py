@@ -42,62 +42,99 @@ def next_step(assumed: Assumptions, view: View) -> PreBindStep:
 
     That is the first failure, or else all pending writes (volumes before claims), or else the first wait.
     """
-    steps = [_step(ClaimUse(*assumption.claim), assumption.value, view) for assumption in assumed]
-    if failure := next((step for step in steps if isinstance(step, Fail)), None):
-        return failure
-    if writes := [step for step in steps if isinstance(step, PatchObject)]:
-        writes.sort(key=lambda write: write.kind == CLAIM)  # False sorts first, so volumes come before claims
-        return Send(writes)
-    return next((step for step in steps if isinstance(step, Await)), None)
+    steps = [_next_step_for_claim(ClaimUse(*assumption.claim), assumption.value, view) for assumption in assumed]
+
+    failures = [step for step in steps if isinstance(step, Fail)]
+    if failures:
+        return failures[0]
+
+    writes = [step for step in steps if isinstance(step, PatchObject)]
+    if writes:
+        volume_writes = [write for write in writes if write.kind == VOLUME]
+        claim_writes = [write for write in writes if write.kind == CLAIM]
+        return Send(volume_writes + claim_writes)
+
+    waits = [step for step in steps if isinstance(step, Await)]
+    return waits[0] if waits else None
 
 
-def _step(use: ClaimUse, choice: Any, view: View) -> PatchObject | Await | Fail | None:
+def _next_step_for_claim(use: ClaimUse, choice: Any, view: View) -> PatchObject | Await | Fail | None:
     """Return the next step for one claim, or None if it is bound. `choice` is a VolumeChoice."""
-    stored = view.related_object(CLAIM, use.namespace, use.name)
-    title = f"{CLAIM} {use.namespace}/{use.name}"
-    if stored is None or stored.uid != choice.claim_uid or stored.value.is_deleting:
-        return Fail(f"{title} was deleted")
-    claim: ClaimFacts = stored.value
-    if claim.volume:
-        # This may be another volume than the chosen one. The check before the bind finds out whether the Node can reach
-        # it.
-        if claim.is_completed and volume_of(view, claim) is not None:
-            return None
-        if choice.volume == claim.volume and volume_of(view, claim) is None:
-            return Fail(f"{VOLUME} {choice.volume} was deleted")
-        return Await(f"{title} to be bound to {VOLUME} {claim.volume}", uids=[stored.uid])
-    return _bind(use, stored, choice, view) if choice.volume else _provision(stored, title, choice)
+    claim = view.related_object(CLAIM, use.namespace, use.name)
+    if claim is None or claim.uid != choice.claim_uid or claim.value.is_deleting:
+        return Fail(f"{_claim_title(use)} was deleted")
+
+    if claim.value.volume:
+        return _await_completed_binding(use, claim, choice, view)
+    if choice.volume:
+        return _bind_existing_volume(use, claim, choice, view)
+    return _provision_new_volume(use, claim, choice)
 
 
-def _bind(use: ClaimUse, claim: Related, choice: VolumeChoice, view: View) -> PatchObject | Await | Fail:
-    """Return the next step in binding an existing volume to the claim."""
-    stored = view.related_object(VOLUME, namespace="", name=choice.volume)
-    title = f"{VOLUME} {choice.volume}"
-    if stored is None:
-        return Fail(f"{title} was deleted")
-    volume: VolumeFacts = stored.value
-    if volume.claim == use and volume.claim_uid == claim.uid:  # the volume's `claimRef` is written already
-        return Await(f"{CLAIM} {use.namespace}/{use.name} to be bound to {title}", uids=[claim.uid, stored.uid])
-    if stored.version != choice.version:
-        what = "was changed" if volume.claim in (None, use) else "was given to another claim"
-        return Fail(f"{title} {what} after it was chosen for {CLAIM} {use.namespace}/{use.name}")
-    reference = {"apiVersion": "v1", "kind": CLAIM, "namespace": use.namespace, "name": use.name, "uid": claim.uid}
-    body: dict[str, Any] = {"spec": {"claimRef": reference | {"resourceVersion": str(claim.version)}}}
-    if volume.claim is None:
+def _await_completed_binding(use: ClaimUse, claim: Related, choice: VolumeChoice, view: View) -> Await | Fail | None:
+    """Return the next step for a claim that names a volume already, or None if the two are bound.
+
+    This may be another volume than the chosen one. The check before the bind finds out whether the Node can reach it.
+    """
+    facts: ClaimFacts = claim.value
+    volume_exists = volume_of(view, facts) is not None
+    if facts.is_completed and volume_exists:
+        return None
+    if choice.volume == facts.volume and not volume_exists:
+        return Fail(f"{VOLUME} {choice.volume} was deleted")
+    return Await(f"{_claim_title(use)} to be bound to {VOLUME} {facts.volume}", uids=[claim.uid])
+
+
+def _bind_existing_volume(
+    use: ClaimUse, claim: Related, choice: VolumeChoice, view: View
+) -> PatchObject | Await | Fail:
+    """Return the next step in binding the chosen volume to the claim."""
+    volume = view.related_object(VOLUME, namespace="", name=choice.volume)
+    volume_title = f"{VOLUME} {choice.volume}"
+    if volume is None:
+        return Fail(f"{volume_title} was deleted")
+
+    facts: VolumeFacts = volume.value
+    is_claim_ref_written = facts.claim == use and facts.claim_uid == claim.uid
+    if is_claim_ref_written:
+        return Await(f"{_claim_title(use)} to be bound to {volume_title}", uids=[claim.uid, volume.uid])
+    if volume.version != choice.version:
+        what = "was changed" if facts.claim in (None, use) else "was given to another claim"
+        return Fail(f"{volume_title} {what} after it was chosen for {_claim_title(use)}")
+    return _write_claim_ref(volume, use, claim)
+
+
+def _write_claim_ref(volume: Related, use: ClaimUse, claim: Related) -> PatchObject:
+    claim_ref = {
+        "apiVersion": "v1",
+        "kind": CLAIM,
+        "namespace": use.namespace,
+        "name": use.name,
+        "uid": claim.uid,
+        "resourceVersion": str(claim.version),
+    }
+    body: dict[str, Any] = {"spec": {"claimRef": claim_ref}}
+    if volume.value.claim is None:
         # With this annotation, the volume controller frees the volume again if the claim gets another one.
         body["metadata"] = {"annotations": {_BOUND_BY_CONTROLLER: "yes"}}
-    return PatchObject(VOLUME, namespace="", name=stored.name, uid=stored.uid, version=stored.version, body=body)
+    return PatchObject(VOLUME, namespace="", name=volume.name, uid=volume.uid, version=volume.version, body=body)
 
 
-def _provision(stored: Related, title: str, choice: VolumeChoice) -> PatchObject | Await | Fail:
-    """Return the next step in having a volume provisioned for the claim `stored`."""
-    selected = stored.value.selected_node
-    if selected == choice.node:
-        return Await(f"{title} to be provisioned", uids=[stored.uid])
-    if selected is not None:
+def _provision_new_volume(use: ClaimUse, claim: Related, choice: VolumeChoice) -> PatchObject | Await | Fail:
+    """Return the next step in having a volume provisioned for the claim."""
+    title = _claim_title(use)
+    selected_node = claim.value.selected_node
+    if selected_node == choice.node:
+        return Await(f"{title} to be provisioned", uids=[claim.uid])
+    if selected_node is not None:
         return Fail(f"{title} is being provisioned for another Node")
-    if stored.version != choice.version:
+    if claim.version != choice.version:
         # A provisioner that cannot serve a Node removes the annotation. After a refusal, the Pod prefers other Nodes.
         return Fail(f"{title} was changed, or its provisioner has refused Node {choice.node}", is_refusal=True)
+
     body = {"metadata": {"annotations": {SELECTED_NODE: choice.node}}}
-    return PatchObject(CLAIM, stored.namespace, stored.name, stored.uid, stored.version, body)
+    return PatchObject(CLAIM, claim.namespace, claim.name, claim.uid, claim.version, body)
+
+
+def _claim_title(use: ClaimUse) -> str:
+    return f"{CLAIM} {use.namespace}/{use.name}"
