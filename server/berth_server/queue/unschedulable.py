@@ -7,9 +7,6 @@ Keys of one class, such as the replicas of a Deployment, are equal in every fiel
 same result. A class is *blocked* after a rejection. An event only marks it as *clear*, without touching its members,
 and `queue.class_probe` then tries one member for all. The event costs the same whether ten items or a hundred thousand
 wait for it.
-
-Classes with the same pools and queueing hints share a bucket, called a *lot*. Only lots are indexed. The cost of an
-event thus depends only on the classes that it wakes.
 """
 
 from collections import Counter
@@ -32,7 +29,8 @@ Signature = tuple[Hashable, ...] | None
 ClassId = tuple[PoolKey, str | tuple[Hashable, ...]]
 """(pool, signature). A key in a class of its own has its UID in place of the signature."""
 _Pools = tuple[PoolKey, ...]
-_LotKey = tuple[_Pools, frozenset[QueueingHint]]
+_ANY_POOL: Final = None
+"""Takes the place of a pool's name in the index, for a hint that covers the whole namespace."""
 
 
 class KeyClass(Mutable, eq=False):
@@ -69,23 +67,16 @@ class KeyClass(Mutable, eq=False):
         return iter(self.line)
 
 
-class _Lot(Mutable, eq=False):
-    """A bucket of the classes that have the same pools and hints. `classes` is a set in insertion order."""
-
-    key: _LotKey
-    classes: dict[KeyClass, None] = msgspec.field(default_factory=dict)
-
-
 class UnschedulablePool:
     """Holds each waiting key once, and each class while it has members. Only the queue's own parts change it."""
 
-    __slots__ = ("_class_of", "_classes", "_index", "_lots", "_pools", "_serials", "deadlines")
+    __slots__ = ("_class_counts", "_class_of", "_classes", "_serials", "_wake_index", "deadlines")
 
     def __init__(self) -> None:
         self._classes: dict[ClassId, KeyClass] = {}
         self._class_of: dict[str, KeyClass] = {}
         """The class of each waiting key, by the key's UID."""
-        self._pools: Counter[tuple[PoolKey, bool]] = Counter()
+        self._class_counts: Counter[tuple[PoolKey, bool]] = Counter()
         """The number of waiting classes, by their pool and `is_of_groups`. Zero counts are removed."""
         self.deadlines: LazyHeap[KeyClass, tuple[float, int]] = LazyHeap()
         """The classes whose wait has a time limit, by (that time, a serial number).
@@ -94,9 +85,7 @@ class UnschedulablePool:
         """
         self._serials = count()
         """Breaks ties in `deadlines`, because classes cannot be compared."""
-        self._lots: dict[_LotKey, _Lot] = {}
-        self._index: dict[EventIndexKey, dict[str | None, dict[_Lot, None]]] = {}
-        """The lots that an event wakes, by index key and pool name. The name is None for namespace-wide hints."""
+        self._wake_index = _WakeIndex()
 
     def __len__(self) -> int:
         return len(self._class_of)
@@ -105,12 +94,17 @@ class UnschedulablePool:
         """Add a key that is not yet here to its class. Its backoff ends at `not_before` (monotonic seconds)."""
         key_class = self._classes.get(class_id)
         if key_class is None:
-            key_class = self._classes[class_id] = KeyClass(class_id, (key.pool, *key.others), key.is_group)
-            self._pools[key.pool, key.is_group] += 1
-            self._add_to_lot(key_class)
+            key_class = self._create_class(key, class_id)
         key_class.line.push(key.uid, key.order)
         key_class.backoffs.push(key.uid, not_before)
         self._class_of[key.uid] = key_class
+        return key_class
+
+    def _create_class(self, key: QueueKey, class_id: ClassId) -> KeyClass:
+        key_class = KeyClass(class_id, pools=(key.pool, *key.others), is_of_groups=key.is_group)
+        self._classes[class_id] = key_class
+        self._class_counts[key.pool, key.is_group] += 1
+        self._wake_index.add(key_class)
         return key_class
 
     def discard(self, uid: str) -> None:
@@ -119,13 +113,18 @@ class UnschedulablePool:
         key_class.line.discard(uid)
         key_class.backoffs.discard(uid)
         if not key_class.line:
-            self._remove_from_lot(key_class)
-            self.deadlines.discard(key_class)
-            del self._classes[key_class.id]
-            counted_as = key_class.pools[0], key_class.is_of_groups
-            self._pools[counted_as] -= 1
-            if not self._pools[counted_as]:
-                del self._pools[counted_as]
+            self._remove_class(key_class)
+
+    def _remove_class(self, key_class: KeyClass) -> None:
+        self._wake_index.remove(key_class)
+        self.deadlines.discard(key_class)
+        del self._classes[key_class.id]
+
+        own_pool = key_class.pools[0]
+        counted_as = own_pool, key_class.is_of_groups
+        self._class_counts[counted_as] -= 1
+        if self._class_counts[counted_as] == 0:
+            del self._class_counts[counted_as]
 
     def judge(self, key_class: KeyClass, hints: frozenset[QueueingHint], wait: Wait) -> None:
         """Record a rejection, and block the class until an event matches `hints` or the wait ends.
@@ -133,9 +132,9 @@ class UnschedulablePool:
         With no hints, each member waits until its own item changes.
         """
         if hints != key_class.hints:
-            self._remove_from_lot(key_class)
+            self._wake_index.remove(key_class)
             key_class.hints = hints
-            self._add_to_lot(key_class)
+            self._wake_index.add(key_class)
         key_class.wait = wait
         key_class.is_clear = False
         self.deadlines.discard(key_class)
@@ -144,7 +143,7 @@ class UnschedulablePool:
 
     def may_have_class_for(self, key: QueueKey) -> bool:
         """Whether the key's pool has a waiting class of the same sort: of items for an item, of trees for a tree."""
-        return (key.pool, key.is_group) in self._pools
+        return (key.pool, key.is_group) in self._class_counts
 
     def find(self, class_id: ClassId) -> KeyClass | None:
         """Return the class with this ID, or None if it has no members."""
@@ -160,56 +159,88 @@ class UnschedulablePool:
 
     def woken_by(self, event: ClusterEvent) -> list[KeyClass]:
         """Return all classes with a hint that matches `event`."""
-        by_pool_name = self._index.get(index_key(event.kind, event.pool))
-        if by_pool_name is None:
-            return []
-        # An event without a pool name affects every pool of the namespace. Any other event wakes the lots of its own
-        # pool, and those with a namespace-wide hint, which are under None.
-        names = by_pool_name if event.pool.name == "" else (event.pool.name, None)
-        lots = {lot: None for pool_name in names for lot in by_pool_name.get(pool_name, ())}
-        return [key_class for lot in lots for key_class in lot.classes]
+        return self._wake_index.classes_woken_by(event)
 
     def without_cure(self) -> Iterator[str]:
         """Return the UIDs of the keys that wait for an event, leaving out the members of cleared classes."""
-        return chain.from_iterable(key_class.members for key_class in self._classes.values() if not key_class.is_clear)
+        blocked_classes = (key_class for key_class in self._classes.values() if not key_class.is_clear)
+        return chain.from_iterable(key_class.members for key_class in blocked_classes)
 
-    def _add_to_lot(self, key_class: KeyClass) -> None:
-        key = key_class.pools, key_class.hints
-        lot = self._lots.get(key)
+
+class _Lot(Mutable, eq=False):
+    """A bucket of the classes that have the same pools and hints."""
+
+    pools: _Pools
+    hints: frozenset[QueueingHint]
+    classes: dict[KeyClass, None] = msgspec.field(default_factory=dict)
+    """A set in insertion order."""
+
+
+class _WakeIndex:
+    """Finds the classes that an event wakes, at a cost that does not depend on the other classes.
+
+    Classes with the same pools and queueing hints share a bucket, called a *lot*, and only lots are indexed. No lot and
+    no part of the index is ever empty. A class must be removed before its hints change.
+    """
+
+    __slots__ = ("_index", "_lots")
+
+    def __init__(self) -> None:
+        self._lots: dict[tuple[_Pools, frozenset[QueueingHint]], _Lot] = {}
+        self._index: dict[EventIndexKey, dict[str | None, dict[_Lot, None]]] = {}
+        """The lots that an event wakes, by index key and then by the name of the pool or `_ANY_POOL`."""
+
+    def classes_woken_by(self, event: ClusterEvent) -> list[KeyClass]:
+        lots_by_pool_name = self._index.get(index_key(event.kind, event.pool))
+        if lots_by_pool_name is None:
+            return []
+        affects_whole_namespace = event.pool.name == ""
+        pool_names = lots_by_pool_name if affects_whole_namespace else (event.pool.name, _ANY_POOL)
+
+        # A lot may be indexed under several names, but must be woken only once.
+        lots: dict[_Lot, None] = {}
+        for pool_name in pool_names:
+            lots.update(lots_by_pool_name.get(pool_name, ()))
+        return [key_class for lot in lots for key_class in lot.classes]
+
+    def add(self, key_class: KeyClass) -> None:
+        lot_key = key_class.pools, key_class.hints
+        lot = self._lots.get(lot_key)
         if lot is None:
-            lot = self._lots[key] = _Lot(key)
-            self._add_to_index(lot)
+            lot = _Lot(key_class.pools, key_class.hints)
+            self._lots[lot_key] = lot
+            self._index_lot(lot)
         lot.classes[key_class] = None
 
-    def _remove_from_lot(self, key_class: KeyClass) -> None:
-        lot = self._lots[key_class.pools, key_class.hints]
+    def remove(self, key_class: KeyClass) -> None:
+        lot_key = key_class.pools, key_class.hints
+        lot = self._lots[lot_key]
         del lot.classes[key_class]
         if not lot.classes:
-            del self._lots[lot.key]
-            self._remove_from_index(lot)
+            del self._lots[lot_key]
+            self._unindex_lot(lot)
 
-    def _add_to_index(self, lot: _Lot) -> None:
-        pools, hints = lot.key
-        for pool, hint in product(pools, hints):
-            by_pool_name = self._index.setdefault(index_key(hint.kind, pool), {})
-            by_pool_name.setdefault(_pool_name_for(hint, pool), {})[lot] = None
+    def _index_lot(self, lot: _Lot) -> None:
+        for pool, hint in product(lot.pools, lot.hints):
+            lots_by_pool_name = self._index.setdefault(index_key(hint.kind, pool), {})
+            lots = lots_by_pool_name.setdefault(_pool_name_for(hint, pool), {})
+            lots[lot] = None
 
-    def _remove_from_index(self, lot: _Lot) -> None:
-        pools, hints = lot.key
-        for pool, hint in product(pools, hints):
-            # Pools of one namespace share the index entry of a namespace-wide hint, so it may be gone already.
+    def _unindex_lot(self, lot: _Lot) -> None:
+        for pool, hint in product(lot.pools, lot.hints):
             indexed_as = index_key(hint.kind, pool)
             pool_name = _pool_name_for(hint, pool)
-            by_pool_name = self._index.get(indexed_as, {})
-            if lot not in by_pool_name.get(pool_name, {}):
-                continue
-            del by_pool_name[pool_name][lot]
-            if not by_pool_name[pool_name]:
-                del by_pool_name[pool_name]
-            if not by_pool_name:
+            lots_by_pool_name = self._index.get(indexed_as, {})
+            lots = lots_by_pool_name.get(pool_name, {})
+            if lot not in lots:
+                continue  # the pools of a namespace share the entry of a namespace-wide hint, so it was removed before
+            del lots[lot]
+            if not lots:
+                del lots_by_pool_name[pool_name]
+            if not lots_by_pool_name:
                 del self._index[indexed_as]
 
 
 def _pool_name_for(hint: QueueingHint, pool: PoolKey) -> str | None:
-    """Return the name under which a hint is indexed: that of the pool, or None if the hint covers the namespace."""
-    return pool.name if hint.scope is Scope.POOL else None
+    """Return the name under which a hint is indexed."""
+    return pool.name if hint.scope is Scope.POOL else _ANY_POOL

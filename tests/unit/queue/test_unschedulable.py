@@ -46,8 +46,8 @@ def test_an_event_does_not_touch_what_it_cannot_cure() -> None:
     wait(room, key("full"), HINTS["Full"])
     for number in range(50):
         wait(room, key(f"other{number}", pool=f"ns/r{number}"), HINTS["Full"])
-    for lot in room._lots.values():
-        if lot.key[0][0].name != "py":
+    for lot in room._wake_index._lots.values():
+        if lot.pools[0].name != "py":
             del lot.classes
     assert woken_by(room, RELEASED) == ["full"]
 
@@ -77,4 +77,5 @@ def test_nothing_stays_of_those_that_left() -> None:
         wait(room, key(f"u{number}", pool=f"n{number}/r"), HINTS["Full"] | HINTS["Lonely"], alike=number % 2 == 0)
     for number in range(100):
         room.discard(f"u{number}")
-    assert (room._classes, room._pools, room._lots, room._index, len(room)) == ({}, {}, {}, {}, 0)
+    index = room._wake_index
+    assert (room._classes, room._class_counts, index._lots, index._index, len(room)) == ({}, {}, {}, {}, 0)
