@@ -7,7 +7,7 @@ import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem
-from berth_server.inspection.explain.explainer import matrix
+from berth_server.inspection.explain.matrix import build_matrix
 from testkit.builders import KINDS
 from testkit.oracle.pods import filters, random_pods, rules, worlds
 from testkit.oracle.rules import judge_by_all
@@ -34,7 +34,7 @@ def test_the_matrix_agrees_with_the_oracle() -> None:
             if KINDS["Run"].eligibility.unevaluable(item) is not None:
                 continue
             cycle = reader.new_cycle(item)
-            shown = matrix(cycle, ALL)
+            shown = build_matrix(cycle, ALL)
             got = {
                 row.scored.candidate.name: {each.plugin: each.reason for each in row.rejections} for row in shown.rows
             }
@@ -51,7 +51,7 @@ def test_the_matrix_agrees_with_the_oracle() -> None:
                 }
                 assert PodScore(cells, row.scored.total) == scores[row.scored.candidate.name]
             assert list(totals) == sorted(totals, key=lambda name: (-totals[name], name))
-            few = matrix(cycle, 3)
+            few = build_matrix(cycle, 3)
             assert few.rows == shown.rows[:3]
             assert few.left_out == max(len(want) - 3, 0)
     assert rejected_twice > WORLDS / 10

@@ -4,7 +4,9 @@ Nothing here reserves or binds, and the scheduler imports none of these modules.
 
 In reading order:
 
-- `inspector`: implements the read-only API. It builds the lists, and passes the other calls to the packages below.
+- `inspector`: implements the read-only API. It passes each call to the modules and packages below.
+- `lists`: the pages of the List calls.
+- `server_info`: the views, profiles and counts of GetServerInfo.
 - `group_list`: the state of each group, for ListGroups.
 - `standing`: standing reservations in lists and explanations.
 - `scope`: what the server has looked at, so that an empty answer does not mislead.

@@ -16,36 +16,78 @@ PERIOD_SECONDS: Final = 5.0
 
 def refresh(service: PlacementService) -> None:
     """Update all gauges from the state. The cost grows with the number of items, so call this infrequently."""
+    _refresh_queue(service)
+    _refresh_reservations(service)
+    _refresh_troubles(service)
+    _refresh_process(service)
+
+
+def _refresh_queue(service: PlacementService) -> None:
     metrics = service.metrics
     counts = service.queueing.work.counts()
     metrics.pending["active"].set(counts["active"])
     metrics.pending["backoff"].set(counts["backoff"] + counts["retry_delay"])
     metrics.pending["unschedulable"].set(counts["unschedulable"])
-    gated = (item for item in service.state.items.values() if not item.assigned and item.gates)
-    # Only the items of which Berth is the scheduler count.
-    metrics.pending["gated"].set(sum(service.kinds.of(item).eligibility.is_ours(item) for item in gated))
-    waiting = service.queue.waiting()
-    for reason, gauge in metrics.waiting.items():
-        gauge.set(waiting[WaitReason(reason)])
-    metrics.standing.set(len(service.state.holds.standings))
-    metrics.partly_bound_groups.set(len(service.recovery.partial_groups))
-    metrics.partly_bound_oldest_age.set(service.recovery.partial_groups.oldest_age)
+    metrics.pending["gated"].set(_count_gated_items(service))
     metrics.inflight_events.set(counts["inflight_events"])
+
+    count_by_reason = service.queue.waiting()
+    for reason, gauge in metrics.waiting.items():
+        gauge.set(count_by_reason[WaitReason(reason)])
+
+
+def _count_gated_items(service: PlacementService) -> int:
+    """Count the items with a scheduling gate, but only those of which Berth is the scheduler."""
+    count = 0
+    for item in service.state.items.values():
+        is_gated = not item.assigned and item.gates
+        if is_gated and service.kinds.of(item).eligibility.is_ours(item):
+            count += 1
+    return count
+
+
+def _refresh_reservations(service: PlacementService) -> None:
+    metrics = service.metrics
+    metrics.standing.set(len(service.state.holds.standings))
+    metrics.assumed.set(len(service.reservations))
+    metrics.assumed_oldest_age.set(_age_of_oldest_reservation(service))
+
+    post_filter = service.preemption.post_filter  # None if preemption is off
+    metrics.preemptions_ongoing.set(0 if post_filter is None else len(post_filter.actuator.ongoing))
+
+
+def _age_of_oldest_reservation(service: PlacementService) -> float:
+    oldest = next(iter(service.reservations), None)  # reservations are kept in the order of their creation
+    if oldest is None:
+        return 0.0
+    seconds = (service.clock.wall() - oldest.created_at) / SECOND
+    return max(seconds, 0.0)
+
+
+def _refresh_troubles(service: PlacementService) -> None:
+    """Update the gauges that are 0 in a healthy cluster."""
+    metrics = service.metrics
+    partly_bound_groups = service.recovery.partial_groups
+    metrics.partly_bound_groups.set(len(partly_bound_groups))
+    metrics.partly_bound_oldest_age.set(partly_bound_groups.oldest_age)
+
+    metrics.overcommitted_candidates.set(len(service.state.overcommits))
+    overcommits_since_last_refresh = service.state.overcommits.take_count()
+    metrics.overcommits.inc(overcommits_since_last_refresh)
+
+    service.recovery.conflicts.check()  # sets the gauge of device conflicts, and logs the new ones
+
+    items_on_missing_candidates = list(rescue.lost(service.reader))
+    metrics.scheduled_on_missing_pod.set(len(items_on_missing_candidates))
+
+    for kind, view in service.ingest.views.items():
+        metrics.undecodable_objects[kind].set(view.undecodable)
+
+
+def _refresh_process(service: PlacementService) -> None:
+    metrics = service.metrics
     metrics.history["decisions"].set(len(service.decisions))
     metrics.history["journal"].set(len(service.state.journal))
-    metrics.assumed.set(len(service.reservations))
-    oldest = next(iter(service.reservations), None)  # reservations are kept in the order of their creation
-    age = 0.0 if oldest is None else (service.clock.wall() - oldest.created_at) / SECOND
-    metrics.assumed_oldest_age.set(max(age, 0.0))
     metrics.snapshot_age.set(service.reader.view_age())
     metrics.memory_limit.set(memory_limit())
     metrics.leader.set(1 if service.reader.replica.leader else 0)
-    metrics.overcommitted_candidates.set(len(service.state.overcommits))
-    metrics.overcommits.inc(service.state.overcommits.take_count())  # those since the last refresh
-    service.recovery.conflicts.check()  # sets the gauge of device conflicts, and logs the new ones
-    # A lost item is assigned to a candidate that no longer exists.
-    metrics.scheduled_on_missing_pod.set(sum(1 for _ in rescue.lost(service.reader)))
-    for kind, view in service.ingest.views.items():
-        metrics.undecodable_objects[kind].set(view.undecodable)
-    post_filter = service.preemption.post_filter  # None if preemption is off
-    metrics.preemptions_ongoing.set(0 if post_filter is None else len(post_filter.actuator.ongoing))

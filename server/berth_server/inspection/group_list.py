@@ -5,7 +5,7 @@ for the groups of other schedulers.
 """
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.api.group_results import GroupState, GroupSummary
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, root_of
@@ -24,84 +24,110 @@ from berth_server.placement.groups.trees import Trees
 _NO_CONDITION: Final = OwnCondition("", "", "")
 
 
-async def summaries(reader: Reader, groups: Sequence[Group]) -> list[GroupSummary]:
+class _StateWithMessage(NamedTuple):
+    state: GroupState
+    message: str = ""
+
+
+async def summarize_groups(reader: Reader, groups: Sequence[Group]) -> list[GroupSummary]:
     """Describe the groups, yielding to the event loop at intervals. A group that is deleted meanwhile is left out."""
     pause = ShortSteps(reader.clock)
-    rows = []
-    faults: dict[str, str] = {}  # cached by root UID, and valid until the next pause
+    summaries = []
+    fault_by_root: dict[str, str] = {}
     for listed in groups:
-        if await pause():
-            faults.clear()
-        if (group := reader.state.groups.get(listed.uid)) is not None:
-            rows.append(_summary(reader, group, faults))
-    return rows
+        has_paused = await pause()
+        if has_paused:
+            fault_by_root.clear()  # the trees may have changed
+        group = reader.state.groups.get(listed.uid)
+        if group is not None:
+            summaries.append(_summarize_group(reader, group, fault_by_root))
+    return summaries
 
 
-def _summary(reader: Reader, group: Group, faults: dict[str, str]) -> GroupSummary:
-    """Describe one group. `faults` caches why each tree is invalid, or "" if it is valid, by the UID of its root."""
-    stored = read_conditions(group.conditions)
-    # The condition that says whether the group has ever been scheduled. It has another name in v1alpha2.
-    under_old_name = stored.get(SCHEDULED_IN_V1ALPHA2[group.kind], _NO_CONDITION)
-    scheduled_once = stored.get(INITIALLY_SCHEDULED[group.kind]) or under_old_name
-    state, message = _of_tree(reader, group, faults) or _of_members(reader, group, scheduled_once)
-    since = _since(group, state, scheduled_once)
+def _summarize_group(reader: Reader, group: Group, fault_by_root: dict[str, str]) -> GroupSummary:
+    """Describe one group. `fault_by_root` caches why each tree is invalid, or "" if it is valid, by its root's UID."""
+    scheduled_once = _scheduled_once_condition(group)
+    current = _state_if_tree_is_broken(reader, group, fault_by_root)
+    if current is None:
+        current = _state_from_members(reader, group, scheduled_once)
+
+    entered_at = _time_of_entering(group, current.state, scheduled_once)
+    state_age = None
+    if entered_at is not None:
+        state_age = max(reader.clock.wall() - entered_at, 0) / SECOND
+
     # Use a set, because the walk repeats groups whose parents form a cycle.
-    leaves = [headcount(reader.state, leaf) for leaf in set(Trees(reader).below(group)) if leaf.kind == POD_GROUP]
-    state_age = None if since is None else max(reader.clock.wall() - since, 0) / SECOND
+    groups_below = set(Trees(reader).below(group))
+    counts = [headcount(reader.state, below) for below in groups_below if below.kind == POD_GROUP]
     created_at = instant(group.arrival) if group.arrival else None
     return GroupSummary(
         group=group,
-        state=state,
-        message=message,
+        state=current.state,
+        message=current.message,
         state_age=state_age,
-        assigned=sum(leaf.active for leaf in leaves),
-        reserved=sum(leaf.coming for leaf in leaves),
-        pending=sum(leaf.waiting for leaf in leaves),
+        assigned=sum(count.active for count in counts),
+        reserved=sum(count.coming for count in counts),
+        pending=sum(count.waiting for count in counts),
         created_at=created_at,
     )
 
 
-def _of_tree(reader: Reader, group: Group, faults: dict[str, str]) -> tuple[GroupState, str] | None:
-    """Return the state and message of a group whose tree is incomplete or invalid, otherwise None."""
+def _scheduled_once_condition(group: Group) -> OwnCondition:
+    """Return the condition that says whether the group has ever been scheduled. It has another name in v1alpha2."""
+    conditions = read_conditions(group.conditions)
+    for name in (INITIALLY_SCHEDULED[group.kind], SCHEDULED_IN_V1ALPHA2[group.kind]):
+        if name in conditions:
+            return conditions[name]
+    return _NO_CONDITION
+
+
+def _state_if_tree_is_broken(reader: Reader, group: Group, fault_by_root: dict[str, str]) -> _StateWithMessage | None:
+    """Return the state of a group whose tree is incomplete or invalid, otherwise None."""
     root = root_of(reader.state, group)
-    if isinstance(root, IncompleteTree | InvalidTree):
-        state = GroupState.INCOMPLETE if isinstance(root, IncompleteTree) else GroupState.INVALID
-        return state, root.message
-    if root.uid not in faults:
-        faults[root.uid] = fault_of(reader.state, root)
-    return (GroupState.INVALID, faults[root.uid]) if faults[root.uid] else None
+    if isinstance(root, IncompleteTree):
+        return _StateWithMessage(GroupState.INCOMPLETE, root.message)
+    if isinstance(root, InvalidTree):
+        return _StateWithMessage(GroupState.INVALID, root.message)
+
+    if root.uid not in fault_by_root:
+        fault_by_root[root.uid] = fault_of(reader.state, root)
+    fault = fault_by_root[root.uid]
+    return _StateWithMessage(GroupState.INVALID, fault) if fault else None
 
 
-def _of_members(reader: Reader, group: Group, scheduled_once: OwnCondition) -> tuple[GroupState, str]:
-    """Return the state and message of a group in a valid tree.
-
-    `scheduled_once` is the condition that says whether the group has ever been scheduled. A gang with 3 of its 4
-    members bound is Degraded if it has, and PartiallyBound if it has not.
-    """
+def _state_from_members(reader: Reader, group: Group, scheduled_once: OwnCondition) -> _StateWithMessage:
+    """Return the state of a group in a valid tree."""
     count = headcount(reader.state, group)
-    # A count has the members that are bound (`active`), reserved (`coming`) and pending (`waiting`).
-    has_live_members = count.active or count.coming or count.waiting
+    has_bound_members = count.active > 0
+    has_reserved_or_pending_members = count.coming > 0 or count.waiting > 0
     has_minimum = count.enough  # members that have succeeded count too
-    if not has_live_members and (has_minimum or scheduled_once.status == TRUE):
-        return GroupState.FINISHED, ""
     has_minimum_with_reservations = count.enough_soon
+    was_scheduled = scheduled_once.status == TRUE
+
+    has_live_members = has_bound_members or has_reserved_or_pending_members
+    if not has_live_members and (has_minimum or was_scheduled):
+        return _StateWithMessage(GroupState.FINISHED)
     if has_minimum_with_reservations:
-        state = GroupState.SCHEDULED if has_minimum else GroupState.RESERVED
-        return state, ""
-    if count.active:
-        what = "members" if group.kind == POD_GROUP else "groups"
-        state = GroupState.DEGRADED if scheduled_once.status == TRUE else GroupState.PARTIALLY_BOUND
-        scheduled = count.there
-        return state, f"{scheduled} of the {count.minimum} {what} that it needs are scheduled"
+        return _StateWithMessage(GroupState.SCHEDULED if has_minimum else GroupState.RESERVED)
+    if has_bound_members:
+        # A gang with 3 of its 4 members bound has either lost one, or has never been complete.
+        state = GroupState.DEGRADED if was_scheduled else GroupState.PARTIALLY_BOUND
+        parts = "members" if group.kind == POD_GROUP else "groups"
+        return _StateWithMessage(state, f"{count.there} of the {count.minimum} {parts} that it needs are scheduled")
+    return _state_without_bound_members(reader, group, scheduled_once)
+
+
+def _state_without_bound_members(reader: Reader, group: Group, scheduled_once: OwnCondition) -> _StateWithMessage:
     # The tree may be waiting for members or groups that do not exist yet.
-    if message := missing(reader.state, group, lambda leaf: headcount(reader.state, leaf)):
-        return GroupState.INCOMPLETE, message
+    what_is_missing = missing(reader.state, group, lambda leaf: headcount(reader.state, leaf))
+    if what_is_missing:
+        return _StateWithMessage(GroupState.INCOMPLETE, what_is_missing)
     if scheduled_once.status == FALSE:
-        return GroupState.UNSCHEDULABLE, scheduled_once.message
-    return GroupState.PENDING, ""
+        return _StateWithMessage(GroupState.UNSCHEDULABLE, scheduled_once.message)
+    return _StateWithMessage(GroupState.PENDING)
 
 
-def _since(group: Group, state: GroupState, scheduled_once: OwnCondition) -> int | None:
+def _time_of_entering(group: Group, state: GroupState, scheduled_once: OwnCondition) -> int | None:
     """Return when the group entered `state`, in wall microseconds, or None if no condition records that."""
     match state:
         case GroupState.PARTIALLY_BOUND | GroupState.DEGRADED:
@@ -109,7 +135,7 @@ def _since(group: Group, state: GroupState, scheduled_once: OwnCondition) -> int
         case GroupState.UNSCHEDULABLE | GroupState.INVALID:
             return transition_time(group.conditions, scheduled_once.type, FALSE)
         case GroupState.SCHEDULED:
-            again = transition_time(group.conditions, MIN_COUNT_SATISFIED, TRUE)
-            return again or transition_time(group.conditions, scheduled_once.type, TRUE)
+            recovered_at = transition_time(group.conditions, MIN_COUNT_SATISFIED, TRUE)
+            return recovered_at or transition_time(group.conditions, scheduled_once.type, TRUE)
         case _:
             return None

@@ -4,124 +4,180 @@ Explain uses these hints for a Run, which gets no proven remedies, and Simulate 
 They are worded to follow "It would fit with", as in "2 more cpu free on n1". They never name other items, which may
 belong to another tenant.
 
-A row is the index of a candidate in the item's pool, and a code is the number of a rejection reason.
+`verdicts` is a table with a code for each filter and candidate. Code 0 is no rejection, and code n stands for
+`profile.reasons[n - 1]`.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
 
 from berth.amounts import needed, of_item
-from berth_server.framework.contracts import Lack
+from berth_server.framework.contracts import Codes, Lack
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows
 
-MOST: Final = 3
+MAX_HINTS: Final = 3
+_NO_REJECTION: Final = 0
 
 
 def hints(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
-    """Return up to `MOST` distinct hints for an item that fits nowhere, for the most frequent reason first."""
-    if not len(cycle.view.columns):
+    """Return up to `MAX_HINTS` distinct hints for an item that fits nowhere, for the most frequent reason first."""
+    is_pool_empty = len(cycle.view.columns) == 0
+    if is_pool_empty:
         return [kind.messages.describe(cycle.item.pool)]
-    held = held_for_nominees(state, cycle)
-    for_nominations = [f"the capacity on {held} that is held for nominated {kind.messages.items}"] if held else []
-    return [*for_nominations, *_for_rejections(state, kind, cycle)][:MOST]
+
+    found = []
+    held_candidate = candidate_held_for_nominees(state, cycle)
+    if held_candidate:
+        found.append(f"the capacity on {held_candidate} that is held for nominated {kind.messages.items}")
+    found += _RejectionHints(state, kind, cycle).find()
+    return found[:MAX_HINTS]
 
 
-def held_for_nominees(state: ClusterState, cycle: Cycle) -> str:
-    """Return the name of a candidate from which only nominations keep the item, or ""."""
+def candidate_held_for_nominees(state: ClusterState, cycle: Cycle) -> str | None:
+    """Return the name of a candidate from which only nominations keep the item, if there is one."""
     if not cycle.view.nominees:
-        return ""
-    # Filter the item again without the nominated items. A result of 0 means that a candidate is feasible.
-    view = state.view(cycle.item, {other.uid for _, other in cycle.view.nominees})
-    rows = np.flatnonzero(Cycle(cycle.profile, cycle.item, view).filter() == 0)
-    return view.columns.names[rows[0]] if len(rows) else ""
+        return None
+    nominee_uids = {nominee.uid for _, nominee in cycle.view.nominees}
+    view_without_them = state.view(cycle.item, nominee_uids)
+    codes = Cycle(cycle.profile, cycle.item, view_without_them).filter()
+    feasible_rows = np.flatnonzero(codes == _NO_REJECTION)
+    if len(feasible_rows) == 0:
+        return None
+    first_row = int(feasible_rows[0])
+    return view_without_them.columns.names[first_row]
 
 
-def _for_rejections(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
-    """Return hints for the candidates that one change would open, which are those that a single filter rejects."""
-    verdicts = cycle.verdicts()  # a code for each filter and candidate; 0 is no rejection
-    rejection_counts = np.count_nonzero(verdicts, axis=0)
-    if not rejection_counts.all():
-        return []  # a rehearsal leaves some Pods Pending although they fit, such as the members of a gang
-    rows = np.flatnonzero(rejection_counts == 1)
-    # Every Runtime Pod of its pool is meant for a Run. But a Node may be meant for other Pods, so for a Pod only the
-    # Node that shows the cause is used.
-    is_pod = kind.advice.proposes  # only the kind for Pods proposes remedies
-    if is_pod or not len(rows):
-        _cause, row = kind.advice.obstacle(cycle, verdicts)
-        rows = np.array([row])
-    if rejection_counts[rows[0]] > 1:
-        # Several filters reject this candidate, so the hint must name a change for each of them.
-        phrases = [next(_for_reason(state, kind, cycle, rows, int(code)), "") for code in verdicts[:, rows[0]] if code]
-        return [" and ".join(dict.fromkeys(phrases))] if all(phrases) else []
-    codes = verdicts[:, rows].max(axis=0)
-    counts = np.bincount(codes)
-    by_frequency = sorted(np.flatnonzero(counts).tolist(), key=lambda code: (-counts[code], code))
-    found = (phrase for code in by_frequency for phrase in _for_reason(state, kind, cycle, rows[codes == code], code))
-    return list(dict.fromkeys(found))
+class _RejectionHints:
+    """Turns the filters' rejections of one item into hints."""
+
+    def __init__(self, state: ClusterState, kind: Kind, cycle: Cycle) -> None:
+        self._state = state
+        self._kind = kind
+        self._cycle = cycle
+
+    def find(self) -> list[str]:
+        """Return hints for the candidates that are easiest to open to the item."""
+        verdicts = self._cycle.verdicts()
+        rejection_counts = np.count_nonzero(verdicts, axis=0)
+        if not rejection_counts.all():
+            return []  # a rehearsal leaves some Pods Pending although they fit, such as the members of a gang
+
+        # Every Runtime Pod of its pool is meant for a Run, so each that a single filter rejects is worth a hint.
+        rows_with_one_rejection = np.flatnonzero(rejection_counts == 1)
+        is_pod = self._kind.advice.proposes  # only the kind for Pods proposes remedies
+        if not is_pod and len(rows_with_one_rejection) > 0:
+            return self._hints_by_frequency(verdicts, rows_with_one_rejection)
+
+        # A Node may be meant for other Pods, so only the candidate that comes nearest to fitting is used.
+        _cause, nearest_row = self._kind.advice.obstacle(self._cycle, verdicts)
+        if rejection_counts[nearest_row] > 1:
+            return self._combined_hint(verdicts, nearest_row)
+        return self._hints_by_frequency(verdicts, np.array([nearest_row]))
+
+    def _hints_by_frequency(self, verdicts: Codes, rows: Rows) -> list[str]:
+        """Return the hints for candidates that each have a single rejection, for the most frequent one first."""
+        code_of_row = verdicts[:, rows].max(axis=0)
+        row_count_by_code = np.bincount(code_of_row)
+        codes = np.flatnonzero(row_count_by_code).tolist()
+        codes.sort(key=lambda code: (-row_count_by_code[code], code))
+
+        phrases: list[str] = []
+        for code in codes:
+            phrases += self._hints_for_code(rows[code_of_row == code], code)
+        return _without_duplicates(phrases)
+
+    def _combined_hint(self, verdicts: Codes, row: int) -> list[str]:
+        """Return one hint with a change for each filter that rejects a candidate, or none if a change is unknown."""
+        phrases = []
+        for code in verdicts[:, row].tolist():
+            if code == _NO_REJECTION:
+                continue
+            hints_for_code = self._hints_for_code(np.array([row]), code)
+            if not hints_for_code:
+                return []
+            phrases.append(hints_for_code[0])
+        return [" and ".join(_without_duplicates(phrases))]
+
+    def _hints_for_code(self, rows: Rows, code: int) -> list[str]:
+        """Return the hints for `rows`, which share the rejection `code`."""
+        useful_rows = self._drop_unavailable_and_full(rows)
+        if len(useful_rows) == 0:
+            return []
+        nearest = self._cycle.nearest(useful_rows, code)
+        if nearest is not None and nearest.lacks:
+            return self._hints_for_lacks(nearest.row, nearest.lacks)
+
+        _plugin, reason = self._cycle.profile.reasons[code - 1]
+        phrase = self._kind.messages.remedies.get(reason)
+        return [phrase] if phrase else []
+
+    def _drop_unavailable_and_full(self, rows: Rows) -> Rows:
+        """Drop the rows that are unavailable and also lack capacity, because making them available would not help.
+
+        The filters report such a row only as unavailable, so capacity is checked here.
+        """
+        view = self._cycle.view
+        lacks_capacity = np.zeros(len(rows), np.bool_)
+        for resource, amount in self._cycle.item.requests:
+            index = view.columns.resources.get(resource)
+            if index is None:  # no candidate has this resource
+                lacks_capacity[:] = True
+            else:
+                free = view.columns.capacity[index, rows] - view.used[index, rows]
+                lacks_capacity |= free < amount
+
+        is_unavailable = view.columns.availability[rows] != 0
+        is_useless = lacks_capacity & is_unavailable
+        useful_rows: Rows = rows[~is_useless]
+        return useful_rows
+
+    def _hints_for_lacks(self, row: int, lacks: Sequence[Lack]) -> list[str]:
+        """Return hints for a candidate that lacks resources: to free them there, and to add another candidate."""
+        columns = self._cycle.view.columns
+        capacity = self._state.candidates[columns.uids[row]].capacity or {}
+        # For example, "a Node" becomes "another Node".
+        another = self._kind.messages.describe(self._cycle.item.pool).replace("a ", "another ", 1)
+
+        phrases = []
+        is_large_enough = all(lack.needs <= capacity.get(lack.resource, 0) for lack in lacks)
+        if is_large_enough:
+            phrases.append(self._hint_to_free(row, lacks))
+            another_without_pool, _, _pool = another.partition(" of ")  # the candidate's name implies the pool
+            new_candidate = f"{another_without_pool} like {columns.names[row]}"
+        else:
+            needs = [f"{lack.resource}={of_item(self._kind.name, lack.resource, lack.needs)}" for lack in lacks]
+            new_candidate = f"{another} with {', '.join(needs)}"
+
+        # A new candidate is empty, so it may not satisfy rules that depend on other items, such as an affinity.
+        has_no_such_rule = self._cycle.cycle_state.row_local
+        if has_no_such_rule:
+            phrases.append(new_candidate)
+        return phrases
+
+    def _hint_to_free(self, row: int, lacks: Sequence[Lack]) -> str:
+        """Return a hint such as "2 more cpu free on n1"."""
+        columns = self._cycle.view.columns
+        amounts = []
+        for lack in lacks:
+            missing = needed(self._kind.name, lack.resource, lack.needs - lack.free)
+            amounts.append(f"{missing} more {lack.resource}")
+        hint = f"{' and '.join(amounts)} free on {columns.names[row]}"
+
+        requests_of_each_occupant = self._state.occupancy.ledger.charges(columns.uids[row])
+        if any(_frees_enough(dict(requests), lacks) for requests in requests_of_each_occupant):
+            hint += f" (one {self._cycle.item.kind} there uses that much)"
+        return hint
 
 
-def _for_reason(state: ClusterState, kind: Kind, cycle: Cycle, rows: Rows, code: int) -> Iterator[str]:
-    """Yield the hints for `rows`, which share the rejection `code`."""
-    rows = _with_capacity(cycle, rows)
-    if not len(rows):
-        return
-    nearest = cycle.nearest(rows, code)
-    if nearest is not None and nearest.lacks:
-        yield from _for_lacks(state, kind, cycle, nearest.row, nearest.lacks)
-        return
-    _plugin, reason = cycle.profile.reasons[code - 1]  # codes count from 1
-    words = kind.messages.remedies.get(reason)
-    if words:
-        yield words
-
-
-def _with_capacity(cycle: Cycle, rows: Rows) -> Rows:
-    """Drop the rows that are unavailable and also lack capacity, because making them available would not help.
-
-    The filters report such a row only as unavailable, so capacity is checked here.
-    """
-    view = cycle.view
-    lacks = np.zeros(len(rows), np.bool_)
-    for resource, amount in cycle.item.requests:
-        index = view.columns.resources.get(resource)
-        lacks |= True if index is None else view.columns.capacity[index, rows] - view.used[index, rows] < amount
-    is_unavailable = view.columns.availability[rows] != 0
-    kept: Rows = rows[~(lacks & is_unavailable)]
-    return kept
-
-
-def _for_lacks(state: ClusterState, kind: Kind, cycle: Cycle, row: int, lacks: Sequence[Lack]) -> Iterator[str]:
-    """Yield hints for a candidate that lacks resources: to free them there, and to add another candidate."""
-    columns = cycle.view.columns
-    name = columns.names[row]
-    uid = columns.uids[row]
-    capacity = state.candidates[uid].capacity or {}
-    # "a Node" becomes "another Node".
-    another = kind.messages.describe(cycle.item.pool).replace("a ", "another ", 1)
-    # Freeing resources helps only if the request is within the candidate's total capacity.
-    if all(lack.needs <= capacity.get(lack.resource, 0) for lack in lacks):
-        missing = [(lack.resource, lack.needs - lack.free) for lack in lacks]
-        more = " and ".join(f"{needed(kind.name, resource, units)} more {resource}" for resource, units in missing)
-        one_is_enough = any(_frees(dict(requests), missing) for requests in state.occupancy.ledger.charges(uid))
-        yield f"{more} free on {name}" + (f" (one {cycle.item.kind} there uses that much)" if one_is_enough else "")
-        another = f"{another.partition(' of ')[0]} like {name}"  # the name implies the pool
-    else:
-        another += f" with {_listed(kind, [(lack.resource, lack.needs) for lack in lacks])}"
-    # A new candidate is empty, so it may not satisfy rules that depend on other items. `row_local` says that the item
-    # has no such rule.
-    if cycle.cycle_state.row_local:
-        yield another
-
-
-def _frees(requests: dict[str, int], missing: Sequence[tuple[str, int]]) -> bool:
+def _frees_enough(requests: dict[str, int], lacks: Sequence[Lack]) -> bool:
     """Whether the end of one item with these requests would free all the missing amounts."""
-    return all(requests.get(resource, 0) >= units for resource, units in missing)
+    return all(requests.get(lack.resource, 0) >= lack.needs - lack.free for lack in lacks)
 
 
-def _listed(kind: Kind, amounts: Sequence[tuple[str, int]]) -> str:
-    return ", ".join(f"{resource}={of_item(kind.name, resource, units)}" for resource, units in amounts)
+def _without_duplicates(phrases: Sequence[str]) -> list[str]:
+    return list(dict.fromkeys(phrases))

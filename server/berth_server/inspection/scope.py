@@ -38,10 +38,15 @@ def blind_spots(service: PlacementService, namespace: str, *, has_items: bool) -
             "Pods were not looked at, because this server does not watch them."
             " Set kinds.pod.mode to read, or ask with --cluster kubernetes."
         )
+    may_be_misspelt = bool(namespace) and not has_items
+    if may_be_misspelt and _is_known_not_to_exist(service, namespace):
+        yield f"There is no namespace {namespace}."
+
+
+def _is_known_not_to_exist(service: PlacementService, namespace: str) -> bool:
     # Files often leave out Namespace objects, and a server may lack the right to list them. So a missing namespace
     # means something only if kube-system is there.
-    namespaces = service.ingest.views.get(_NAMESPACE)
-    sees_namespaces = bool(cluster_uid(service))
-    may_be_misspelt = bool(namespace) and not has_items
-    if may_be_misspelt and sees_namespaces and namespaces and ("", namespace) not in namespaces.held:
-        yield f"There is no namespace {namespace}."
+    sees_kube_system = bool(cluster_uid(service))
+    if not sees_kube_system:
+        return False
+    return ("", namespace) not in service.ingest.views[_NAMESPACE].held

@@ -14,29 +14,43 @@ from berth_server.objects.selectors import Selector
 from berth_server.objects.timestamps import instant
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.state.cluster import ClusterState
+from berth_server.state.holds import Standing
 
 
 def standing_rows(state: ClusterState, namespace: str, selector: Selector) -> Iterator[results.ReservationInfo]:
     """Yield a row for each candidate of each standing reservation that has a matching member."""
     for standing in state.holds.standings:
-        members = filter(None, map(state.items.get, standing.members))
-        if namespace not in ("", standing.namespace) or not any(selector.matches(item.labels) for item in members):
+        is_in_namespace = not namespace or namespace == standing.namespace
+        if not is_in_namespace or not _has_matching_member(state, standing, selector):
             continue
         # `kept` has the amounts that are kept on each candidate, by UID. A candidate may be gone.
-        for uid in standing.kept.keys() & state.candidates.keys():
-            yield results.ReservationInfo(
-                id="",
-                kind=standing.kind,
-                namespace=standing.namespace,
-                name=standing.name,
-                uid=standing.uid,
-                candidate=state.candidates[uid].ref,
-                requests=dict(standing.kept[uid]),
-                state=results.ReservationState.STANDING,
-                held_until=None if standing.expected_start is None else instant(standing.expected_start),
-                owner="queue",
-                created_at=instant(standing.created_at),
-            )
+        existing_uids = standing.kept.keys() & state.candidates.keys()
+        for uid in existing_uids:
+            yield _row_of_candidate(state, standing, uid)
+
+
+def _has_matching_member(state: ClusterState, standing: Standing, selector: Selector) -> bool:
+    for uid in standing.members:
+        member = state.items.get(uid)
+        if member is not None and selector.matches(member.labels):
+            return True
+    return False
+
+
+def _row_of_candidate(state: ClusterState, standing: Standing, candidate_uid: str) -> results.ReservationInfo:
+    return results.ReservationInfo(
+        id="",
+        kind=standing.kind,
+        namespace=standing.namespace,
+        name=standing.name,
+        uid=standing.uid,
+        candidate=state.candidates[candidate_uid].ref,
+        requests=dict(standing.kept[candidate_uid]),
+        state=results.ReservationState.STANDING,
+        held_until=None if standing.expected_start is None else instant(standing.expected_start),
+        owner="queue",
+        created_at=instant(standing.created_at),
+    )
 
 
 def standing_notes(state: ClusterState, item: Item, now: int) -> list[str]:
@@ -44,33 +58,48 @@ def standing_notes(state: ClusterState, item: Item, now: int) -> list[str]:
     standing = state.holds.standing_of(item.uid)
     if standing is None:
         return []
-    if standing.is_soft:  # steering
-        # `gathered` has the candidates on which some members of the gang fit already.
-        where = _some_of(state, {*standing.kept, *(candidate for _, candidate in standing.gathered)})
-        note = f"{standing.title} gathers capacity on {where}: others use it only if they fit nowhere else."
-    else:
-        where = _some_of(state, standing.kept)
-        note = f"{standing.title} has a standing reservation: capacity that is freed on {where} is kept for it."
-        if standing.expected_start is not None:
-            note += f" By declared run times, all of it is free in {max(standing.expected_start - now, 0) // SECOND}s."
-    return [note] if where else []
+    if standing.is_soft:
+        return _notes_of_soft_standing(state, standing)
+    return _notes_of_hard_standing(state, standing, now)
+
+
+def _notes_of_soft_standing(state: ClusterState, standing: Standing) -> list[str]:
+    where_members_fit_already = [candidate_uid for _, candidate_uid in standing.gathered]
+    where = _name_candidates(state, {*standing.kept, *where_members_fit_already})
+    if where is None:
+        return []
+    return [f"{standing.title} gathers capacity on {where}: others use it only if they fit nowhere else."]
+
+
+def _notes_of_hard_standing(state: ClusterState, standing: Standing, now: int) -> list[str]:
+    where = _name_candidates(state, standing.kept)
+    if where is None:
+        return []
+    note = f"{standing.title} has a standing reservation: capacity that is freed on {where} is kept for it."
+    if standing.expected_start is not None:
+        seconds_left = max(standing.expected_start - now, 0) // SECOND
+        note += f" By declared run times, all of it is free in {seconds_left}s."
+    return [note]
+
+
+def _name_candidates(state: ClusterState, uids: Iterable[str]) -> str | None:
+    """Name some candidates, as in `n1 and 3 more`. Return None if all are gone."""
+    names = sorted(state.candidates[uid].name for uid in uids if uid in state.candidates)
+    if not names:
+        return None
+    first, *others = names
+    return f"{first} and {len(others)} more" if others else first
 
 
 def steering_notes(evaluation: Evaluation) -> list[str]:
     """Return a sentence if steering keeps an item that fits off the candidate with the highest score."""
     ranked = evaluation.ranked
     steering = steering_of(evaluation.cycle)
-    top = int(ranked.rows[ranked.total.argmax()])  # the row with the highest score; `best` counts steering too
-    if steering is None or top == ranked.best():
+    if steering is None:
         return []
-    name = evaluation.cycle.view.columns.names[top]
-    return [f"{name} has the highest score, but is used last: {steering.detail(top)}."]
-
-
-def _some_of(state: ClusterState, uids: Iterable[str]) -> str:
-    """Name some candidates, as in `n1 and 3 more`. Return "" if all are gone."""
-    names = sorted(state.candidates[uid].name for uid in uids if uid in state.candidates)
-    if not names:
-        return ""
-    first, *others = names
-    return f"{first} and {len(others)} more" if others else first
+    top_scoring_row = int(ranked.rows[ranked.total.argmax()])
+    row_after_steering = ranked.best()
+    if top_scoring_row == row_after_steering:
+        return []
+    name = evaluation.cycle.view.columns.names[top_scoring_row]
+    return [f"{name} has the highest score, but is used last: {steering.detail(top_scoring_row)}."]

@@ -159,7 +159,7 @@ def test_a_pod_that_ends_is_not_said_to_fail_its_probe(tmp_path, ending):
 
 
 def test_computing_does_not_use_up_the_time_for_reading_the_strategy(tmp_path, monkeypatch):
-    changes, timeout_at, expired = RemedyFinder.changes, asyncio.timeout_at, []
+    changes, timeout_at, expired = RemedyFinder.find_changes, asyncio.timeout_at, []
 
     async def after_long_work(*arguments):
         loop = asyncio.get_running_loop()
@@ -171,7 +171,7 @@ def test_computing_does_not_use_up_the_time_for_reading_the_strategy(tmp_path, m
         expired.append(deadline <= asyncio.get_running_loop().time())
         return timeout_at(deadline)
 
-    monkeypatch.setattr(RemedyFinder, "changes", after_long_work)
+    monkeypatch.setattr(RemedyFinder, "find_changes", after_long_work)
     monkeypatch.setattr(asyncio, "timeout_at", recorded)
     cluster = Cluster(tmp_path, node_json(cpu="3.5"), workload("Deployment"), *revision(1, [*["n1"] * 3, ""], 4))
     assert (cluster.ask("why", "deploy/web").exit_code, set(expired)) == (0, {False})

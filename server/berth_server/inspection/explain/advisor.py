@@ -1,4 +1,4 @@
-"""Looks behind the cause that the filters have found, and adds remedies to an explanation. `pending` calls it.
+"""Looks behind the cause that the filters have found, and adds remedies to an explanation.
 
 "Insufficient cpu" may be only a symptom. If a terminating Pod holds that cpu, the root cause is "it waits for a
 terminating Pod", and nothing needs to change. If the Pod has an earlier template that its StatefulSet does not replace,
@@ -9,15 +9,18 @@ A bound Pod may wait too, for a volume that another Pod has on another Node. Tha
 
 from dataclasses import replace
 from datetime import datetime
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth.durations import span
 from berth_server.api.explanation import ExplainResult
 from berth_server.api.requests import ItemRef
 from berth_server.api.verdict import VerdictCode
-from berth_server.inspection.explain.causes import CauseFinder, WaitCause
+from berth_server.inspection.explain.causes import CauseFinder
+from berth_server.inspection.explain.explainer import ExplainedItem
 from berth_server.inspection.explain.reason import FitReason
-from berth_server.inspection.remedies.pending import Goal, RemedyFinder
+from berth_server.inspection.explain.wait_cause import WaitCause
+from berth_server.inspection.remedies.pending import RemedyFinder
+from berth_server.inspection.remedies.pending_set import Goal
 from berth_server.inspection.remedies.search import Remedies
 from berth_server.kinds.pod.advice import held_volumes, unready, wording
 from berth_server.kinds.pod.controllers.census import OwnerKey, is_left_outdated
@@ -28,13 +31,20 @@ from berth_server.objects.timestamps import format_time, instant
 from berth_server.objects.workload import revision_name
 from berth_server.placement.context.reader import Reader
 
-_WAITING: Final = "WaitingForTermination"
-_OF_MISSING_NODES: Final = (FitReason.MEMBER_OF_GROUP.value, wording.INSUFFICIENT, wording.TOO_SMALL)
+_WAITING_FOR_TERMINATION: Final = "WaitingForTermination"
+_REASONS_OF_MISSING_NODES: Final = (FitReason.MEMBER_OF_GROUP.value, wording.INSUFFICIENT, wording.TOO_SMALL)
 """With these causes, the owner of a group may be waiting for an autoscaler."""
 _BLOCKS_ITSELF: Final = (
     "The rollout blocks itself: the Deployment keeps the old Pod until the new one is ready."
     " The strategy Recreate stops the old Pods first, with an outage."
 )
+
+
+class _VolumeConflict(NamedTuple):
+    """A volume that a Pod needs, and the other Pod that has it."""
+
+    holder: Item
+    volume: VolumeUse
 
 
 class Advisor:
@@ -45,71 +55,115 @@ class Advisor:
         self._reader = reader
         self._remedies = remedies
 
-    async def cause(self, item: Item, ref: ItemRef) -> WaitCause:
+    async def root_cause(self, item: Item, ref: ItemRef) -> WaitCause:
         """Return why an item of the cluster waits, in enough detail to group it with others."""
-        wait = await self.causes.of(item)
-        if held := self._held_volume(item, wait):
-            return _held_by(item, held, wait)
-        return await self._root_cause(item, ref, wait)
+        wait = await self.causes.shared_cause(item)
+        conflict = self._find_volume_conflict(item, wait)
+        if conflict is not None:
+            return _with_volume_as_cause(wait, item, conflict)
+        if self._needs_remedy(item, wait):
+            return await self._look_behind_rejection(item, ref, wait)
+        return wait
 
-    async def advised(self, answer: ExplainResult, item: Item, ref: ItemRef, wait: WaitCause) -> ExplainResult:
-        """Add the cause and the remedies to the item's explanation. `wait` is the cause that `Explainer` has found."""
-        if held := self._held_volume(item, wait):
-            holder, _ = held
-            return await self._advised_of_volume(answer, Goal(item, ref), holder, _held_by(item, held, wait))
-        wait = wait.with_facts(*_last_restart(item, answer.now))
-        # `gone_by` is the end of a terminating item's grace period. An active item has a Node.
-        if wait.cause and item.gone_by:
-            wait = wait.with_facts(_deadline(instant(item.gone_by), answer.now))
-        elif wait.cause and item.stage is Stage.ACTIVE:
-            wait = wait.with_facts(*await self._facts_of_template(item))
-        if not self._needs_remedy(item, wait):
-            kind_has_remedies = self._reader.kind(item).advice.proposes
-            return replace(answer, cause=wait.cause) if kind_has_remedies else answer
-        wait = await self._root_cause(item, ref, wait)
+    async def add_advice(self, explained: ExplainedItem, ref: ItemRef) -> ExplainResult:
+        """Add the cause and the remedies to an item's answer. `ref` is how the request names the item."""
+        item, wait, answer = explained
+        conflict = self._find_volume_conflict(item, wait)
+        if conflict is not None:
+            wait = _with_volume_as_cause(wait, item, conflict)
+            return await self._advise_on_volume(answer, Goal(item, ref), conflict.holder, wait)
+
+        if wait.cause is not None:
+            facts = await self._facts_of_pod(item, answer.now)
+            wait = wait.with_facts(*facts)
+        if self._needs_remedy(item, wait):
+            return await self._advise_on_rejection(answer, item, ref, wait)
+        if self._kind_has_remedies(item):
+            return replace(answer, cause=wait.cause)
+        return answer
+
+    def _needs_remedy(self, item: Item, wait: WaitCause) -> bool:
+        """Whether the item does not fit, and its kind can propose remedies."""
+        is_rejected = wait.unschedulable and wait.verdict.code is VerdictCode.UNSCHEDULABLE
+        return is_rejected and wait.cause is not None and self._kind_has_remedies(item)
+
+    def _kind_has_remedies(self, item: Item) -> bool:
+        return self._reader.kind(item).advice.proposes
+
+    async def _advise_on_rejection(
+        self, answer: ExplainResult, item: Item, ref: ItemRef, rejection: WaitCause
+    ) -> ExplainResult:
+        wait = await self._look_behind_rejection(item, ref, rejection)
+        assert wait.cause is not None
+        reason = wait.cause.reason
         goal = Goal(item, ref, is_surplus=wait.is_surplus, domain=wait.domain)
-        if wait.cause and wait.cause.reason == _WAITING:
-            remedies = await self._remedies.waiting(goal)
-        else:
-            remedies = await self._remedies.changes(goal)
-            if wait.cause and wait.cause.reason in _OF_MISSING_NODES:
-                wait = wait.with_facts(*await self._remedies.facts_of_autoscalers(goal))
-        wait = wait.with_facts(*await self._remedies.facts_of_controller(item))
-        return _with_remedies(answer, wait, remedies)
 
-    def _held_volume(self, item: Item, wait: WaitCause) -> tuple[Item, VolumeUse] | None:
-        """Return the other Pod that holds a volume which this Pod needs, and that volume. Otherwise return None."""
+        if reason == _WAITING_FOR_TERMINATION:
+            remedies = await self._remedies.find_waiting(goal)
+        else:
+            remedies = await self._remedies.find_changes(goal)
+
+        facts = []
+        if reason in _REASONS_OF_MISSING_NODES:
+            facts += await self._remedies.facts_of_autoscalers(goal)
+        facts += await self._remedies.facts_of_controller(item)
+        return _with_remedies(answer, wait.with_facts(*facts), remedies)
+
+    async def _look_behind_rejection(self, item: Item, ref: ItemRef, rejection: WaitCause) -> WaitCause:
+        """Return the deeper cause if the item is outdated or only waits for terminating items, or else `rejection`."""
+        if is_left_outdated(item, self._reader.state):
+            return _with_outdated_template_as_cause(rejection)
+
+        # The end of other items cannot help an item that would not fit an empty cluster. For a group's member that is
+        # not certain, because other members may meet its affinity.
+        if rejection.fits_no_empty_cluster and not item.group:
+            return rejection
+        waiting = await self._remedies.find_waiting(Goal(item, ref, rejection.is_surplus))
+        if not waiting.proven:
+            return rejection
+        return _with_termination_as_cause(rejection, item.kind, awaited_count=waiting.proven[0].count)
+
+    def _find_volume_conflict(self, item: Item, wait: WaitCause) -> _VolumeConflict | None:
         if wait.cause is None:
             return None
         # `public` is a second wording for callers who may not list Nodes, so only a cause about a Node has it.
         is_about_node = wait.cause.public is not None or wait.cause.reason == unready.NODE_GONE
         if is_about_node:
             return None  # trouble with the Pod's own Node goes first
-        return held_volumes.holder_of(item, self._reader.state)
+        holder_and_volume = held_volumes.holder_of(item, self._reader.state)
+        return _VolumeConflict(*holder_and_volume) if holder_and_volume else None
 
-    async def _advised_of_volume(
+    async def _advise_on_volume(
         self, answer: ExplainResult, goal: Goal, holder: Item, wait: WaitCause
     ) -> ExplainResult:
         """Add to the answer what would free the volume that `holder` has. A terminating holder needs no help."""
-        item = goal.item
         if holder.terminating:
             return _with_remedies(answer, wait, Remedies())
-        key = OwnerKey.of_item(item)
-        is_of_deployment = key.kind == "Deployment" and key == OwnerKey.of_item(holder)
+
         remedies = Remedies()
-        if is_of_deployment and revision_name(holder) != revision_name(item):
-            # An old Pod of the same Deployment has the volume. See whether the rollout ends by itself, or with a higher
-            # maxUnavailable.
-            remedies = await self._remedies.of_rollout_alone(goal)
-            if not any(remedy.kind is RemedyKind.WAIT for remedy in remedies.proven):
+        if _are_revisions_of_one_deployment(goal.item, holder):
+            # See whether the rollout ends by itself, or with a higher maxUnavailable.
+            remedies = await self._remedies.find_end_of_rollout(goal)
+            ends_by_itself = any(remedy.kind is RemedyKind.WAIT for remedy in remedies.proven)
+            if not ends_by_itself:
                 wait = wait.with_facts(_BLOCKS_ITSELF)
         if not remedies.proven:
             wait = wait.with_facts(held_volumes.SHARING_ADVICE)
         return _with_remedies(answer, wait, remedies)
 
+    async def _facts_of_pod(self, item: Item, now: datetime) -> list[str]:
+        """Return sentences about a Pod's last restart, and about its deletion or its template."""
+        facts = _facts_of_last_restart(item, now)
+        end_of_grace_period = item.gone_by
+        if end_of_grace_period:
+            facts.append(_describe_deletion_deadline(instant(end_of_grace_period), now))
+        elif item.stage is Stage.ACTIVE:
+            facts += await self._facts_of_template(item)
+        return facts
+
     async def _facts_of_template(self, item: Item) -> list[str]:
         """Return a sentence if a bound Pod has an earlier template than its controller."""
-        census = await self._remedies.census_of(item)
+        census = await self._remedies.rollouts.census_of(item)
         state = self._reader.state
         if census is None or not census.stored:
             return []  # the controller's templates are not known
@@ -119,32 +173,6 @@ class Advisor:
         if is_left_outdated(item, state):
             fact += f", which does not replace it: delete pod/{item.name}"
         return [f"{fact}."]
-
-    async def _root_cause(self, item: Item, ref: ItemRef, wait: WaitCause) -> WaitCause:
-        """Return the deeper cause if the item is outdated, or only waits for terminating items. Else return `wait`."""
-        if not self._needs_remedy(item, wait):
-            return wait
-        if is_left_outdated(item, self._reader.state):
-            clause = "it has an earlier template, and its StatefulSet does not replace it"
-            summary = "an earlier template, which the StatefulSet does not replace"
-            return _behind(Cause("OutdatedPod", clause, summary=summary), "With that template", wait)
-        # The end of other items cannot help an item that would not fit an empty cluster. For a group's member that is
-        # not certain, because other members may meet its affinity.
-        fits_no_empty_cluster = wait.is_lasting
-        if fits_no_empty_cluster and not item.group:
-            return wait
-        waiting = await self._remedies.waiting(Goal(item, ref, wait.is_surplus))
-        if not waiting.proven:
-            return wait
-        count = waiting.proven[0].count
-        clause = f"it waits for a terminating {item.kind}" if count == 1 else f"it waits for terminating {item.kind}s"
-        summary = f"waiting for terminating {item.kind}s ({wait.summary})"
-        return _behind(Cause(_WAITING, clause, summary=summary), "For now", wait)
-
-    def _needs_remedy(self, item: Item, wait: WaitCause) -> bool:
-        """Whether the item does not fit, and its kind can propose remedies."""
-        is_rejected = wait.unschedulable and wait.verdict.code is VerdictCode.UNSCHEDULABLE
-        return is_rejected and wait.cause is not None and self._reader.kind(item).advice.proposes
 
 
 def _with_remedies(answer: ExplainResult, wait: WaitCause, remedies: Remedies) -> ExplainResult:
@@ -157,30 +185,55 @@ def _with_remedies(answer: ExplainResult, wait: WaitCause, remedies: Remedies) -
     )
 
 
-def _held_by(pod: Item, held: tuple[Item, VolumeUse], wait: WaitCause) -> WaitCause:
-    cause = held_volumes.cause(pod, *held)
+def _are_revisions_of_one_deployment(pod: Item, other: Item) -> bool:
+    """Whether two Pods belong to different ReplicaSets of the same Deployment."""
+    controller = OwnerKey.of_item(pod)
+    if controller.kind != "Deployment" or controller != OwnerKey.of_item(other):
+        return False
+    return revision_name(pod) != revision_name(other)
+
+
+def _with_volume_as_cause(wait: WaitCause, pod: Item, conflict: _VolumeConflict) -> WaitCause:
+    cause = held_volumes.cause(pod, conflict.holder, conflict.volume)
     return replace(wait, summary=cause.summary, cause=cause)
 
 
-def _last_restart(item: Item, now: datetime) -> list[str]:
-    """Return a sentence on when a Pod last restarted, if known. That tells a crash loop from last month's reboot."""
-    restarts = unready.restarts_of(item)  # the latest first
-    if not restarts or not restarts[0].restarted_at:
-        return []
-    ended = instant(restarts[0].restarted_at)
-    age = int((now - ended).total_seconds())
-    when = f"{span(age)} ago" if age > 0 else f"at {format_time(ended)}"
-    return [f"Its container {restarts[0].container} last exited {when}."]
+def _with_outdated_template_as_cause(rejection: WaitCause) -> WaitCause:
+    clause = "it has an earlier template, and its StatefulSet does not replace it"
+    summary = "an earlier template, which the StatefulSet does not replace"
+    return _with_root_cause(rejection, Cause("OutdatedPod", clause, summary=summary), lead="With that template")
 
 
-def _deadline(deadline: datetime, now: datetime) -> str:
-    overdue = int((now - deadline).total_seconds())
-    when = f"passed {span(overdue)} ago" if overdue > 0 else f"is {format_time(deadline)}"
-    return f"The deadline of its deletion {when}."
+def _with_termination_as_cause(rejection: WaitCause, kind: str, awaited_count: int) -> WaitCause:
+    clause = f"it waits for a terminating {kind}" if awaited_count == 1 else f"it waits for terminating {kind}s"
+    summary = f"waiting for terminating {kind}s ({rejection.summary})"
+    return _with_root_cause(rejection, Cause(_WAITING_FOR_TERMINATION, clause, summary=summary), lead="For now")
 
 
-def _behind(root: Cause, lead: str, wait: WaitCause) -> WaitCause:
+def _with_root_cause(rejection: WaitCause, root: Cause, lead: str) -> WaitCause:
     """Make `root` the cause. The cause that the filters found becomes a fact that begins with `lead`."""
-    assert wait.cause is not None
-    cause = replace(root, facts=wait.cause.as_facts(lead), public=root.message, mentions=wait.cause.mentions)
-    return replace(wait, summary=root.summary, cause=cause)
+    symptom = rejection.cause
+    assert symptom is not None
+    cause = replace(root, facts=symptom.as_facts(lead), public=root.message, mentions=symptom.mentions)
+    return replace(rejection, summary=root.summary, cause=cause)
+
+
+def _facts_of_last_restart(item: Item, now: datetime) -> list[str]:
+    """Return a sentence on when a Pod last restarted, if known. That tells a crash loop from last month's reboot."""
+    restarts = unready.restarts_of(item)
+    if not restarts:
+        return []
+    latest = restarts[0]
+    if not latest.restarted_at:
+        return []
+    exited_at = instant(latest.restarted_at)
+    seconds_ago = int((now - exited_at).total_seconds())
+    when = f"{span(seconds_ago)} ago" if seconds_ago > 0 else f"at {format_time(exited_at)}"
+    return [f"Its container {latest.container} last exited {when}."]
+
+
+def _describe_deletion_deadline(deadline: datetime, now: datetime) -> str:
+    seconds_overdue = int((now - deadline).total_seconds())
+    if seconds_overdue > 0:
+        return f"The deadline of its deletion passed {span(seconds_overdue)} ago."
+    return f"The deadline of its deletion is {format_time(deadline)}."

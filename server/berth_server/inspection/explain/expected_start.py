@@ -1,7 +1,7 @@
 """Estimates when an item that waits for capacity will start, using only declared maximum run times.
 
 The estimate is a range. It begins when the running items, each ending at its maximum run time, have freed enough
-capacity on one candidate. From then on, the item waits only while rivals (other waiting items) fill every candidate
+capacity on one candidate. From then on, the item waits only while *rivals* (other waiting items) fill every candidate
 with enough capacity. The rivals' total run time is finite, and the range ends when it is used up. This upper bound
 holds in whatever order the rivals start, so the queue need not be simulated.
 
@@ -9,9 +9,9 @@ For example, the only candidate has capacity for one item, and its running item 
 wait too. The range is then from 60 s to 120 s.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from heapq import heappop, heappush
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -28,167 +28,210 @@ from berth_server.state.view import Rows
 HORIZON_SECONDS: Final = 366 * 86400.0
 """A run time above this is treated as unlimited."""
 
+_Amounts = list[int]
+"""An amount for each resource that the item requests, in the order of its requests."""
+
+
+class _CapacityOpening(NamedTuple):
+    """A time at which a candidate has freed enough for the item."""
+
+    seconds_from_now: float
+    new_slots: int
+    """How many more rivals must run on that candidate from then on, to keep the item waiting."""
+
 
 async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool) -> ExpectedStart | None:
     """Return the expected start of an item that does not fit, or None if declared limits do not bound its wait.
 
-    `now` is wall time in microseconds. An item that is not `queued` is treated as the last to arrive. `cycle` is valid
-    only until the next await, so this function reads it first.
+    `now` is wall time in microseconds. An item that is not `queued` is treated as the last to arrive.
     """
-    item = cycle.item
-    # No estimate for group members, which need capacity for the whole group, or for items whose affinity can break when
-    # another item ends. `row_local` says that the item has no such rule.
-    rows = _short_of_capacity_only(cycle) if item.group is None and cycle.cycle_state.row_local else None
-    if rows is None or not len(rows):
+    if not _can_estimate(cycle):
         return None
-    forecast = _Forecast(reader, cycle, rows, now, queued=queued)
+    rows = _rows_short_of_capacity_only(cycle)
+    if len(rows) == 0:
+        return None
+
+    # The cycle's view is valid only until the next await, so these two copy what they need from it.
+    candidates = _FreeCapacity(cycle, rows, now)
+    rivals = _RivalTally(reader, cycle, candidates.largest_capacity, queued=queued)
     pause = ShortSteps(reader.clock)
-    async for other in pause.each(list(reader.state.items.values())):
-        if other.pool != item.pool or other.uid == item.uid:
-            continue
-        occupied = reader.state.occupancy.where(other.uid)
-        for uid in occupied:
-            forecast.add_occupant(other, uid)
-        # An item that is not `settled` can be scheduled, and so waits for a place too.
-        if not occupied and reader.kind(other).eligibility.settled(other) is None:
-            forecast.add_waiting(other)
-    openings: list[tuple[float, int]] = []
-    async for opening in pause.each(forecast.openings()):
+    await _add_other_items(reader, cycle.item, candidates, rivals, pause)
+
+    openings: list[_CapacityOpening] = []
+    async for opening in pause.each(candidates.openings(rivals)):
         heappush(openings, opening)
     if not openings:
         return None
-    earliest, _slots = openings[0]
-    latest = await _when_rivals_have_run(forecast.rival_seconds, openings, pause)
+    earliest = openings[0].seconds_from_now
+    latest = await _when_rivals_have_run(rivals.total_seconds, openings, pause)
     if latest > HORIZON_SECONDS:
         return None
-    assumption = f"every {item.kind} runs once, for its declared maximum time, and nothing else changes"
+
+    assumption = f"every {cycle.item.kind} runs once, for its declared maximum time, and nothing else changes"
     return ExpectedStart(instant(now + round(earliest * SECOND)), instant(now + round(latest * SECOND)), assumption)
 
 
-class _Forecast:
-    """Tracks when capacity is freed on some candidates, and which waiting items compete for it.
+def _can_estimate(cycle: Cycle) -> bool:
+    item = cycle.item
+    if item.group is not None:
+        return False  # a member needs capacity for its whole group
+    if not cycle.cycle_state.row_local:
+        return False  # the item has a rule, such as an affinity, that can break when another item ends
+    resources_of_pool = cycle.view.columns.resources
+    return all(resource in resources_of_pool for resource, _amount in item.requests)
 
-    Lists of amounts follow the order of the item's requests.
-    """
 
-    def __init__(self, reader: Reader, cycle: Cycle, rows: Rows, now: int, *, queued: bool) -> None:
-        view = cycle.view
-        columns = cycle.view.columns
+def _rows_short_of_capacity_only(cycle: Cycle) -> Rows:
+    """Return the candidates that are rejected for lack of capacity, and for nothing else."""
+    verdicts = cycle.verdicts()  # a code for each filter and candidate; 0 is no rejection
+    has_one_rejection = np.count_nonzero(verdicts, axis=0) == 1
+    highest_codes = verdicts.max(axis=0, initial=0)
+    only_code_of_row = np.where(has_one_rejection, highest_codes, 0)
+
+    # A rejection is for lack of capacity if its nearest miss names amounts that are lacking.
+    capacity_codes = []
+    for code in set(only_code_of_row.tolist()) - {0}:
+        nearest_miss = cycle.nearest(np.flatnonzero(only_code_of_row == code), code)
+        if nearest_miss and nearest_miss.lacks:
+            capacity_codes.append(code)
+    return np.flatnonzero(np.isin(only_code_of_row, capacity_codes))
+
+
+class _RivalTally:
+    """Sums up the waiting items that may take capacity before the item does."""
+
+    def __init__(self, reader: Reader, cycle: Cycle, largest_capacity: _Amounts, *, queued: bool) -> None:
         item = cycle.item
-        # Selects, from a table of resources by candidates, the requested resources of the candidates in `rows`.
-        cells = np.ix_(np.array([columns.resources[resource] for resource, _ in item.requests], np.intp), rows)
-        free = view.free()
-        self.rival_seconds = 0.0
-        """The sum of the rivals' maximum run times. It is infinite if a rival declares none."""
-        self._cycle = cycle
-        self._item = item
-        self._class_keys = [(plugin, plugin.class_key(item)) for plugin in cycle.profile.filters]
-        self._now = now
         self._reader = reader
-        key = reader.queue_key(item)
-        self._turn = (key if queued else key.last_of_level()).order
-        """The item's position in the order of the queue."""
-        self._needs = self._amounts(item)
-        self._free: dict[str, list[int]] = dict(
-            zip((columns.uids[row] for row in rows), free[cells].T.tolist(), strict=True)
-        )
-        """The free amounts now, by the UID of each candidate that lacks only capacity."""
-        self._largest_capacity: list[int] = columns.capacity[cells].max(axis=1).tolist()
-        self._largest_rival = [0] * len(self._needs)
+        self._item = item
+        self._needs = _amounts_of(item, like=item)
+        self._largest_capacity = largest_capacity
+        self._class_keys = [(plugin, plugin.class_key(item)) for plugin in cycle.profile.filters]
+        queue_key = reader.queue_key(item)
+        self._order_in_queue = queue_key.order if queued else queue_key.last_of_level().order
+
+        self.total_seconds = 0.0
+        """The sum of the rivals' maximum run times. It is infinite if a rival declares none."""
+        self._largest_requests = [0] * len(self._needs)
         """For each resource, the most that any rival requests."""
-        self._rivals_repel = False
-        """Whether a rival has affinity terms. One such rival may keep the item off a candidate, however much is free.
-        """
-        self._ends: dict[str, list[tuple[float, list[int]]]] = {}
-        """Candidate UID -> (seconds from now, freed amounts) for each of its items that has a maximum run time."""
+        self._has_affinity_terms = False
+        """Whether a rival has such terms. One such rival may keep the item off a candidate, however much is free."""
 
-    def add_occupant(self, other: Item, candidate: str) -> None:
-        """Record the latest end time of an assigned or reserved item. If it has not started, assume it starts now."""
-        if other.max_run_time is not None and candidate in self._free:
-            self._ends.setdefault(candidate, []).append((declared_end(other, self._now), self._amounts(other)))
+    def add_if_rival(self, other: Item) -> None:
+        """Count a waiting item, unless it cannot take the capacity first."""
+        if self._always_starts_later(other):
+            return
+        requests = _amounts_of(other, like=self._item)
+        if not _covers(self._largest_capacity, requests):
+            return  # it is too large for all these candidates
+        self.total_seconds += other.max_run_time or float("inf")
+        self._largest_requests = list(map(max, self._largest_requests, requests))
+        self._has_affinity_terms |= bool(other.terms)
 
-    def add_waiting(self, other: Item) -> None:
-        """Count a waiting item as a rival, unless it is later in the queue and the filters treat both items alike.
+    def _always_starts_later(self, other: Item) -> bool:
+        """Whether `other` is later in the queue, and the filters treat it like the item. Else it may fit first."""
+        if other.group is not None:
+            return False
+        is_later = self._reader.queue_key(other).order > self._order_in_queue
+        return is_later and all(plugin.class_key(other) == key for plugin, key in self._class_keys)
 
-        An item that the filters treat differently may fit first, whatever its position in the queue.
-        """
-        amounts = self._amounts(other)
-        is_later = other.group is None and self._reader.queue_key(other).order > self._turn
-        follows = is_later and self._is_alike(other)
-        # An item that is larger than all these candidates cannot take their capacity.
-        if not follows and _covers(self._largest_capacity, amounts):
-            self.rival_seconds += other.max_run_time or float("inf")
-            self._largest_rival = list(map(max, self._largest_rival, amounts))
-            self._rivals_repel |= bool(other.terms)
-
-    def openings(self) -> Iterator[tuple[float, int]]:
-        """Yield (seconds from now, number of new slots) for each time at which the item would fit on a candidate.
-
-        A slot is free capacity that one rival must occupy to keep the item waiting.
-        """
-        for uid, ends in self._ends.items():
-            free = self._free[uid]
-            before = 0
-            for end, amounts in sorted(ends):
-                free = [have + more for have, more in zip(free, amounts, strict=True)]
-                if _covers(free, self._needs):
-                    rivals = self._rivals_to_fill(free)
-                    yield end, rivals - before
-                    before = rivals
-
-    def _is_alike(self, other: Item) -> bool:
-        return all(plugin.class_key(other) == key for plugin, key in self._class_keys)
-
-    def _rivals_to_fill(self, free: Sequence[int]) -> int:
+    def fewest_to_fill(self, free: _Amounts) -> int:
         """Return the fewest rivals that can leave too little of `free` for the item.
 
         With 4 cpu free, an item of 1 cpu and rivals of up to 2 cpu, that takes 2 rivals.
         """
-        if self._rivals_repel:
+        if self._has_affinity_terms:
             return 1
-        amounts = zip(free, self._needs, self._largest_rival, strict=True)
-        # For each resource: the rivals that fit beside the item, and one more.
-        return min(((have - needs) // rival + 1 for have, needs, rival in amounts if rival), default=1)
+        counts = []
+        for available, needed, largest_request in zip(free, self._needs, self._largest_requests, strict=True):
+            if largest_request:
+                fit_beside_item = (available - needed) // largest_request
+                counts.append(fit_beside_item + 1)
+        return min(counts, default=1)
 
-    def _amounts(self, other: Item) -> list[int]:
-        requests = dict(other.requests)
-        return [requests.get(resource, 0) for resource, _ in self._item.requests]
+
+class _FreeCapacity:
+    """Tracks when capacity is freed on the candidates that lack nothing else."""
+
+    def __init__(self, cycle: Cycle, rows: Rows, now: int) -> None:
+        self._item = cycle.item
+        self._now = now
+
+        # The pool's tables have a line for each resource and a column for each candidate.
+        columns = cycle.view.columns
+        resource_indexes = [columns.resources[resource] for resource, _amount in cycle.item.requests]
+        cells = np.ix_(np.array(resource_indexes, np.intp), rows)
+        uids = [columns.uids[row] for row in rows]
+        free_of_each_candidate = cycle.view.free()[cells].T.tolist()
+
+        self.largest_capacity: _Amounts = columns.capacity[cells].max(axis=1).tolist()
+        self._free_now: dict[str, _Amounts] = dict(zip(uids, free_of_each_candidate, strict=True))
+        """By the UID of the candidate."""
+        self._ends: dict[str, list[tuple[float, _Amounts]]] = {}
+        """By the UID of the candidate: (seconds from now, freed amounts) for each item that has a maximum run time."""
+
+    def add_occupant(self, other: Item, candidate_uid: str) -> None:
+        """Record the latest end time of an assigned or reserved item. If it has not started, assume it starts now."""
+        if other.max_run_time is None or candidate_uid not in self._free_now:
+            return
+        ends = self._ends.setdefault(candidate_uid, [])
+        ends.append((declared_end(other, self._now), _amounts_of(other, like=self._item)))
+
+    def openings(self, rivals: _RivalTally) -> Iterator[_CapacityOpening]:
+        """Yield an opening for each end of an occupant after which the item would fit on that candidate."""
+        needs = _amounts_of(self._item, like=self._item)
+        for uid, ends in self._ends.items():
+            free = self._free_now[uid]
+            slots_so_far = 0
+            for seconds_from_now, freed in sorted(ends):
+                free = [before + more for before, more in zip(free, freed, strict=True)]
+                if _covers(free, needs):
+                    slots = rivals.fewest_to_fill(free)
+                    yield _CapacityOpening(seconds_from_now, new_slots=slots - slots_so_far)
+                    slots_so_far = slots
 
 
-async def _when_rivals_have_run(seconds: float, openings: list[tuple[float, int]], pause: ShortSteps) -> float:
-    """Return the time by which the slots in `openings` can have run `seconds` of work. Pops from that heap.
+async def _add_other_items(
+    reader: Reader, item: Item, candidates: _FreeCapacity, rivals: _RivalTally, pause: ShortSteps
+) -> None:
+    """Add each other item of the pool as an occupant of its candidates, or as a rival if it waits."""
+    async for other in pause.each(list(reader.state.items.values())):
+        if other.pool != item.pool or other.uid == item.uid:
+            continue
+        occupied_uids = reader.state.occupancy.where(other.uid)
+        for uid in occupied_uids:
+            candidates.add_occupant(other, uid)
+        # An item that is not `settled` can be scheduled, and so waits for a place too.
+        if not occupied_uids and reader.kind(other).eligibility.settled(other) is None:
+            rivals.add_if_rival(other)
+
+
+async def _when_rivals_have_run(total_seconds: float, openings: list[_CapacityOpening], pause: ShortSteps) -> float:
+    """Return the time by which the slots in the heap `openings` can have run that much work. Pops from the heap.
 
     Each slot works from its opening on. With slots that open at 10 s and at 20 s, 30 s of work are done at 30 s.
     """
-    time, _ = openings[0]
+    seconds_left = total_seconds
+    time = openings[0].seconds_from_now
     slots = 0
     while openings:
-        opens_at, new_slots = openings[0]
-        done_until_then = (opens_at - time) * slots
-        if done_until_then > seconds:
+        opening = openings[0]
+        done_until_then = (opening.seconds_from_now - time) * slots
+        if done_until_then > seconds_left:
             break
         heappop(openings)
-        seconds -= done_until_then
-        time = opens_at
-        slots = slots + new_slots
+        seconds_left -= done_until_then
+        time = opening.seconds_from_now
+        slots += opening.new_slots
         await pause()
-    return time + seconds / slots
+    return time + seconds_left / slots
 
 
-def _short_of_capacity_only(cycle: Cycle) -> Rows | None:
-    """Return the indexes of the candidates that are rejected only for lack of capacity.
-
-    Return None if the item requests a resource that no candidate has.
-    """
-    if any(resource not in cycle.view.columns.resources for resource, _ in cycle.item.requests):
-        return None
-    verdicts = cycle.verdicts()
-    # Keep the rejection of each candidate that exactly one filter rejects, and 0 for the others.
-    codes = np.where(np.count_nonzero(verdicts, axis=0) == 1, verdicts.max(axis=0, initial=0), 0)
-    nearest = {code: cycle.nearest(np.flatnonzero(codes == code), code) for code in set(codes.tolist()) if code}
-    # A rejection is for lack of capacity if its nearest miss names amounts that are lacking.
-    return np.flatnonzero(np.isin(codes, [code for code, reason in nearest.items() if reason and reason.lacks]))
+def _amounts_of(item: Item, *, like: Item) -> _Amounts:
+    """Return what `item` requests of each resource that `like` requests."""
+    requests = dict(item.requests)
+    return [requests.get(resource, 0) for resource, _amount in like.requests]
 
 
-def _covers(have: Sequence[int], needs: Sequence[int]) -> bool:
-    return all(more >= less for more, less in zip(have, needs, strict=True))
+def _covers(available: _Amounts, needs: _Amounts) -> bool:
+    return all(have >= need for have, need in zip(available, needs, strict=True))

@@ -1,4 +1,4 @@
-"""Implements Explain and ExplainPending, and lists the pending items that are not in the queue. `inspector` calls it.
+"""Implements Explain and ExplainPending, and lists the pending items that are not in the queue.
 
 ExplainPending is what `berth why` shows for a workload, a namespace or the cluster:
 
@@ -9,8 +9,8 @@ ExplainPending is what `berth why` shows for a workload, a namespace or the clus
 The same is done for the Pods that are not ready, and for those that have restarted.
 """
 
-from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -28,29 +28,27 @@ from berth_server.api.results import PendingItem, PendingState
 from berth_server.api.verdict import worst
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.inspection.explain.advisor import Advisor
-from berth_server.inspection.explain.causes import CauseFinder, WaitCause
-from berth_server.inspection.explain.explainer import Explainer
-from berth_server.inspection.explain.stalled import stalled
+from berth_server.inspection.explain.causes import CauseFinder
+from berth_server.inspection.explain.explainer import ExplainedItem, Explainer
+from berth_server.inspection.explain.grouping import CauseGroup, WaitingItem, group_by_cause, summary_of_group
+from berth_server.inspection.explain.stalled import find_stalled
+from berth_server.inspection.explain.wait_cause import WaitCause
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.pending import RemedyFinder
-from berth_server.inspection.reports.kueue import ADMISSION_GATE
 from berth_server.inspection.reports.owners import owned_by
 from berth_server.inspection.reports.step import ReportStep
 from berth_server.inspection.simulate.simulator import Simulator
-from berth_server.kinds.pod.advice import stalls, unready
-from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.advice import unready
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.objects.steps import ShortSteps
-from berth_server.objects.workload import controller_name, revision_name
+from berth_server.objects.workload import controller_name
 from berth_server.placement.service import PlacementService
 
-MAX_CAUSES: Final = 50
 _RECENT_RESTART: Final = 3600 * SECOND
 """An overview shows restarts for as long as Events live. After a Node's reboot they must not fill it for months."""
-_Found = list[tuple[Item, WaitCause]]
-"""Items, each with its cause."""
+_BEGINNING_OF_TIME: Final = 0
 
 
 class PendingExplainer:
@@ -66,146 +64,166 @@ class PendingExplainer:
 
     async def explain_one(self, request: ExplainRequest) -> ExplainResult:
         """Implement Explain."""
-        advisor = self._advisor(request, search.FOR_ONE_REQUEST)
-        item, wait, answer = await self._explainer.explain(request, advisor.causes)
-        return await advisor.advised(answer, item, request.item, wait)
+        advisor = self._new_advisor(request, search.WORK_FOR_ONE_REQUEST)
+        explained = await self._explainer.explain(request, advisor.causes)
+        return await advisor.add_advice(explained, request.item)
 
     async def explain(self, request: ExplainPendingRequest) -> ExplainPendingResult:
         """Group the pending items of every scheduler by cause, and then the other Pods that are not ready."""
         self._reader.engines_of(request.read.profile)  # raises for an unknown profile
         await self._reader.require_view(request.read)
-        workload = request.workload
+
         # `owned.titles` has the `kind/name`, in lower case, of the workload and of the workloads below it.
-        owned = await owned_by(self._reader.state, self._reports.reading(request), request.namespace, workload)
+        owned = await owned_by(self._reader.state, self._reports.reading(request), request.namespace, request.workload)
+        is_of_workload = partial(_is_owned_by_any, owned.titles) if request.workload else None
+        selected = await self._select_items(request.namespace, request.selector, is_of_workload)
 
-        def is_of_workload(item: Item) -> bool:
-            return not owned.titles.isdisjoint(map(str.lower, item.owners))
+        advisor = self._new_advisor(request, self._work_for_remedies(request))
+        pending = await self._find_causes(selected, _is_pending, lambda item: advisor.root_cause(item, _ref_of(item)))
+        not_ready = await self._find_causes(selected, _is_unready, advisor.causes.shared_cause)
+        has_restarted = partial(_has_restarted_since, self._earliest_shown_restart(request))
+        restarted = await self._find_causes(selected, has_restarted, advisor.causes.shared_cause)
+        stalled = await find_stalled(self._reader, request, selected, owned.titles)
 
-        selected = await self._items(request.namespace, request.selector, is_of_workload if workload else None)
-        # The limit on the search for remedies. An overview, which names no workload, gets less.
-        work = search.FOR_ONE_REQUEST if workload else search.for_overview(len(self._reader.state.candidates))
-        advisor = self._advisor(request, work)
-        pending = await self._causes(selected, _is_pending, lambda item: advisor.cause(item, _ref(item)))
-        not_ready = await self._causes(selected, _is_unready, advisor.causes.of)
-        # For a named workload, restarts of any age are shown.
-        since = 0 if workload else self._explainer.now() - _RECENT_RESTART
-        restarted = await self._causes(selected, partial(_has_restarted, since), advisor.causes.of)
-        # Workloads whose Pods were never created, and pending resizes.
-        others = await stalled(self._reader, request, selected, owned.titles)
+        verdicts_of_items = [waiting.wait.verdict for waiting in pending]
         return ExplainPendingResult(
-            causes=await self._grouped(pending, request, advisor),
+            causes=await self._describe_causes(pending, request, advisor),
             pending=len(pending),
             selected=len(selected),
-            verdict=worst([*(cause.verdict for _, cause in pending), *others.verdicts]),
-            notes=[*owned.notes, *others.notes],
-            stalled=others.shown,
-            stalled_count=others.total,
-            unready_causes=await self._grouped(not_ready, request, advisor),
+            verdict=worst([*verdicts_of_items, *stalled.verdicts]),
+            notes=[*owned.notes, *stalled.notes],
+            stalled=stalled.shown,
+            stalled_count=stalled.total,
+            unready_causes=await self._describe_causes(not_ready, request, advisor),
             unready=len(not_ready),
-            restarted_causes=await self._grouped(restarted, request, advisor),
+            restarted_causes=await self._describe_causes(restarted, request, advisor),
             restarted=len(restarted),
         )
 
-    async def _grouped(
-        self, with_causes: _Found, request: ExplainPendingRequest, advisor: Advisor
-    ) -> list[PendingCause]:
-        """Group items by cause, and describe at most MAX_CAUSES causes, the most urgent first."""
-        groups: defaultdict[tuple[object, ...], _Found] = defaultdict(list)
-        for item, cause in with_causes:
-            # A caller may have the right to see one pool and not another. So a cause that describes candidates must not
-            # span pools.
-            scope = item.pool if cause.unschedulable else item.kind
-            groups[scope, cause.key].append((item, cause))
-        ranked = sorted(groups.values(), key=_most_urgent_first)
-        causes = [await self._described(alike, request, advisor) for alike in _by_workload(ranked[:MAX_CAUSES])]
-        return [cause for cause in causes if cause]
+    def _work_for_remedies(self, request: ExplainPendingRequest) -> int:
+        """Return the limit on the search for remedies. An overview, which names no workload, gets less."""
+        if request.workload:
+            return search.WORK_FOR_ONE_REQUEST
+        return search.work_for_overview(len(self._reader.state.candidates))
 
-    async def unqueued(self, namespace: str, selector: Selector, start: int, count: int) -> list[PendingItem]:
-        """Return `count` of the unassigned items that are neither queued nor reserved, oldest first, from `start`."""
+    def _earliest_shown_restart(self, request: ExplainPendingRequest) -> int:
+        if request.workload:
+            return _BEGINNING_OF_TIME
+        return self._explainer.now() - _RECENT_RESTART
 
-        def wants(item: Item) -> bool:
-            if item.assigned or not _is_pending(item) or item.uid in self._reader.state.reserved:
-                return False
-            return self._explainer.queue_key(item) not in self._service.queue
-
-        items = sorted(await self._items(namespace, selector, wants), key=_oldest_first)[start : start + count]
-        with_causes = await self._causes(items, _is_pending, self._finder(ReadOptions()).of)
-        return [self._row(item, cause) for item, cause in with_causes]
-
-    def _finder(self, read: ReadOptions) -> CauseFinder:
-        return CauseFinder(self._reader, self._service, read, self._explainer.wait_of, self._explainer.queue_source)
-
-    def _advisor(self, request: ExplainRequest | ExplainPendingRequest, work: int) -> Advisor:
+    def _new_advisor(self, request: ExplainRequest | ExplainPendingRequest, work: int) -> Advisor:
         begin_reading = partial(self._reports.reading, request)
         remedies = RemedyFinder(self._reader, self._simulator, request.read, work, begin_reading)
-        return Advisor(self._reader, self._finder(request.read), remedies)
+        return Advisor(self._reader, self._new_cause_finder(request.read), remedies)
 
-    async def _items(self, namespace: str, selector: Selector, wants: Callable[[Item], bool] | None) -> list[Item]:
+    def _new_cause_finder(self, read: ReadOptions) -> CauseFinder:
+        return CauseFinder(self._reader, self._service, read, self._explainer.queue)
+
+    async def _select_items(
+        self, namespace: str, selector: Selector, is_wanted: Callable[[Item], bool] | None
+    ) -> list[Item]:
+        """Return the matching items. An empty namespace stands for all namespaces."""
+
+        def matches(item: Item) -> bool:
+            return namespace in ("", item.namespace) and selector.matches(item.labels)
+
         pause = ShortSteps(self._reader.clock)
         items = list(self._reader.state.items.values())
         if namespace or selector != EVERYTHING:
-            items = await pause.filtered(
-                items, lambda item: namespace in ("", item.namespace) and selector.matches(item.labels)
-            )
-        return items if wants is None else await pause.filtered(items, wants)
+            items = await pause.filtered(items, matches)
+        if is_wanted is not None:
+            items = await pause.filtered(items, is_wanted)
+        return items
 
-    async def _causes(
-        self, items: Sequence[Item], wants: Callable[[Item], bool], cause_of: Callable[[Item], Awaitable[WaitCause]]
-    ) -> _Found:
-        """Return the wanted items with their causes, oldest first. One that changes during a pause is checked again."""
+    async def _find_causes(
+        self, items: Sequence[Item], is_wanted: Callable[[Item], bool], cause_of: Callable[[Item], Awaitable[WaitCause]]
+    ) -> list[WaitingItem]:
+        """Return the wanted items with their causes, oldest first."""
         pause = ShortSteps(self._reader.clock)
-        with_causes = []
-        for listed in sorted(await pause.filtered(items, wants), key=_oldest_first):
+        wanted = await pause.filtered(items, is_wanted)
+        waiting_items = []
+        for listed in sorted(wanted, key=_oldest_first):
             await pause()
-            if (item := self._reader.state.items.get(listed.uid)) is not None and wants(item):
-                with_causes.append((item, await cause_of(item)))
-        return with_causes
+            # The item may have changed or been deleted during a pause.
+            item = self._reader.state.items.get(listed.uid)
+            if item is not None and is_wanted(item):
+                waiting_items.append(WaitingItem(item, await cause_of(item)))
+        return waiting_items
 
-    async def _described(
-        self, with_causes: _Found, request: ExplainPendingRequest, advisor: Advisor
+    async def _describe_causes(
+        self, waiting_items: Sequence[WaitingItem], request: ExplainPendingRequest, advisor: Advisor
+    ) -> list[PendingCause]:
+        causes = []
+        for group in group_by_cause(waiting_items):
+            cause = await self._describe_cause(group, request, advisor)
+            if cause is not None:
+                causes.append(cause)
+        return causes
+
+    async def _describe_cause(
+        self, group: CauseGroup, request: ExplainPendingRequest, advisor: Advisor
     ) -> PendingCause | None:
         """Describe one cause, with its oldest item as the example. Return None if all items were deleted meanwhile."""
-        for start, (first, cause) in enumerate(with_causes):
-            try:
-                _, wait, example = await self._explainer.explain(
-                    ExplainRequest(_ref(first), request.read), advisor.causes
-                )
-            except CustomPluginError as error:
-                wait = cause
-                example = self._explainer.failed(first, error)
-            except PlacementError:
-                if first.uid in self._reader.state.items:
-                    raise
+        for index, example in enumerate(group):
+            explained = await self._explain_example(example, request.read, advisor.causes)
+            if explained is None:
                 continue  # it was deleted, so the next item becomes the example
-            items = [item for item, _ in with_causes[start:]]
-            workloads = Counter(map(_controller_ref, items)).most_common(request.max_names)
-            summary = _shared_detail(with_causes) or cause.summary
+
+            items = [waiting.item for waiting in group[index:]]
             return PendingCause(
-                kind=first.kind,
-                reasons=cause.reasons,
-                summary=summary,
+                kind=example.item.kind,
+                reasons=example.wait.reasons,
+                summary=summary_of_group(group, default=example.wait.summary),
                 count=len(items),
-                items=[_ref(item) for item in items[: request.max_names]],
-                workloads=[PendingWorkload(*name, count) for name, count in workloads],
-                example=await advisor.advised(example, first, _ref(first), wait),
-                unschedulable=cause.unschedulable,
+                items=[_ref_of(item) for item in items[: request.max_names]],
+                workloads=_largest_workloads(items, request.max_names),
+                example=await advisor.add_advice(explained, _ref_of(example.item)),
+                unschedulable=example.wait.unschedulable,
             )
         return None
 
-    def _row(self, item: Item, cause: WaitCause) -> PendingItem:
-        """Return the row in ListPending of an item that is not in the queue."""
+    async def _explain_example(
+        self, example: WaitingItem, read: ReadOptions, causes: CauseFinder
+    ) -> ExplainedItem | None:
+        """Explain one item in full. Return None if it was deleted meanwhile."""
+        item = example.item
+        try:
+            explained = await self._explainer.explain(ExplainRequest(_ref_of(item), read), causes)
+        except CustomPluginError as error:
+            return ExplainedItem(item, example.wait, self._explainer.explain_plugin_failure(item, error))
+        except PlacementError:
+            if item.uid in self._reader.state.items:
+                raise
+            return None
+        return ExplainedItem(item, explained.wait, explained.answer)
+
+    async def list_unqueued(self, namespace: str, selector: Selector, start: int, count: int) -> list[PendingItem]:
+        """Return `count` of the unassigned items that are neither queued nor reserved, oldest first, from `start`."""
+        unqueued = await self._select_items(namespace, selector, self._is_unqueued)
+        unqueued.sort(key=_oldest_first)
+        page = unqueued[start : start + count]
+
+        causes = self._new_cause_finder(ReadOptions())
+        waiting_items = await self._find_causes(page, _is_pending, causes.shared_cause)
+        return [self._row_of_unqueued(item, wait) for item, wait in waiting_items]
+
+    def _is_unqueued(self, item: Item) -> bool:
+        if item.assigned or not _is_pending(item) or item.uid in self._reader.state.reserved:
+            return False
+        return self._explainer.queue.key_of(item) not in self._service.queue
+
+    def _row_of_unqueued(self, item: Item, wait: WaitCause) -> PendingItem:
+        is_ours = self._reader.kind(item).eligibility.is_ours(item)
         return PendingItem(
             kind=item.kind,
             namespace=item.namespace,
             name=item.name,
             uid=item.uid,
-            state=PendingState.NOT_QUEUED
-            if self._reader.kind(item).eligibility.is_ours(item)
-            else PendingState.OTHER_SCHEDULER,
+            state=PendingState.NOT_QUEUED if is_ours else PendingState.OTHER_SCHEDULER,
             position=0,
             attempts=0,
-            reasons=cause.reasons,
-            message=cause.message or cause.summary,
+            reasons=wait.reasons,
+            message=wait.message or wait.summary,
             not_before=None,
             pool_position=0,
             backoff_left=0.0,
@@ -213,44 +231,9 @@ class PendingExplainer:
         )
 
 
-def _shared_detail(with_causes: _Found) -> str:
-    """Return the `Cause.detail` that all the items have, or "" if they differ. It is more exact than the summary."""
-    detail, *other_details = {wait.cause.detail if wait.cause else "" for _, wait in with_causes}
-    return "" if other_details else detail
-
-
-def _by_workload(ranked: Sequence[_Found]) -> Iterator[_Found]:
-    """Split by workload each cause that only the reports of other programs can tell apart.
-
-    Two Deployments may both be in ContainerCreating, one for a volume and one for its network. Only Events show that,
-    and those are read for one example of each cause. Beyond MAX_CAUSES, the smallest workloads stay together.
-    """
-    spare = MAX_CAUSES - len(ranked)
-    for alike in ranked:
-        example, its_cause = alike[0]
-        if not _is_up_to_others(example, its_cause):
-            yield alike
-            continue
-        largest = Counter(_workload_key(item) for item, _ in alike).most_common(spare)
-        parts: dict[tuple[str, str], _Found] = {source: [] for source, _ in largest}
-        rest: _Found = []
-        for item, cause in alike:
-            parts.get(_workload_key(item), rest).append((item, cause))
-        yield from filter(None, [*parts.values(), rest])
-        entries = len(parts) + (1 if rest else 0)
-        spare -= entries - 1  # the cause had one entry already
-
-
-def _is_up_to_others(item: Item, wait: WaitCause) -> bool:
-    """Whether a Pod waits for a kubelet, Kueue, a provisioner or another scheduler."""
-    is_unanswered = wait.cause is not None and wait.cause.reason in (stalls.PROVISIONING, stalls.SCHEDULER_SILENT)
-    return item.kind == POD and (item.assigned or ADMISSION_GATE in item.gates or is_unanswered)
-
-
-def _workload_key(item: Item) -> tuple[str, str]:
-    """Return the item's namespace, and its direct owner. An item without an owner has its group or itself instead."""
-    workload = item.group if item.group and not item.owners else revision_name(item)
-    return item.namespace, workload
+def _is_owned_by_any(workload_titles: frozenset[str], item: Item) -> bool:
+    owner_titles = map(str.lower, item.owners)
+    return not workload_titles.isdisjoint(owner_titles)
 
 
 def _is_pending(item: Item) -> bool:
@@ -260,10 +243,13 @@ def _is_pending(item: Item) -> bool:
 
 def _is_unready(item: Item) -> bool:
     """Whether it is a Pod in trouble that is past Pending, such as one that crashes or is terminating."""
-    return unready.has_trouble(item) and bool(item.phase or item.terminating) and not _is_pending(item)
+    if not unready.has_trouble(item):
+        return False
+    has_status = bool(item.phase or item.terminating)
+    return has_status and not _is_pending(item)
 
 
-def _has_restarted(since: int, item: Item) -> bool:
+def _has_restarted_since(since: int, item: Item) -> bool:
     """Whether it is a Pod that is ready now, and has restarted at or after the wall time `since`."""
     restarts = unready.restarts_of(item)
     if not restarts or unready.has_trouble(item):
@@ -273,24 +259,19 @@ def _has_restarted(since: int, item: Item) -> bool:
     return latest.restarted_at >= since or has_no_time
 
 
-def _most_urgent_first(alike: _Found) -> tuple[bool, bool, int]:
-    """Order causes: items that do not fit first, and then by number.
-
-    Failed Pods come last, because they stay long after they were replaced.
-    """
-    item, cause = alike[0]
-    return not cause.unschedulable, item.stage is Stage.TERMINAL, -len(alike)
-
-
 def _oldest_first(item: Item) -> tuple[int, str, str, str]:
     return item.arrival, item.namespace, item.name, item.kind
 
 
-def _ref(item: Item) -> ExistingItem:
+def _ref_of(item: Item) -> ExistingItem:
     return ExistingItem(item.kind, item.namespace, item.name, item.uid)
 
 
-def _controller_ref(item: Item) -> tuple[str, str, str]:
-    """Return the namespace, kind and name of the item's controller."""
-    kind, _, name = controller_name(item).partition("/")
-    return item.namespace, kind, name
+def _largest_workloads(items: Sequence[Item], limit: int) -> list[PendingWorkload]:
+    """Return the controllers that own the most of these items."""
+    item_counts = Counter((item.namespace, controller_name(item)) for item in items)
+    workloads = []
+    for (namespace, title), count in item_counts.most_common(limit):
+        kind, _, name = title.partition("/")
+        workloads.append(PendingWorkload(namespace, kind, name, count))
+    return workloads

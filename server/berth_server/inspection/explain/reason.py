@@ -6,9 +6,10 @@ may belong to another tenant.
 """
 
 from enum import Enum, auto
+from typing import NamedTuple
 
 from berth_server.api.explanation import QueuePlace
-from berth_server.api.results import Diagnosis, Fits, PendingState, PlanResult, Unschedulable
+from berth_server.api.results import Diagnosis, Fits, PendingItem, PendingState, PlanResult, Unschedulable
 from berth_server.api.verdict import VerdictCode
 from berth_server.framework.eligibility import (
     AlreadyAssigned,
@@ -54,102 +55,142 @@ class QueueSource(Enum):
 
     def state_of(self, item: Item) -> str:
         """Return the end of a sentence that begins "it fits,", for an item that nothing is known to hold back."""
-        return "and is waiting in the queue" if self is QueueSource.OWN else f"but {schedulers_word(item)}"
+        if self is QueueSource.OWN:
+            return "and is waiting in the queue"
+        return f"but {report_of_scheduler(item)}"
 
 
 class ItemStatus(Frozen):
     """What may hold an item back apart from the filters. The defaults are those of a manifest."""
 
+    is_stored: bool
+    """True for an item of the cluster, and False for a manifest in the request."""
     is_unjudged: bool
     """Whether the item has an unsupported constraint that keeps Berth from placing it."""
     ineligibility: Ineligibility | None = None
     place: QueuePlace | None = None
-    brake: str | None = None
-    """Why the circuit breaker pauses the item's workload: "" if it does not, and None for a manifest."""
+    brake: str = ""
+    """Why the circuit breaker pauses the item's workload, or "" if it does not."""
     wait: Wait | None = None
     queue: QueueSource = QueueSource.OWN
 
 
-def schedulers_word(item: Item) -> str:
-    """Return a clause such as `default-scheduler reports: ...`. Only the item's status shows what that process did."""
-    report = f"reports: {item.message.removesuffix('.')}" if item.message else "has not placed it"
-    return f"{item.scheduler or 'its scheduler'} {report}"
+class ReasonText(NamedTuple):
+    """A reason as a word from a closed list, and as a text for the user."""
+
+    word: str
+    text: str
 
 
-def reason_of(kind: Kind, item: Item, plan: PlanResult, status: ItemStatus) -> tuple[str, str]:
-    """Return the reason word and its sentence. `plan` is the result of a dry run."""
+def reason_of(kind: Kind, item: Item, plan: PlanResult, status: ItemStatus) -> ReasonText:
+    """Return the reason with a whole sentence. `plan` is the result of a dry run."""
     if plan.verdict.code is VerdictCode.REFUSED:
-        return plan.verdict.reason, refusal_message(item.title, plan.verdict)
+        return ReasonText(plan.verdict.reason, refusal_message(item.title, plan.verdict))
+
     # What rules the item out goes before the result of the dry run.
     finding = status.ineligibility if isinstance(status.ineligibility, Ineligible | Invalid) else plan.result
     match finding:
         case AlreadyAssigned(candidate=candidate):
-            return FitReason.ASSIGNED.value, f"{item.title} is on {candidate.name or candidate.uid or '(unknown)'}."
-        case Ineligible(why=IneligibleReason.OTHER_SCHEDULER as word, detail=detail):
-            return word.value, f"{detail[:1].upper()}{detail[1:]}."
-        case Ineligible(why=word):
-            return word.value, not_eligible(item, finding).message
+            where = candidate.name or candidate.uid or "(unknown)"
+            return ReasonText(FitReason.ASSIGNED.value, f"{item.title} is on {where}.")
+        case Ineligible(why=IneligibleReason.OTHER_SCHEDULER as why, detail=detail):
+            return ReasonText(why.value, _as_sentence(detail))
+        case Ineligible(why=why):
+            return ReasonText(why.value, not_eligible(item, finding).message)
         case Invalid(violations=violations):
-            return violations[0].reason, not_eligible(item, finding).message
+            return ReasonText(violations[0].reason, not_eligible(item, finding).message)
         case Unschedulable(reservation=None):
-            return _no_fit(kind, item, plan.diagnosis)
-    # No case has matched, so the item fits or is reserved.
-    reason, predicate = wait_of(item, plan, status)
-    return reason, f"{item.title} {predicate}."
+            return _reason_of_rejected(kind, item, plan.diagnosis)
+        case _:  # the item fits or is reserved
+            reason = reason_of_fitting(item, plan, status)
+            return ReasonText(reason.word, f"{item.title} {reason.text}.")
 
 
-def wait_of(item: Item, plan: PlanResult, status: ItemStatus) -> tuple[str, str]:
-    """Return the reason of an item that fits or is reserved, with a predicate such as `fits on n1, and ...`."""
-    result = plan.result
-    brake = status.brake
-    assert isinstance(result, Fits | Unschedulable)
-    if (held := result.reservation) is not None:
-        waits = f", and waits for {held.waiting_for}" if held.waiting_for else ""
-        return FitReason.RESERVED.value, f"is reserved on {held.candidate.name} by {held.owner}{waits}"
-    assert isinstance(result, Fits)
-    fits = f"fits on {result.candidate.name}"
-    as_member = f"{fits} by itself, but is placed only with its group {item.group}"
-    if brake is None:  # the item is a manifest, so it waits for nothing
-        return FitReason.FITS.value, as_member if item.group else f"would go to {result.candidate.name}"
-    if status.is_unjudged:
-        return IneligibleReason.NOT_JUDGED.value, f"{fits}, but has unsupported constraints, so Berth will not place it"
-    if status.wait and is_left_to_caller(status.wait):
-        return WAITING_FOR_CALLER, f"fits, but {status.wait.message}"
-    if isinstance(status.ineligibility, Member):
-        if item.message and status.queue is not QueueSource.OWN:
-            as_member += f", and {schedulers_word(item)}"
-        if brake:
-            as_member += f". Placement is paused: {brake}"
-        return FitReason.MEMBER_OF_GROUP.value, as_member
-    if brake:
-        return FitReason.BRAKE.value, f"{fits}, but placement is paused: {brake}"
-    return _queue_reason(fits, item, status)
+def _as_sentence(clause: str) -> str:
+    return f"{clause[:1].upper()}{clause[1:]}."
 
 
-def _no_fit(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:
+def _reason_of_rejected(kind: Kind, item: Item, diagnosis: Diagnosis) -> ReasonText:
     """Return the most frequent rejection, and a sentence that counts all of them."""
-    words = kind.messages
-    if not diagnosis.reasons:  # the pool is empty, and `words.none` is the reason for that
-        return words.none, f"{item.title} needs {kind.messages.describe(item.pool)}, and there is none."
-    listed = ", ".join(f"{reason.count} {reason.reason}" for reason in diagnosis.reasons)
-    sentence = f"{item.title} fits on 0 of {diagnosis.considered} {words.candidates}: {listed}."
-    return diagnosis.reasons[0].reason, sentence
+    messages = kind.messages
+    is_pool_empty = not diagnosis.reasons
+    if is_pool_empty:
+        return ReasonText(messages.none, f"{item.title} needs {messages.describe(item.pool)}, and there is none.")
+    most_frequent = diagnosis.reasons[0]
+    counts = ", ".join(f"{reason.count} {reason.reason}" for reason in diagnosis.reasons)
+    sentence = f"{item.title} fits on 0 of {diagnosis.considered} {messages.candidates}: {counts}."
+    return ReasonText(most_frequent.reason, sentence)
 
 
-def _queue_reason(fits: str, item: Item, status: ItemStatus) -> tuple[str, str]:
-    """Return the reason and the predicate for an item that waits only for the queue. `fits` is like `fits on n1`."""
-    place = status.place
-    if place is not None and place.item.state is PendingState.IN_FLIGHT:
-        return FitReason.IN_FLIGHT.value, f"{fits}, and is being placed"
-    if place is not None and place.item.state is PendingState.BACKOFF:
-        left = f"{place.item.backoff_left:.0f} s"
-        after = _attempts(place) + (f": {place.item.message}" if place.item.errors and place.item.message else "")
-        return FitReason.BACKING_OFF.value, f"{fits}, but is in backoff for another {left} after {after}"
-    if place is not None and place.item.state is PendingState.RETRY_DELAY and place.item.message:
-        return FitReason.PENDING_EVALUATION.value, f"{fits}, but {place.item.message}"
-    return FitReason.PENDING_EVALUATION.value, f"{fits}, {status.queue.state_of(item)}"
+def reason_of_fitting(item: Item, plan: PlanResult, status: ItemStatus) -> ReasonText:
+    """Return the reason of an item that fits or is reserved. Its text has no subject: `fits on n1, and ...`."""
+    result = plan.result
+    assert isinstance(result, Fits | Unschedulable)
+    reservation = result.reservation
+    if reservation is not None:
+        text = f"is reserved on {reservation.candidate.name} by {reservation.owner}"
+        if reservation.waiting_for:
+            text += f", and waits for {reservation.waiting_for}"
+        return ReasonText(FitReason.RESERVED.value, text)
+
+    assert isinstance(result, Fits)
+    if status.is_stored:
+        return _reason_of_stored_item(item, result.candidate.name, status)
+    # A manifest waits for nothing.
+    if item.group:
+        return ReasonText(FitReason.FITS.value, _fits_only_with_group(item, result.candidate.name))
+    return ReasonText(FitReason.FITS.value, f"would go to {result.candidate.name}")
 
 
-def _attempts(place: QueuePlace) -> str:
-    failed = place.item.attempts + place.item.errors
-    return "1 attempt" if failed == 1 else f"{failed} attempts"
+def _reason_of_stored_item(item: Item, candidate_name: str, status: ItemStatus) -> ReasonText:
+    """Return what an item of the cluster waits for, although it fits on the named candidate."""
+    fits = f"fits on {candidate_name}"
+    if status.is_unjudged:
+        text = f"{fits}, but has unsupported constraints, so Berth will not place it"
+        return ReasonText(IneligibleReason.NOT_JUDGED.value, text)
+    if status.wait and is_left_to_caller(status.wait):
+        return ReasonText(WAITING_FOR_CALLER, f"fits, but {status.wait.message}")
+    if isinstance(status.ineligibility, Member):
+        return _reason_of_member(item, candidate_name, status)
+    if status.brake:
+        return ReasonText(FitReason.BRAKE.value, f"{fits}, but placement is paused: {status.brake}")
+
+    if status.place is not None:
+        queue_row = status.place.item
+        if queue_row.state is PendingState.IN_FLIGHT:
+            return ReasonText(FitReason.IN_FLIGHT.value, f"{fits}, and is being placed")
+        if queue_row.state is PendingState.BACKOFF:
+            return ReasonText(FitReason.BACKING_OFF.value, f"{fits}, but {_describe_backoff(queue_row)}")
+        if queue_row.state is PendingState.RETRY_DELAY and queue_row.message:
+            return ReasonText(FitReason.PENDING_EVALUATION.value, f"{fits}, but {queue_row.message}")
+    return ReasonText(FitReason.PENDING_EVALUATION.value, f"{fits}, {status.queue.state_of(item)}")
+
+
+def _reason_of_member(item: Item, candidate_name: str, status: ItemStatus) -> ReasonText:
+    text = _fits_only_with_group(item, candidate_name)
+    if item.message and status.queue is not QueueSource.OWN:
+        text += f", and {report_of_scheduler(item)}"
+    if status.brake:
+        text += f". Placement is paused: {status.brake}"
+    return ReasonText(FitReason.MEMBER_OF_GROUP.value, text)
+
+
+def _fits_only_with_group(item: Item, candidate_name: str) -> str:
+    return f"fits on {candidate_name} by itself, but is placed only with its group {item.group}"
+
+
+def _describe_backoff(queue_row: PendingItem) -> str:
+    failure_count = queue_row.attempts + queue_row.errors
+    attempts = "1 attempt" if failure_count == 1 else f"{failure_count} attempts"
+    text = f"is in backoff for another {queue_row.backoff_left:.0f} s after {attempts}"
+    if queue_row.errors and queue_row.message:
+        text += f": {queue_row.message}"
+    return text
+
+
+def report_of_scheduler(item: Item) -> str:
+    """Return a clause such as `default-scheduler reports: ...`. Only the item's status shows what that process did."""
+    scheduler = item.scheduler or "its scheduler"
+    if not item.message:
+        return f"{scheduler} has not placed it"
+    return f"{scheduler} reports: {item.message.removesuffix('.')}"

@@ -1,7 +1,7 @@
 """Finds what waits although it is not Pending: workloads that lack items, and running items with a pending resize.
 
 If a quota refuses the Pods of a Deployment, no Pod exists that could be Pending. Only the status of the ReplicaSet
-shows the problem. `pending` adds these entries to the answer of ExplainPending.
+shows the problem. These entries are part of the answer of ExplainPending.
 """
 
 from collections.abc import Sequence
@@ -38,76 +38,118 @@ class AllStalled(NamedTuple):
     """Sentences about the Nodes that a DaemonSet leaves out."""
 
 
-async def stalled(
-    reader: Reader, request: ExplainPendingRequest, selected: Sequence[Item], workloads: frozenset[str]
+async def find_stalled(
+    reader: Reader, request: ExplainPendingRequest, selected: Sequence[Item], workload_titles: frozenset[str]
 ) -> AllStalled:
     """Return the stalled workloads and resizes that the request selects.
 
-    `selected` are the request's items. `workloads` has the `kind/name`, in lower case, of the workload that it asks
-    about and of those below that.
+    `selected` are the request's items. `workload_titles` has the `kind/name`, in lower case, of the workload that the
+    request asks about and of those below that.
     """
     pause = ShortSteps(reader.clock)
-    state = reader.state
-    lacking = [related for related in state.related.values() if related.missing_replicas is not None]
-    controllers = [
-        controller async for controller in pause.each(lacking) if _is_selected(controller, request, workloads)
-    ]
-    # Refusals come first. A refusal does not pass by itself, while a long queue of suspended Jobs may be as intended.
-    controllers.sort(key=lambda related: (_missing(related).reason != REFUSED, related.namespace, related.name))
-    shown: list[Stalled] = []
-    named = controllers[: request.max_names]
-    for controller, cause in zip(named, stalls.uncreated(named, state.related), strict=True):
-        missing = _missing(controller)
-        top_kind, _, name = top_owner(missing.owners).partition("/")
-        not_created = missing.wanted - missing.created
-        shown.append(Stalled(controller.namespace, top_kind, name, cause, not_created, missing.wanted, lack=missing))
-    total = len(controllers)
-    notes = list[str]()
-    if daemon := _daemon(reader, request):
-        notes += stalls.skipped_nodes(daemon, state.view(daemon))
-        # A DaemonSet that selects no Node lacks no Pod. It becomes the only entry, with the notes as its facts.
-        if not (selected or controllers) and stalls.wants_no_node(daemon, state.view(daemon)):
-            cause = Cause(NOT_CREATED, "no Node is eligible", notes)
-            _kind, _, name = request.workload.partition("/")
-            shown.append(Stalled(request.namespace, "DaemonSet", name, cause))
-            total = 1
+    controllers = await _controllers_that_lack_pods(reader, request, workload_titles, pause)
+    workloads = _describe_controllers(reader, controllers[: request.max_names])
+    workload_count = len(controllers)
+
+    notes: list[str] = []
+    daemon_pod = _pod_of_requested_daemon_set(reader, request)
+    if daemon_pod is not None:
+        notes += stalls.skipped_nodes(daemon_pod, reader.state.view(daemon_pod))
+        has_nothing_else = not selected and not controllers
+        if has_nothing_else and stalls.wants_no_node(daemon_pod, reader.state.view(daemon_pod)):
+            # A DaemonSet that selects no Node lacks no Pod. It becomes the only entry, with the notes as its facts.
+            workloads = [_describe_daemon_set_without_nodes(request, facts=notes)]
+            workload_count = 1
             notes = []
-    resizing = await pause.filtered(selected, lambda item: unready.resize_of(item) is not None)
-    verdicts = [workload.verdict for workload in shown]
-    for item in sorted(resizing, key=lambda item: item.title)[: request.max_names - len(shown)]:
-        resize = unready.resize_of(item)
-        if resize is not None:
-            shown.append(Stalled(item.namespace, item.kind, item.name, resize))
-    return AllStalled(shown, total + len(resizing), verdicts, notes)
+
+    resizing = await pause.filtered(selected, _has_pending_resize)
+    resizes = _describe_resizes(resizing, limit=request.max_names - len(workloads))
+    return AllStalled(
+        shown=[*workloads, *resizes],
+        total=workload_count + len(resizing),
+        verdicts=[workload.verdict for workload in workloads],
+        notes=notes,
+    )
 
 
-def _daemon(reader: Reader, request: ExplainPendingRequest) -> Item | None:
+async def _controllers_that_lack_pods(
+    reader: Reader, request: ExplainPendingRequest, workload_titles: frozenset[str], pause: ShortSteps
+) -> list[Related]:
+    lacking = [related for related in reader.state.related.values() if related.missing_replicas is not None]
+    controllers = await pause.filtered(lacking, lambda controller: _is_selected(controller, request, workload_titles))
+    return sorted(controllers, key=_refusals_first)
+
+
+def _is_selected(controller: Related, request: ExplainPendingRequest, workload_titles: frozenset[str]) -> bool:
+    missing = _missing_replicas_of(controller)
+    owner_titles = map(str.lower, missing.owners)
+    if request.workload and workload_titles.isdisjoint(owner_titles):
+        return False
+    if request.namespace and request.namespace != controller.namespace:
+        return False
+    return request.selector.matches(missing.labels)
+
+
+def _refusals_first(controller: Related) -> tuple[bool, str, str]:
+    """A refusal does not pass by itself, while a long queue of suspended Jobs may be as intended."""
+    is_refused = _missing_replicas_of(controller).reason == REFUSED
+    return not is_refused, controller.namespace, controller.name
+
+
+def _missing_replicas_of(controller: Related) -> MissingReplicas:
+    assert controller.missing_replicas is not None
+    return controller.missing_replicas
+
+
+def _describe_controllers(reader: Reader, controllers: Sequence[Related]) -> list[Stalled]:
+    """Return an entry for each controller. It names the top owner, such as the Deployment of a ReplicaSet."""
+    causes = stalls.uncreated(controllers, reader.state.related)
+    entries = []
+    for controller, cause in zip(controllers, causes, strict=True):
+        missing = _missing_replicas_of(controller)
+        kind, _, name = top_owner(missing.owners).partition("/")
+        uncreated_count = missing.wanted - missing.created
+        entries.append(Stalled(controller.namespace, kind, name, cause, uncreated_count, missing.wanted, lack=missing))
+    return entries
+
+
+def _pod_of_requested_daemon_set(reader: Reader, request: ExplainPendingRequest) -> Item | None:
     """Return a Pod made from the template of the DaemonSet that is asked about, or None for any other request.
 
     The Pod shows why the DaemonSet leaves Nodes out, which not even an Event says.
     """
     kind, _, name = request.workload.lower().partition("/")
-    related = reader.state.related.get((POD, "DaemonSet", request.namespace, name))
-    # `controller` is the stored JSON of the DaemonSet's spec.
-    if kind != "daemonset" or related is None or not related.controller:
+    if kind != "daemonset":
         return None
-    stored = msgspec.json.decode(related.controller, type=StoredController)
+    daemon_set = reader.state.related.get((POD, "DaemonSet", request.namespace, name))
+    # `controller` is the stored JSON of the DaemonSet's spec.
+    if daemon_set is None or not daemon_set.controller:
+        return None
+    stored = msgspec.json.decode(daemon_set.controller, type=StoredController)
     if not stored.spec.template:
         return None
+
     try:
-        return reader.translate(pod_manifest(stored.manifest(related.namespace), revision=""), "template")
+        manifest = pod_manifest(stored.manifest(daemon_set.namespace), revision="")
+        return reader.translate(manifest, "template")
     except PlacementError:  # a DaemonSet from a file may be invalid, as no API server has checked it
         return None
 
 
-def _missing(controller: Related) -> MissingReplicas:
-    assert controller.missing_replicas is not None
-    return controller.missing_replicas
+def _describe_daemon_set_without_nodes(request: ExplainPendingRequest, facts: Sequence[str]) -> Stalled:
+    _kind, _, name = request.workload.partition("/")
+    return Stalled(request.namespace, "DaemonSet", name, Cause(NOT_CREATED, "no Node is eligible", facts))
 
 
-def _is_selected(controller: Related, request: ExplainPendingRequest, workloads: frozenset[str]) -> bool:
-    missing = _missing(controller)
-    is_of_workload = not request.workload or not workloads.isdisjoint(map(str.lower, missing.owners))
-    return (
-        is_of_workload and request.namespace in ("", controller.namespace) and request.selector.matches(missing.labels)
-    )
+def _has_pending_resize(item: Item) -> bool:
+    return unready.resize_of(item) is not None
+
+
+def _describe_resizes(items: Sequence[Item], limit: int) -> list[Stalled]:
+    by_title = sorted(items, key=lambda item: item.title)
+    entries = []
+    for item in by_title[:limit]:
+        cause = unready.resize_of(item)
+        if cause is not None:
+            entries.append(Stalled(item.namespace, item.kind, item.name, cause))
+    return entries

@@ -7,6 +7,12 @@ In reading order:
 
 - `search`: goes through the proposals from the least harmful one on, within a limit on the work.
 - `simulated`: proves a proposal for Simulate, by running the whole request again.
-- `pending`: proves a proposal for Explain, on the Pending items of a workload or a group.
-- `rollouts`: plays a proposal under a Deployment or a StatefulSet, and adds the steps that the rollout needs.
+- `pending`: the entry point for Explain, which uses the modules below.
+- `pending_set`: collects the Pending items that a remedy must place together.
+- `proposing`: collects the proposals for these items.
+- `proof`: proves a proposal on these items.
+- `rollouts`: the state of a Deployment or a StatefulSet, and what its controller would do after a change.
+- `rollout_finder`: finds that state for a Pod.
+- `rehearsals`: plays a proposal under that controller.
+- `user_steps`: words the steps without which a remedy would not take effect, such as "Then delete pod/web-0".
 """

@@ -1,7 +1,7 @@
 """Searches the proposals of a kind for the least harmful ones that make a request fit.
 
 Proposals come in ladders. A ladder has parts, and its proposals use the first part, the first two, and so on: one more
-Node, two more Nodes. `pending` and `simulated` supply the ladders, and a `Proof` that simulates one proposal.
+Node, two more Nodes. The caller supplies the ladders, and a `Proof` that simulates one proposal.
 
 Each proof is costly, so the search bisects. For a ladder of 1 to 8 Nodes where 3 are needed, it tries 1 (fails), 8, 4,
 2 (fails) and 3. `Effort` bounds the work of all proofs, and a search that runs out of it is reported as incomplete.
@@ -21,19 +21,19 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.plural import counted
 
-MOST: Final = 3
+MAX_REMEDIES: Final = 3
 """The most remedies in one answer."""
-_MAX_PRUNED: Final = 8
+_MAX_PARTS_TO_PRUNE: Final = 8
 """The most parts that are each tried for whether a remedy works without them."""
 _SHARE_OF_DEADLINE: Final = 0.5
 """The search stops after this share of the caller's remaining time."""
 
 # The unit of work is one candidate that is filtered once. So the same cluster gets the same answer on any machine.
-FOR_ONE_REQUEST: Final = 12_000_000
+WORK_FOR_ONE_REQUEST: Final = 12_000_000
 """About a dozen forks of a cluster with 5,000 Nodes."""
-PER_COPIED_OBJECT: Final = 50
+WORK_PER_COPIED_OBJECT: Final = 50
 """The work to put an item or a candidate into a fork."""
-PER_CYCLE: Final = 2000
+WORK_PER_CYCLE: Final = 2000
 """The work to create and schedule one Pod in a rehearsal, apart from filtering the candidates."""
 RELATED_PER_OBJECT: Final = 10
 """This many related objects cost as much as one item, because a fork only indexes them."""
@@ -42,7 +42,7 @@ Proof = Callable[[Proposal], Awaitable[Remedy | None]]
 """Simulates a proposal. Returns its remedy with what it places, or None unless the whole request fits."""
 
 
-def for_overview(candidates: int) -> int:
+def work_for_overview(candidates: int) -> int:
     """Return the work for all causes together in an overview, which is ExplainPending without a workload.
 
     An overview should stay well below a second. The more candidates there are, the more of that time goes to finding
@@ -59,16 +59,21 @@ class Effort:
     """The work and the time that one call has left for remedies."""
 
     def __init__(self, work: int, clock: Clock, read: ReadOptions) -> None:
-        now = clock.monotonic()
-        self._work = work
+        self._work_left = work
         self._clock = clock
-        self._until = None if read.deadline is None else now + (read.deadline - now) * _SHARE_OF_DEADLINE
+        self._stop_at: float | None = None
+        if read.deadline is not None:
+            now = clock.monotonic()
+            self._stop_at = now + (read.deadline - now) * _SHARE_OF_DEADLINE
 
     def spend(self, work: int) -> None:
         """Take `work` from what is left. Raise OutOfEffortError if less is left, or if the time is up."""
-        if work > self._work or (self._until is not None and self._clock.monotonic() >= self._until):
+        if work > self._work_left or self._is_time_up():
             raise OutOfEffortError
-        self._work -= work
+        self._work_left -= work
+
+    def _is_time_up(self) -> bool:
+        return self._stop_at is not None and self._clock.monotonic() >= self._stop_at
 
 
 class Remedies(Frozen):
@@ -78,63 +83,77 @@ class Remedies(Frozen):
     incomplete: bool = False
 
 
-async def search(ladders: Iterable[Ladder], prove: Proof) -> Remedies:
-    """Return up to `MOST` proven remedies, at most one for each `RemedyKind`. Pass the least harmful ladder first."""
+async def find_remedies(ladders: Iterable[Ladder], prove: Proof) -> Remedies:
+    """Return up to `MAX_REMEDIES` proven remedies, at most one of each kind. Pass the least harmful ladder first."""
     proven: dict[RemedyKind, Remedy] = {}
-    incomplete = False
+    is_incomplete = False
     for ladder in ladders:
-        # The first proposal shows the ladder's kind of remedy. A kind that is proven already is not searched again.
-        kind = ladder.propose(ladder.parts[:1]).remedy.kind
+        if _kind_of_remedy(ladder) in proven:
+            continue
         try:
-            if kind not in proven and (remedy := await _lowest(ladder, prove)):
-                proven[remedy.kind] = remedy
+            remedy = await _find_smallest_remedy(ladder, prove)
         except OutOfEffortError:
-            incomplete = True
+            is_incomplete = True
+            continue
         except CustomPluginError:
             continue  # an item on which a plugin fails is not placed
+        if remedy is None:
+            continue
+
+        proven[remedy.kind] = remedy
         # Nothing needs to be changed for a request that only has to wait, or only needs its outdated Pods deleted.
-        needs_no_change = RemedyKind.WAIT in proven or RemedyKind.DELETE in proven
-        if len(proven) == MOST or needs_no_change:
+        needs_no_change = remedy.kind in (RemedyKind.WAIT, RemedyKind.DELETE)
+        if needs_no_change or len(proven) == MAX_REMEDIES:
             break
-    return Remedies(list(proven.values()), incomplete)
+    return Remedies(list(proven.values()), is_incomplete)
 
 
-async def _lowest(ladder: Ladder, prove: Proof) -> Remedy | None:
+def _kind_of_remedy(ladder: Ladder) -> RemedyKind:
+    first_proposal = ladder.propose(ladder.parts[:1])
+    return first_proposal.remedy.kind
+
+
+async def _find_smallest_remedy(ladder: Ladder, prove: Proof) -> Remedy | None:
     """Return the remedy with the fewest parts of a ladder, or None if not even all parts help."""
     parts = ladder.parts
-    best = await prove(ladder.propose(parts[:1]))
-    if best is not None or len(parts) == 1:
-        return best
-    if (best := await prove(ladder.propose(parts))) is None:
+    with_one_part = await prove(ladder.propose(parts[:1]))
+    if with_one_part is not None or len(parts) == 1:
+        return with_one_part
+    best = await prove(ladder.propose(parts))
+    if best is None:
         return None
+
     too_few = 1
     enough = len(parts)
     while enough - too_few > 1:
         middle = (too_few + enough) // 2
-        if remedy := await prove(ladder.propose(parts[:middle])):
+        remedy = await prove(ladder.propose(parts[:middle]))
+        if remedy is None:
+            too_few = middle
+        else:
             best = remedy
             enough = middle
-        else:
-            too_few = middle
+
     # In a set, any subset of the parts is a proposal too, so some of the first parts may be needless.
-    if ladder.is_set and enough <= _MAX_PRUNED:
-        return await _without_needless_parts(ladder, parts[:enough], prove) or best
+    if ladder.is_set and enough <= _MAX_PARTS_TO_PRUNE:
+        return await _prune_needless_parts(ladder, parts[:enough], best, prove)
     return best
 
 
-async def _without_needless_parts(ladder: Ladder, parts: Sequence[Any], prove: Proof) -> Remedy | None:
-    """Leave out each part in turn. Return the smallest remedy that still helps, or None if all parts are needed.
+async def _prune_needless_parts(ladder: Ladder, parts: Sequence[Any], with_all_parts: Remedy, prove: Proof) -> Remedy:
+    """Leave out each part in turn, and return the smallest remedy that still helps.
 
     For example, the first three terminating Pods free enough, but so does the third alone. The last part always stays,
     because the bisection has shown that the others are not enough.
     """
-    best = None
-    needed = parts
-    for spare in parts[:-1]:
-        fewer = [part for part in needed if part is not spare]
-        if remedy := await prove(ladder.propose(fewer)):
+    best = with_all_parts
+    needed_parts = parts
+    for left_out in parts[:-1]:
+        fewer_parts = [part for part in needed_parts if part is not left_out]
+        remedy = await prove(ladder.propose(fewer_parts))
+        if remedy is not None:
             best = remedy
-            needed = fewer
+            needed_parts = fewer_parts
     return best
 
 
@@ -145,29 +164,33 @@ def terminating_items(items: Iterable[Item]) -> list[Item]:
 
 def nearest_domain(plan: PlanGroupResult | None) -> tuple[str, str] | None:
     """Return the label, as (key, value), of the topology domain in which a tree comes nearest to fitting, if any."""
-    root = plan and plan.root
-    return (root.topology_key, root.nearest_miss.domain) if root and root.topology_key and root.nearest_miss else None
+    if plan is None or plan.root is None:
+        return None
+    root = plan.root
+    if not root.topology_key or root.nearest_miss is None:
+        return None
+    return root.topology_key, root.nearest_miss.domain
 
 
-def waiting(terminating: Sequence[Item], afterwards: Cycle) -> Iterator[Ladder]:
+def ladders_of_waiting(terminating: Sequence[Item], afterwards: Cycle) -> Iterator[Ladder]:
     """Propose to wait for terminating items. `afterwards` is the waiting item's cycle without all of them.
 
     The ladder begins with the items on the candidates that are feasible afterwards.
     """
-    feasible = afterwards.filter() == 0  # for each candidate, whether no filter rejects it
-    if not feasible.any():
+    is_feasible = afterwards.filter() == 0  # for each candidate, whether no filter rejects it
+    if not is_feasible.any():
         return
-    row_of = afterwards.view.columns.row_of_name
+    row_of_name = afterwards.view.columns.row_of_name
 
-    def rank(item: Item) -> tuple[bool, str, str, str]:
-        row = row_of.get(item.assigned_name)
-        is_useful = row is not None and feasible[row]
+    def useful_first(item: Item) -> tuple[bool, str, str, str]:
+        row = row_of_name.get(item.assigned_name)
+        is_useful = row is not None and is_feasible[row]
         return not is_useful, item.assigned_name, item.namespace, item.name
 
-    yield Ladder(sorted(terminating, key=rank), _awaiting, is_set=True)
+    yield Ladder(sorted(terminating, key=useful_first), _propose_to_await, is_set=True)
 
 
-def _awaiting(items: Sequence[Item]) -> Proposal:
+def _propose_to_await(items: Sequence[Item]) -> Proposal:
     message = counted(len(items), f"terminating {items[0].kind}") + " gone"
     awaited = [Awaited(item.namespace, item.name, item.uid) for item in items]
     return Proposal(Remedy(RemedyKind.WAIT, message, count=len(items), awaited=awaited))

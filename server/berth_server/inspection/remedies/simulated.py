@@ -7,7 +7,7 @@
 """
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
@@ -23,6 +23,7 @@ from berth_server.inspection.simulate.runner import Subject
 from berth_server.inspection.simulate.simulator import Simulation, Simulator
 from berth_server.objects.advice import Remedy
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
@@ -34,7 +35,7 @@ from berth_server.state.trial import Trial
 class _Findings(NamedTuple):
     """The results of all steps with their causes, and the proposals to prove."""
 
-    results: list[StepResult]
+    step_results: list[StepResult]
     pool: PoolKey | None
     """The pool that the proposals are for. None if no step has failed in a way that a remedy could help."""
     ladders: list[Ladder]
@@ -44,146 +45,195 @@ async def simulate_with_remedies(simulator: Simulator, request: SimulateRequest)
     """Run a simulation, and add causes and remedies. The request must neither preempt nor repeat its steps."""
     async with simulator.prepared(request) as simulation:
         result = await simulation.run(simulation.steps)
-        reader = simulation.reader
-        results, pool, ladders = await _examined(simulation, request, result.results)
-        # Each proof copies the cluster, so its size decides how many proofs one request can afford.
-        size = len(simulation.fork.items) + len(simulation.fork.candidates) + sum(step.items for step in results)
-        size += len(simulation.fork.related) // search.RELATED_PER_OBJECT
+        clock = simulation.reader.clock
+        findings = await _examine_failed_steps(simulation, request, result.results)
+        object_count = _count_objects(simulation.fork, findings.step_results)
+
     # A `fill` step asks how many copies fit, so it has no number that a remedy could reach.
-    if pool is None or any(step.fill for step in request.steps):
-        return replace(result, results=results)
-    effort = search.Effort(search.FOR_ONE_REQUEST, reader.clock, request.read)
-    failed = tuple(step.step.field for step in results if not step.fits)
-    remedies = await search.search(ladders, partial(_prove, simulator, request, pool, failed, effort, size))
-    phrases = [remedy.phrase for remedy in remedies.proven]
-    results = [replace(step, would_fit_if=phrases) if step.cause else step for step in results]
-    return replace(result, results=results, remedies=remedies.proven, remedies_incomplete=remedies.incomplete)
+    has_fill_step = any(step.fill for step in request.steps)
+    if findings.pool is None or has_fill_step:
+        return replace(result, results=findings.step_results)
+
+    effort = search.Effort(search.WORK_FOR_ONE_REQUEST, clock, request.read)
+    failed_fields = tuple(step_result.step.field for step_result in findings.step_results if not step_result.fits)
+    prover = _RequestProver(simulator, request, findings.pool, failed_fields, effort, object_count)
+    remedies = await search.find_remedies(findings.ladders, prover.prove)
+
+    step_results = _add_phrases(findings.step_results, remedies.proven)
+    return replace(result, results=step_results, remedies=remedies.proven, remedies_incomplete=remedies.incomplete)
 
 
-async def _examined(simulation: Simulation, request: SimulateRequest, steps: Sequence[StepResult]) -> _Findings:
+def _count_objects(fork: Fork, step_results: Sequence[StepResult]) -> int:
+    """Return the number of objects that one run of the request copies or places."""
+    copied = len(fork.items) + len(fork.candidates) + len(fork.related) // search.RELATED_PER_OBJECT
+    placed = sum(step_result.items for step_result in step_results)
+    return copied + placed
+
+
+def _add_phrases(step_results: Sequence[StepResult], remedies: Sequence[Remedy]) -> list[StepResult]:
+    """Name the remedies in the result of each step that has a cause."""
+    phrases = [remedy.phrase for remedy in remedies]
+    return [replace(result, would_fit_if=phrases) if result.cause else result for result in step_results]
+
+
+async def _examine_failed_steps(
+    simulation: Simulation, request: SimulateRequest, step_results: Sequence[StepResult]
+) -> _Findings:
     """Find the cause of each unschedulable step, and the proposals for the first. The simulation must have run."""
     reader = simulation.reader
     pause = ShortSteps(reader.clock)
-    results = list(steps)
-    ladders: list[Ladder] = []
+    missing_count = sum(result.items - result.items_placed for result in step_results if not result.fits)
+
+    examined: list[StepResult] = []
     pool = None
-    missing = sum(step.items - step.items_placed for step in steps if not step.fits)
-    for index, (step, (_, subject)) in enumerate(zip(steps, simulation.steps, strict=True)):
-        is_daemon_set = step.step.per_candidate  # it gets no remedies here
-        if step.verdict.code is not VerdictCode.UNSCHEDULABLE or is_daemon_set:
+    ladders: list[Ladder] = []
+    for result, (_step, subject) in zip(step_results, simulation.steps, strict=True):
+        shortage = None
+        if _wants_remedies(result):
+            shortage = await _find_shortage(reader, request, result, subject, missing_count, pause)
+        if shortage is None:
+            examined.append(result)
             continue
-        shortage = await _shortage(reader, request, step, subject, missing, pause)
-        if shortage is not None:
-            results[index] = _with_cause(reader, step, shortage)
-            # A remedy must help every step, so the proposals for the first are as good as any.
-            if pool is None:
-                pool = shortage.cycle.item.pool
-                ladders = _ladders(reader, request, shortage)
-    return _Findings(results, pool, ladders)
+        examined.append(_add_cause(reader, result, shortage))
+        # A remedy must help every step, so the proposals for the first are as good as any.
+        if pool is None:
+            pool = shortage.cycle.item.pool
+            ladders = _propose(reader, request, shortage)
+    return _Findings(examined, pool, ladders)
 
 
-def additions(pool: PoolKey, remedy: Remedy) -> list[Add]:
-    """Return the change that adds the candidates of a remedy, if it has any."""
-    like = CandidateKey(pool.kind, pool.namespace, remedy.like)
-    return [Add(field="remedy", what=like, count=remedy.added, capacity={})] if remedy.added else []
+def _wants_remedies(result: StepResult) -> bool:
+    is_daemon_set = result.step.per_candidate
+    return result.verdict.code is VerdictCode.UNSCHEDULABLE and not is_daemon_set
 
 
-def apply(proposal: Proposal, fork: Fork) -> None:
-    """Replace the candidates and related objects that a proposal changes."""
-    for candidate in proposal.candidates:
-        fork.set_candidate(candidate)
-    for related in proposal.related:
-        fork.put_related(related)
-
-
-async def _shortage(
-    reader: Reader, request: SimulateRequest, step: StepResult, subject: Subject, missing: int, pause: ShortSteps
+async def _find_shortage(
+    reader: Reader,
+    request: SimulateRequest,
+    result: StepResult,
+    subject: Subject,
+    missing_count: int,
+    pause: ShortSteps,
 ) -> Shortage | None:
     """Evaluate a failed step's item once more, after all steps. Return None if no remedy can be proposed for it.
 
-    Of a tree, take a member that does not fit even alone, if there is one. `missing` counts the unplaced items of all
-    steps.
+    Of a tree, take a member that does not fit even alone, if there is one. `missing_count` is the number of unplaced
+    items of all steps.
     """
+    item_by_spec = {item.spec: item async for item in pause.each(_items_of_step(reader, subject))}
     shortage = None
-    by_spec = {item.spec: item async for item in pause.each(_items(reader, subject))}
-    async for item in pause.each(by_spec.values()):
-        if not reader.kind(item).advice.proposes:
+    async for item in pause.each(item_by_spec.values()):
+        kind = reader.kind(item)
+        if not kind.advice.proposes:
             return None  # its kind has no remedies
-        if reader.kind(item).eligibility.settled(item):
+        if kind.eligibility.settled(item):
             return None  # it cannot be scheduled as it is, for example because it is invalid
         cycle = reader.new_cycle(item, request.read.profile)
-        domain = search.nearest_domain(step.group)
-        shortage = Shortage(cycle, cycle.verdicts(), reader.state, missing, step.placements, domain)
+        domain = search.nearest_domain(result.group)
+        shortage = Shortage(cycle, cycle.verdicts(), reader.state, missing_count, result.placements, domain)
         if _fits_nowhere(shortage):
             break
     return shortage
 
 
-def _items(reader: Reader, subject: Subject) -> Iterable[Item]:
-    """Return the item of a step, or the unassigned members of its tree."""
+def _items_of_step(reader: Reader, subject: Subject) -> Iterable[Item]:
+    """Return the item that a step names, or the unassigned members of the tree that it names."""
     if isinstance(subject, InlineGroup):
-        members = [given for given in subject.objects if given.what.kind in reader.kinds]
-        return (reader.hypothetical(given.what, given.field, is_copy=True) for given in members)
+        manifests = [given for given in subject.objects if given.what.kind in reader.kinds]
+        return (reader.hypothetical(given.what, given.field, is_copy=True) for given in manifests)
     if isinstance(subject, Group):
-        every = (reader.state.items[uid] for uid in members_below(reader.state, subject))
-        return [item for item in every if not item.assigned]
-    return [subject] if isinstance(subject, Item) else []
+        members = (reader.state.items[uid] for uid in members_below(reader.state, subject))
+        return [member for member in members if not member.assigned]
+    if isinstance(subject, Item):
+        return [subject]
+    return []
 
 
 def _fits_nowhere(shortage: Shortage) -> bool:
     """Whether the pool has candidates, and some filter rejects each of them."""
-    return bool(len(shortage.cycle.view.columns)) and bool(shortage.verdicts.any(axis=0).all())
+    if len(shortage.cycle.view.columns) == 0:
+        return False
+    is_rejected = shortage.verdicts.any(axis=0)
+    return bool(is_rejected.all())
 
 
-def _with_cause(reader: Reader, step: StepResult, shortage: Shortage) -> StepResult:
-    advice = reader.kind(shortage.cycle.item).advice
-    step = replace(step, would_fit_if=())  # those hints would help only the next copy, not the whole step
+def _add_cause(reader: Reader, result: StepResult, shortage: Shortage) -> StepResult:
+    # The step's unproven hints would help only the next copy, not the whole step.
+    without_hints = replace(result, would_fit_if=())
     if not _fits_nowhere(shortage):
-        return step
-    cause, row = advice.obstacle(shortage.cycle, shortage.verdicts)
-    return replace(step, cause=advice.with_evidence(cause, shortage, row))
+        return without_hints
+    advice = reader.kind(shortage.cycle.item).advice
+    cause, nearest_row = advice.obstacle(shortage.cycle, shortage.verdicts)
+    return replace(without_hints, cause=advice.with_evidence(cause, shortage, nearest_row))
 
 
-def _ladders(reader: Reader, request: SimulateRequest, shortage: Shortage) -> list[Ladder]:
+def _propose(reader: Reader, request: SimulateRequest, shortage: Shortage) -> list[Ladder]:
     """Return the proposals: first to wait for terminating items, and then those of the item's kind."""
     item = shortage.cycle.item
     terminating = search.terminating_items(reader.state.items.values())
-    advice = reader.kind(item).advice
-    afterwards = reader.new_cycle(item, request.read.profile, Trial(reader.state, [old.uid for old in terminating]))
-    by_waiting = search.waiting(terminating, afterwards) if terminating else ()
-    return [*by_waiting, *advice.ladders(shortage)]
+    state_without_them = Trial(reader.state, [other.uid for other in terminating])
+    afterwards = reader.new_cycle(item, request.read.profile, state_without_them)
+
+    ladders: list[Ladder] = []
+    if terminating:
+        ladders += search.ladders_of_waiting(terminating, afterwards)
+    ladders += reader.kind(item).advice.ladders(shortage)
+    return ladders
 
 
-async def _prove(
-    simulator: Simulator,
-    request: SimulateRequest,
-    pool: PoolKey,
-    failed: tuple[str, ...],
-    effort: search.Effort,
-    size: int,
-    proposal: Proposal,
-) -> Remedy | None:
-    """Run the request again with a proposal. Return its remedy if all steps fit, or else None.
+class _RequestProver(Frozen):
+    """Proves proposals by running one request again."""
 
-    An edit applies only to the steps whose paths in the request are in `failed`. `size` is the number of objects that
-    one run copies or places.
-    """
-    effort.spend(search.PER_COPIED_OBJECT * (size + proposal.remedy.added))
-    changed = replace(request, changes=[*request.changes, *additions(pool, proposal.remedy)])
-    try:
-        async with simulator.prepared(changed) as simulation:
-            apply(proposal, simulation.fork)
-            for item in proposal.remedy.awaited:
-                simulation.fork.delete(item.uid)
-            if edit := proposal.edit:
+    simulator: Simulator
+    request: SimulateRequest
+    pool: PoolKey
+    failed_fields: tuple[str, ...]
+    """The paths in the request of the steps that did not fit. An edit applies only to these steps."""
+    effort: search.Effort
+    object_count: int
+    """The number of objects that one run copies or places. It decides how many proofs the effort allows."""
+
+    async def prove(self, proposal: Proposal) -> Remedy | None:
+        """Return the proposal's remedy if all steps fit with it, or else None."""
+        self.effort.spend(search.WORK_PER_COPIED_OBJECT * (self.object_count + proposal.remedy.added))
+        try:
+            result = await self._run_with(proposal)
+        except PlacementError:  # something that the request names was deleted meanwhile
+            return None
+        if not result.fits or result.verdict.code is VerdictCode.NOT_JUDGED:
+            return None
+
+        items_by_candidate = Counter[str]()
+        for step_result in result.results:
+            items_by_candidate.update(step_result.placements)
+        return proposal.remedy.placing(list(items_by_candidate.elements()))
+
+    async def _run_with(self, proposal: Proposal) -> SimulateResult:
+        changes = [*self.request.changes, *candidates_to_add(self.pool, proposal.remedy)]
+        async with self.simulator.prepared(replace(self.request, changes=changes)) as simulation:
+            apply_to_fork(proposal, simulation.fork)
+            for awaited in proposal.remedy.awaited:
+                simulation.fork.delete(awaited.uid)
+            if proposal.edit:
                 # The reader passes each item that it builds from a manifest through `amend`.
-                simulation.reader.amend = lambda item, field: edit(item) if field.startswith(failed) else item
-            result = await simulation.run(simulation.steps)
-    except PlacementError:  # something that the request names was deleted meanwhile
-        return None
-    if not result.fits or result.verdict.code is VerdictCode.NOT_JUDGED:
-        return None
-    placements = Counter[str]()
-    for step in result.results:
-        placements.update(step.placements)
-    return proposal.remedy.placing(list(placements.elements()))
+                simulation.reader.amend = partial(self._edit_if_failed, proposal.edit)
+            return await simulation.run(simulation.steps)
+
+    def _edit_if_failed(self, edit: Callable[[Item], Item], item: Item, field: str) -> Item:
+        return edit(item) if field.startswith(self.failed_fields) else item
+
+
+def candidates_to_add(pool: PoolKey, remedy: Remedy) -> list[Add]:
+    """Return the change that adds the candidates of a remedy, if it has any."""
+    if not remedy.added:
+        return []
+    candidate_to_copy = CandidateKey(pool.kind, pool.namespace, remedy.like)
+    return [Add(field="remedy", what=candidate_to_copy, count=remedy.added, capacity={})]
+
+
+def apply_to_fork(proposal: Proposal, fork: Fork) -> None:
+    """Replace the candidates and related objects that a proposal changes."""
+    for candidate in proposal.candidates:
+        fork.set_candidate(candidate)
+    for related in proposal.related:
+        fork.put_related(related)

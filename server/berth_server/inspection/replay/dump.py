@@ -8,7 +8,6 @@ import asyncio
 import re
 from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
 from dataclasses import replace
-from itertools import chain
 from typing import Any, Final
 
 import msgspec
@@ -100,9 +99,13 @@ class Dump(Frozen):
         running = version_of("berth-scheduler")
         if (self.format, written_by) == (FORMAT, running):
             return ""
-        is_older = (self.format, _release(written_by)) < (FORMAT, _release(running))
+        if self.format == FORMAT:
+            is_older = _parse_release(written_by) < _parse_release(running)
+        else:
+            is_older = self.format < FORMAT
+        which = "an older" if is_older else "another"
         return (
-            f"this dump comes from {'an older' if is_older else 'another'} version of Berth "
+            f"this dump comes from {which} version of Berth "
             f"({shown(written_by)}, dump format {self.format}), whose scheduling rules may differ"
         )
 
@@ -121,33 +124,43 @@ async def take(service: PlacementService, config: Config, as_of: int | None, *, 
         redacted=redact,
         config=replace(config, settings={}, certificates={}),
     )
-    queue: list[PendingRow] = []  # filled below, in short steps
     dump = Dump(
         header,
         related=list(state.related.values()),
         candidates=[(candidate, state.availability(candidate)) for candidate in state.candidates.values()],
         groups=list(state.groups),
         items=list(state.items.values()),
-        # Omit the attempt id, because anyone who reads the dump could use it to end the attempt.
-        reservations=[replace(held, attempt_id=held.attempt_id and "omitted") for held in service.reservations],
-        queue=queue,
+        reservations=[_without_attempt_id(reservation) for reservation in service.reservations],
+        queue=(),
         journal=list(state.journal),
         decisions=list(service.decisions),
         assumed=list(state.assumed.by_holder.items()),
     )
+    # Listing the queue yields to the event loop, so it comes after all that must be of one generation.
+    return replace(dump, queue=await _list_queue(service))
+
+
+def _without_attempt_id(reservation: Reservation) -> Reservation:
+    """Return a copy without the attempt id, because anyone who reads the dump could use it to end the attempt."""
+    attempt_id = "omitted" if reservation.attempt_id else reservation.attempt_id
+    return replace(reservation, attempt_id=attempt_id)
+
+
+async def _list_queue(service: PlacementService) -> list[PendingRow]:
+    rows = []
     pause = ShortSteps(service.clock)
     for listed in service.queue.listed(pause.is_used_up):
         if listed is None:  # the time of this step is used up
             await pause()
         else:
-            queue.append(service.queue.row(*listed))
-    return dump
+            rows.append(service.queue.row(*listed))
+    return rows
 
 
 async def write(dump: Dump, registry: Registry) -> AsyncGenerator[str, None]:
     """Yield one JSON document in chunks, with one record on each line. Other tasks run between chunks."""
     chunk = bytearray()
-    for part in _parts(dump, registry):
+    for part in _encode_in_parts(dump, registry):
         chunk += part
         if len(chunk) >= CHUNK_BYTES:
             yield chunk.decode()
@@ -156,58 +169,28 @@ async def write(dump: Dump, registry: Registry) -> AsyncGenerator[str, None]:
     yield chunk.decode()
 
 
-def read(data: bytes, registry: Registry) -> Dump:
-    """Parse a dump of this format or an earlier one. Raises DumpError."""
-    try:
-        raw = msgspec.json.decode(data)
-    except (ValueError, RecursionError) as error:
-        raise DumpError(f"not a complete dump ({error}); write one with `berth dump`") from None
-    if not isinstance(raw, dict) or FORMAT_KEY not in raw:
-        raise DumpError("not a dump; write one with `berth dump`")
-    written_in = raw.pop(FORMAT_KEY)
-    if type(written_in) is not int or not 1 <= written_in <= FORMAT:
-        problem = f"the dump has format {shown(written_in)}, and this version reads formats 1 to {FORMAT}"
-        raise DumpError(f"{problem}; upgrade Berth")
-    try:
-        if written_in == 1:
-            format1.migrate(raw)
-        old_values.migrate(raw)
-        return _decode(raw, registry, written_in)
-    except UnknownNameError as error:
-        raise DumpError(f"the dump is damaged or of a newer version ({error}); upgrade Berth") from None
-    except (LookupError, TypeError, ValueError, RecursionError) as error:
-        raise DumpError(f"the dump is damaged ({error}); write a new one with `berth dump`") from None
-
-
-def _decode(raw: dict[str, Any], registry: Registry, written_in: int) -> Dump:
-    header = decode(raw.pop("header"), registry)
-    shared = decode(raw.pop("shared"), registry)  # the values that many records refer to by index
-    if unknown := raw.keys() - SECTIONS:
-        raise UnknownNameError("section", min(unknown))
-    # Popping frees the JSON of each section as soon as it is decoded.
-    return Dump(header, **{name: decode(raw.pop(name), registry, shared) for name in list(raw)}, format=written_in)
-
-
-def _release(version: str) -> tuple[int, ...]:
-    """Return (major, minor, patch), or an empty tuple for a version that does not begin like `0.2.0`."""
-    match = _RELEASE.match(version)
-    return tuple(map(int, match.groups())) if match else ()
-
-
-def _parts(dump: Dump, registry: Registry) -> Iterator[bytes]:
-    """Yield the document piece by piece. The section `shared` comes last, because encoding the others fills it."""
-    encoder = _Redacting(dump, registry) if dump.header.redacted else Encoder(registry, redact=False)
-    yield f'{{"{FORMAT_KEY}":{FORMAT},\n"header":'.encode() + msgspec.json.encode(encoder.encode(dump.header))
-    sections: list[tuple[str, Iterable[object]]] = [(name, getattr(dump, name)) for name in SECTIONS]
-    for name, records in (*sections, ("shared", encoder.shared)):
-        yield f',\n"{name}":['.encode()
-        for number, record in enumerate(records):
-            yield (b",\n" if number else b"\n") + msgspec.json.encode(encoder.encode(record))
-        yield b"]"
+def _encode_in_parts(dump: Dump, registry: Registry) -> Iterator[bytes]:
+    """Yield the document piece by piece."""
+    encoder = _RedactingEncoder(dump, registry) if dump.header.redacted else Encoder(registry, redact=False)
+    header = msgspec.json.encode(encoder.encode(dump.header))
+    yield f'{{"{FORMAT_KEY}":{FORMAT},\n"header":'.encode() + header
+    for name in SECTIONS:
+        yield from _encode_section(name, getattr(dump, name), encoder)
+    # This section comes last, because encoding the others fills it.
+    yield from _encode_section("shared", encoder.shared, encoder)
     yield b"}\n"
 
 
-class _Redacting(Encoder):
+def _encode_section(name: str, records: Iterable[object], encoder: Encoder) -> Iterator[bytes]:
+    yield f',\n"{name}":['.encode()
+    separator = b"\n"
+    for record in records:
+        yield separator + msgspec.json.encode(encoder.encode(record))
+        separator = b",\n"
+    yield b"]"
+
+
+class _RedactingEncoder(Encoder):
     """An encoder that also redacts the labels of Namespaces and of namespaced candidates (Runtime Pods).
 
     These labels are stored in the same record fields as Node labels, so the fields cannot be marked as sensitive. Node
@@ -216,17 +199,73 @@ class _Redacting(Encoder):
 
     def __init__(self, dump: Dump, registry: Registry) -> None:
         super().__init__(registry, redact=True)
-        replaced = (value for _generation, table, _key, value in dump.journal if table is Table.GROUPS)
-        earlier = (group for group in replaced if group is not None)
         # The labels that groups use as topology keys are kept, also for groups that only the undo log still has.
-        self._topology_keys = {group.key for group in chain(dump.groups, earlier)}
+        self._topology_keys = {group.key for group in dump.groups}
+        for _generation, table, _key, replaced in dump.journal:
+            if table is Table.GROUPS and replaced is not None:
+                self._topology_keys.add(replaced.key)
 
     @override
     def encode(self, value: Any) -> Any:
         if type(value) is Related and value.kind == "Namespace":
-            value = replace(value, value=self.pseudonyms(value.value))
-        elif type(value) is Candidate and value.namespace and value.labels:
-            value = replace(
-                value, labels={key: label for key, label in value.labels.items() if key in self._topology_keys}
-            )
+            disguised_labels = self.pseudonyms(value.value)
+            return super().encode(replace(value, value=disguised_labels))
+        if type(value) is Candidate and value.namespace and value.labels:
+            topology_labels = {key: label for key, label in value.labels.items() if key in self._topology_keys}
+            return super().encode(replace(value, labels=topology_labels))
         return super().encode(value)
+
+
+def read(data: bytes, registry: Registry) -> Dump:
+    """Parse a dump of this format or an earlier one. Raises DumpError."""
+    document = _parse_document(data)
+    format_version = _pop_format_version(document)
+    try:
+        if format_version == 1:
+            format1.migrate(document)
+        old_values.migrate(document)
+        return _decode_document(document, registry, format_version)
+    except UnknownNameError as error:
+        raise DumpError(f"the dump is damaged or of a newer version ({error}); upgrade Berth") from None
+    except (LookupError, TypeError, ValueError, RecursionError) as error:
+        raise DumpError(f"the dump is damaged ({error}); write a new one with `berth dump`") from None
+
+
+def _parse_document(data: bytes) -> dict[str, Any]:
+    try:
+        document = msgspec.json.decode(data)
+    except (ValueError, RecursionError) as error:
+        raise DumpError(f"not a complete dump ({error}); write one with `berth dump`") from None
+    if not isinstance(document, dict) or FORMAT_KEY not in document:
+        raise DumpError("not a dump; write one with `berth dump`")
+    return document
+
+
+def _pop_format_version(document: dict[str, Any]) -> int:
+    version = document.pop(FORMAT_KEY)
+    if type(version) is not int or not 1 <= version <= FORMAT:
+        problem = f"the dump has format {shown(version)}, and this version reads formats 1 to {FORMAT}"
+        raise DumpError(f"{problem}; upgrade Berth")
+    return version
+
+
+def _decode_document(document: dict[str, Any], registry: Registry, format_version: int) -> Dump:
+    header = decode(document.pop("header"), registry)
+    shared = decode(document.pop("shared"), registry)  # the values that many records refer to by index
+    unknown_sections = document.keys() - SECTIONS
+    if unknown_sections:
+        raise UnknownNameError("section", min(unknown_sections))
+
+    sections = {}
+    for name in list(document):
+        # Popping frees the JSON of each section as soon as it is decoded.
+        sections[name] = decode(document.pop(name), registry, shared)
+    return Dump(header, **sections, format=format_version)
+
+
+def _parse_release(version: str) -> tuple[int, ...]:
+    """Return (major, minor, patch), or an empty tuple for a version that does not begin like `0.2.0`."""
+    match = _RELEASE.match(version)
+    if match is None:
+        return ()
+    return tuple(int(number) for number in match.groups())

@@ -39,7 +39,7 @@ class Encoder:
     def __init__(self, registry: Registry, *, redact: bool) -> None:
         self._records = registry.by_class
         self.shared: list[object] = []
-        self._numbers: dict[int, int] = {}
+        self._index_by_id: dict[int, int] = {}
         """The index in `shared` of each value, by its `id`."""
         # Each dump gets a random key, so that a reader cannot reverse a pseudonym by hashing guesses.
         self._key = secrets.token_bytes(32) if redact else b""
@@ -51,11 +51,16 @@ class Encoder:
             return value
         if type(value) is tuple:
             return [self.encode(child) for child in value]
-        if (record := self._records.get(type(value))) is not None:
-            return self._record(value, record)
+        record = self._records.get(type(value))
+        if record is None:
+            return self._encode_builtin(value)
+        if record.is_enum:
+            return {TYPE_KEY: record.name, "name": record.names[value.name]}
+        return self._encode_record(value, record)
+
+    def _encode_builtin(self, value: Any) -> Any:
         match value:
-            # A key that begins with $ would be taken for a tag.
-            case Mapping() if all(type(key) is str and not key.startswith("$") for key in value):
+            case Mapping() if _has_plain_keys(value):
                 return {key: self.encode(child) for key, child in value.items()}
             case Mapping():
                 return {"$map": self.encode(tuple(value.items()))}
@@ -80,10 +85,8 @@ class Encoder:
                 return type(value)(map(self.pseudonyms, value))
         return value
 
-    def _record(self, value: Any, record: Record) -> dict[str, Any]:
-        """Encode an enum member or the fields of a record. When redacting, omit or disguise the sensitive fields."""
-        if record.is_enum:
-            return {TYPE_KEY: record.name, "name": record.names[value.name]}
+    def _encode_record(self, value: Any, record: Record) -> dict[str, Any]:
+        """Encode the fields of a record. When redacting, omit or disguise the sensitive fields."""
         encoded: dict[str, Any] = {TYPE_KEY: record.name}
         for name, field in record.fields.items():
             child = getattr(value, field.attribute)
@@ -93,16 +96,22 @@ class Encoder:
             if field.redaction and self._redacts:
                 if field.redaction == OMITTED:
                     continue
-                child = self.pseudonyms(child) if field.redaction == PSEUDONYM else child
+                if field.redaction == PSEUDONYM:
+                    child = self.pseudonyms(child)
             # `record.shared` names the field whose value many records share.
-            encoded[name] = self._reference(child) if name == record.shared else self.encode(child)
+            encoded[name] = self._encode_reference(child) if name == record.shared else self.encode(child)
         return encoded
 
-    def _reference(self, value: object) -> dict[str, int]:
-        number = self._numbers.setdefault(id(value), len(self.shared))
-        if number == len(self.shared):  # the value is new
+    def _encode_reference(self, value: object) -> dict[str, int]:
+        if id(value) not in self._index_by_id:
+            self._index_by_id[id(value)] = len(self.shared)
             self.shared.append(value)
-        return {"$ref": number}
+        return {"$ref": self._index_by_id[id(value)]}
+
+
+def _has_plain_keys(mapping: Mapping[Any, Any]) -> bool:
+    """Whether the keys can be those of a JSON object. A key that begins with $ would be taken for a tag."""
+    return all(type(key) is str and not key.startswith("$") for key in mapping)
 
 
 def decode(raw: Any, registry: Registry, shared: Sequence[object] = ()) -> Any:
@@ -112,15 +121,19 @@ def decode(raw: Any, registry: Registry, shared: Sequence[object] = ()) -> Any:
     if type(raw) is not dict:
         return raw
     values = {key: decode(child, registry, shared) for key, child in raw.items()}
-    if TYPE_KEY in values:
-        name = values.pop(TYPE_KEY)
-        if name not in registry.by_name:
-            raise UnknownNameError("record", name)
-        return _construct(registry.by_name[name], values)
-    return _untagged(values, shared)
+    if TYPE_KEY not in values:
+        return _decode_tagged(values, shared)
+
+    name = values.pop(TYPE_KEY)
+    record = registry.by_name.get(name)
+    if record is None:
+        raise UnknownNameError("record", name)
+    if record.is_enum:
+        return _find_enum_member(record, values.get("name"))
+    return _construct_record(record, values)
 
 
-def _untagged(values: dict[str, Any], shared: Sequence[object]) -> Any:
+def _decode_tagged(values: dict[str, Any], shared: Sequence[object]) -> Any:
     """Return the value that an object such as `{"$set": [1, 2]}` stands for. Any other object stands for itself."""
     match values:
         case {"$ref": number}:
@@ -138,18 +151,26 @@ def _untagged(values: dict[str, Any], shared: Sequence[object]) -> Any:
     return values
 
 
-def _construct(record: Record, values: dict[str, Any]) -> Any:
-    """Build a record or an enum member from its decoded fields, which `values` has by their stored names."""
+def _find_enum_member(record: Record, stored_name: Any) -> Any:
+    member = record.fields.get(stored_name)
+    if member is None:
+        raise UnknownNameError(record.name, stored_name)
+    return record.cls[member.attribute]
+
+
+def _construct_record(record: Record, values: dict[str, Any]) -> Any:
+    """Build a record from its decoded fields, which `values` has by their stored names."""
     fields = record.fields
-    if record.is_enum:
-        if values.get("name") not in fields:
-            raise UnknownNameError(record.name, values.get("name"))
-        return record.cls[fields[values["name"]].attribute]
-    if unknown := values.keys() - fields.keys():
-        raise UnknownNameError("field", f"{record.name}.{min(unknown)}")
+    unknown_names = values.keys() - fields.keys()
+    if unknown_names:
+        raise UnknownNameError("field", f"{record.name}.{min(unknown_names)}")
+
+    arguments = {fields[name].attribute: value for name, value in values.items()}
     try:
-        return record.cls(**{fields[name].attribute: value for name, value in values.items()})
+        return record.cls(**arguments)
     except TypeError:
-        if missing := [name for name, field in fields.items() if field.default is MISSING and name not in values]:
-            raise ValueError(f"{record.name}.{missing[0]} is missing") from None
+        # If a required field is missing, name it as the dump does.
+        for name, field in fields.items():
+            if field.default is MISSING and name not in values:
+                raise ValueError(f"{record.name}.{name} is missing") from None
         raise

@@ -50,7 +50,11 @@ class Record:
     @cached_property
     def fields(self) -> dict[str, Field]:
         """The fields, by their names in the format."""
-        return {self._renamed.get(declared.attribute, declared.attribute): declared for declared in _fields(self.cls)}
+        by_stored_name = {}
+        for field in _fields_of_class(self.cls):
+            stored_name = self._renamed.get(field.attribute, field.attribute)
+            by_stored_name[stored_name] = field
+        return by_stored_name
 
     @cached_property
     def names(self) -> dict[str, str]:
@@ -67,22 +71,21 @@ class Registry:
         assert len(self.by_name) == len(self.by_class) == len(records), "a name or a class is registered twice"
 
 
-def _fields(cls: Any) -> list[Field]:
+def _fields_of_class(cls: Any) -> list[Field]:
     """Return the members of an enum, or the fields of a struct, a dataclass or a named tuple."""
     if issubclass(cls, Enum):
         return [Field(name, MISSING) for name in cls.__members__]
     if issubclass(cls, msgspec.Struct):
-        return [Field(declared.name, _default(declared, msgspec.NODEFAULT)) for declared in msgspec.structs.fields(cls)]
+        declared_fields = msgspec.structs.fields(cls)
+        return [Field(declared.name, _default_of(declared, msgspec.NODEFAULT)) for declared in declared_fields]
     if dataclasses.is_dataclass(cls):
-        return [
-            Field(declared.name, _default(declared, MISSING), declared.metadata)
-            for declared in dataclasses.fields(cls)
-            if declared.init
-        ]
+        init_fields = [declared for declared in dataclasses.fields(cls) if declared.init]
+        return [Field(declared.name, _default_of(declared, MISSING), declared.metadata) for declared in init_fields]
+    # It is a named tuple.
     return [Field(name, cls._field_defaults.get(name, MISSING)) for name in cls._fields]
 
 
-def _default(declared: Any, unset: object) -> object:
+def _default_of(declared: Any, unset: object) -> object:
     """Return a field's default, or MISSING. `unset` is how the field's library marks that there is none."""
     if declared.default_factory is not unset:
         return declared.default_factory()

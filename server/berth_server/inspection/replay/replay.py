@@ -8,7 +8,7 @@ differently does not affect the other decisions.
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from enum import Enum
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 import numpy as np
@@ -33,6 +33,9 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.validity import departed_for, misfit
 from berth_server.placement.service import PlacementService
 from berth_server.state.journal import Table
+
+_LOST_GENERATION: Final = -1
+"""Stands for a generation that the undo log no longer has. It is older than any that the log can restore."""
 
 
 class Comparison(Enum):
@@ -72,59 +75,85 @@ async def replay(
     """
     restored = Restored(service, dump)
     # The undo log only leads backwards, so the newest step comes first.
-    steps = sorted(_steps(dump), key=lambda step: step.generation, reverse=True)
+    steps = sorted(_plan_steps(dump), key=lambda step: step.generation, reverse=True)
     results: dict[str, Result] = {}
-    for done, (generation, decision, placement) in enumerate(steps):
-        progress(done, len(steps))
-        restored.rewind(generation)
+    for done_count, step in enumerate(steps):
+        progress(done_count, len(steps))
+        decision = step.decision
+        restored.rewind(step.generation)
         clock.set(decision.wall, decision.monotonic)
-        if decision.result.preemption is not None:
-            results[decision.id] = await _check_preemption(service, decision, decision.result.preemption)
-        elif placement is not None:
-            # A group has a step for each placement. One rejection makes the whole decision differ.
-            so_far = results.get(decision.id, decision.result)
-            results[decision.id] = _rejected(service, placement, decision.profile) or so_far
-        elif (root := service.state.groups.get(decision.uid)) is not None:
-            results[decision.id] = await _decide_group(service, root, decision)
-        else:
-            results[decision.id] = _decide_item(service, decision)
-    return [_compared(decision, results.get(decision.id)) for decision in dump.decisions]
+        result_so_far = results.get(decision.id, decision.result)
+        results[decision.id] = await _run_step(service, step, result_so_far)
+    return [_compare(decision, results.get(decision.id)) for decision in dump.decisions]
 
 
-def _steps(dump: Dump) -> Iterator[_ReplayStep]:
-    """Yield the checks for each decision whose states the undo log can still restore.
+def _plan_steps(dump: Dump) -> Iterator[_ReplayStep]:
+    """Yield the checks for each decision whose states the undo log can still restore."""
+    generations_by_item = _generations_of_reservations(dump)
+    oldest_restorable = dump.header.horizon
+    for decision in dump.decisions:
+        steps = _steps_of_decision(decision, generations_by_item)
+        if all(step.generation >= oldest_restorable for step in steps):
+            yield from steps
+
+
+def _generations_of_reservations(dump: Dump) -> dict[str, list[int]]:
+    """Return the generations at which each item was reserved, by its UID."""
+    generations_by_item = defaultdict(list)
+    for generation, table, uid, replaced in dump.journal:
+        is_new_reservation = table is Table.HOLDS and replaced is None
+        if is_new_reservation:
+            generations_by_item[uid].append(generation)
+    return generations_by_item
+
+
+def _steps_of_decision(decision: Decision, generations_by_item: dict[str, list[int]]) -> list[_ReplayStep]:
+    """Return the checks for one decision.
 
     A decision that was made on one snapshot is repeated whole. Of any other, each placement is only run through the
     filters. That uses the state just before the placement was reserved, because the state can change between the
     reservations of a large group.
     """
-    reserved_at = defaultdict(list)  # item UID -> the generations at which it was reserved
-    for generation, table, uid, before in dump.journal:
-        is_new_reservation = table is Table.HOLDS and before is None
-        if is_new_reservation:
-            reserved_at[uid].append(generation)
-    for decision in dump.decisions:
-        steps = []
-        if decision.basis is Basis.SNAPSHOT:
-            steps.append(_ReplayStep(decision.generation, decision, placement=None))
-        else:
-            for placement in decision.result.placements:
-                earlier = (at for at in reserved_at[placement.uid] if at <= decision.generation)
-                # The horizon is the oldest generation that the log can restore. -1 is below every horizon, so a
-                # decision is skipped if the log has lost one of its reservations.
-                steps.append(_ReplayStep(max(earlier, default=-1), decision, placement))
-        if all(step.generation >= dump.header.horizon for step in steps):
-            yield from steps
+    if decision.basis is Basis.SNAPSHOT:
+        return [_ReplayStep(decision.generation, decision, placement=None)]
+    steps = []
+    for placement in decision.result.placements:
+        generations = generations_by_item.get(placement.uid, [])
+        until_decision = [generation for generation in generations if generation <= decision.generation]
+        reserved_at = max(until_decision, default=_LOST_GENERATION)
+        steps.append(_ReplayStep(reserved_at, decision, placement))
+    return steps
 
 
-def _compared(decision: Decision, result: Result | None) -> Replayed:
+async def _run_step(service: PlacementService, step: _ReplayStep, result_so_far: Result) -> Result:
+    """Run one check on the restored state, and return the decision's result after it."""
+    decision = step.decision
+    if decision.result.preemption is not None:
+        return await _check_preemption(service, decision, decision.result.preemption)
+    if step.placement is not None:
+        # A group has a step for each placement. One rejection makes the whole decision differ.
+        rejection = _rejection_of_placement(service, step.placement, decision.profile)
+        return rejection or result_so_far
+    root = service.state.groups.get(decision.uid)
+    if root is not None:
+        return await _decide_group(service, root, decision)
+    return _decide_item(service, decision)
+
+
+def _compare(decision: Decision, result: Result | None) -> Replayed:
     """Compare a decision with the `result` of its replay, which is None if the decision was skipped."""
     if result is None:
         return Replayed(decision, Comparison.SKIPPED)
-    if msgspec.json.encode(result) != msgspec.json.encode(decision.result):
+    if not _is_recorded_result(result, decision):
         return Replayed(decision, Comparison.DIFFERENT, result)
-    is_repeated = decision.basis is Basis.SNAPSHOT and result.preemption is None
-    return Replayed(decision, Comparison.IDENTICAL if is_repeated else Comparison.FEASIBLE, result)
+    was_repeated_whole = decision.basis is Basis.SNAPSHOT and result.preemption is None
+    if was_repeated_whole:
+        return Replayed(decision, Comparison.IDENTICAL, result)
+    return Replayed(decision, Comparison.FEASIBLE, result)
+
+
+def _is_recorded_result(result: Result, decision: Decision) -> bool:
+    return msgspec.json.encode(result) == msgspec.json.encode(decision.result)
 
 
 async def _check_preemption(service: PlacementService, decision: Decision, preempted: Preempted) -> Result:
@@ -133,10 +162,11 @@ async def _check_preemption(service: PlacementService, decision: Decision, preem
     The choice itself is not repeated, because it depends on evictions in flight, which a dump does not have.
     """
     state = service.state
-    priority = (state.groups.get(decision.uid) or state.items[decision.uid]).priority
+    preemptor = state.groups.get(decision.uid) or state.items[decision.uid]
     for victim in preempted.victims:
-        if state.groups.priority_of(state.items[victim.uid]) >= priority:
-            return _refused(f"{victim.name} does not have a lower priority")
+        if state.groups.priority_of(state.items[victim.uid]) >= preemptor.priority:
+            return _result_of_refusal(f"{victim.name} does not have a lower priority")
+
     placed = [Placed(state.items[nomination.uid], nomination.candidate_uid) for nomination in preempted.nominations]
     # The plan did not count the `ignored` items, so they are treated as gone, like the victims.
     gone = [*preempted.ignored, *(victim.uid for victim in preempted.victims)]
@@ -144,7 +174,7 @@ async def _check_preemption(service: PlacementService, decision: Decision, preem
     departed = departed_for(service.reader, (member.item for member in placed))
     # `never` is the pause: a replay has no other tasks to yield to.
     problem = await misfit(service.reader, decision.profile, placed, gone, never, departed)
-    return _refused(problem) if problem else decision.result
+    return _result_of_refusal(problem) if problem else decision.result
 
 
 def _decide_item(service: PlacementService, decision: Decision) -> Result:
@@ -163,7 +193,7 @@ async def _decide_group(service: PlacementService, root: Group, decision: Decisi
     trees = Trees(service.reader)
     ready = trees.assembled(root)
     if not isinstance(ready, ReadyTree):
-        return _refused(ready.message)
+        return _result_of_refusal(ready.message)
     # A decision does not say which of the overlapping runs of a gang it was about. So each run is evaluated, and one
     # that gives the recorded result is enough.
     results = []
@@ -171,20 +201,24 @@ async def _decide_group(service: PlacementService, root: Group, decision: Decisi
     for run in runs or [ready]:
         outcome = await evaluate(trees.context(decision.profile), run.tree, Rejections(service.kinds))
         results.append(decision_results.of_group(service.state, outcome))
-    recorded = msgspec.json.encode(decision.result)
-    return next((result for result in results if msgspec.json.encode(result) == recorded), results[0])
+    for result in results:
+        if _is_recorded_result(result, decision):
+            return result
+    return results[0]
 
 
-def _rejected(service: PlacementService, placement: Placement, profile: str) -> Result | None:
+def _rejection_of_placement(service: PlacementService, placement: Placement, profile: str) -> Result | None:
     """Return a result with the rejection if the filters refuse a recorded placement, or None if they accept it."""
     item = service.state.items[placement.uid]
     cycle = service.reader.engine(profile, item.kind).cycle(item, service.state.view(item))
     row = cycle.view.columns.row_of_uid[placement.candidate_uid]
-    if code := cycle.filter_one(row):
-        return _refused(f"{item.name} does not fit on {placement.candidate}: {rejection_at(cycle, row, code).reason}")
-    return None
+    code = cycle.filter_one(row)
+    if code == 0:  # no filter rejects it
+        return None
+    reason = rejection_at(cycle, row, code).reason
+    return _result_of_refusal(f"{item.name} does not fit on {placement.candidate}: {reason}")
 
 
-def _refused(message: str) -> Result:
+def _result_of_refusal(message: str) -> Result:
     """Return a result without placements, which differs from the recorded one and says why."""
     return Result((), Diagnosis(considered=0, feasible=0, reasons=(), message=message))

@@ -101,7 +101,7 @@ async def test_later_replicas_follow_on_a_repaired_or_copied_node(replicas, want
 )
 @pytest.mark.parametrize("is_readable", [True, False], ids=["too-large", "unknown-controller"])
 async def test_a_remedy_says_that_it_was_not_rehearsed(objects, is_readable, monkeypatch):
-    monkeypatch.setattr(search, "PER_CYCLE", search.FOR_ONE_REQUEST)
+    monkeypatch.setattr(search, "WORK_PER_CYCLE", search.WORK_FOR_ONE_REQUEST)
     objects = [thing for thing in objects if is_readable or thing["kind"] == "Pod"]
     (remedy,) = await remedies(node_json(), *objects)
     assert "checked only for the Pods that are Pending now" in remedy.steps[-1]

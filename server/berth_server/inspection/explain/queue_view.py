@@ -1,0 +1,116 @@
+"""What the queue knows about one item: under which key it is queued, what it waits for, and its position.
+
+A waiting member of a group has no entry of its own in the queue. The root of its tree is queued for all members.
+"""
+
+from typing import NamedTuple
+
+from berth_server.api.explanation import QueuePlace
+from berth_server.framework.eligibility import Member
+from berth_server.groups.model.assembly import root_of
+from berth_server.inspection.explain.reason import QueueSource
+from berth_server.objects.group import POD_GROUP, Group
+from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.left_to_callers import why_left_to_caller
+from berth_server.placement.queueing.pending_rows import shown_row
+from berth_server.queue.listing import ListedEntry
+from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import PREEMPTION_LEAD, Wait
+
+
+class _FoundEntry(NamedTuple):
+    """An entry of the queue with its positions, and how many entries it shares its state with."""
+
+    listed: ListedEntry
+    count_in_state: int
+    count_in_state_and_pool: int
+
+
+class QueueView:
+    """Reads the queue for Explain. It yields to the event loop while it searches a long queue."""
+
+    def __init__(self, reader: Reader, queue: PendingQueue, source_if_leader: QueueSource) -> None:
+        self._reader = reader
+        self._queue = queue
+        self._source_if_leader = source_if_leader
+
+    @property
+    def source(self) -> QueueSource:
+        """What this process's queue says about the cluster. A standby or a reader does not see the leader's queue."""
+        return self._source_if_leader if self._reader.replica.leader else QueueSource.NONE
+
+    def key_of(self, item: Item) -> str:
+        """Return the UID under which the item is queued: its own, or that of its tree's root."""
+        state = self._reader.state
+        group = self._group_of(item)
+        is_member = isinstance(self._reader.ineligibility(item), Member)
+        if group is None or not is_member or item.uid in state.reserved:
+            return item.uid
+        root = root_of(state, group)
+        return root.uid if isinstance(root, Group) else item.uid
+
+    def _group_of(self, item: Item) -> Group | None:
+        return self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
+
+    def wait_of(self, item: Item) -> Wait | None:
+        """Return what holds the item or its tree back in the queue."""
+        key = self.key_of(item)
+        root = self._reader.state.groups.get(key)
+
+        # A label on the item, its group or its root can leave it to a caller. The queue learns that only in an attempt,
+        # and a cluster from files has no driver to make one. So the labels are read here.
+        item_and_groups: list[Item | Group | None] = [item, self._group_of(item), root]
+        may_have_label = [subject for subject in item_and_groups if subject is not None]
+        # With `only_present`, a caller that is between two calls does not count as waiting in line.
+        wait_for_caller = why_left_to_caller(self._reader, may_have_label, only_present=True)
+        return wait_for_caller or self._queue.wait_of(key)
+
+    async def place_of(self, item: Item) -> QueuePlace | None:
+        """Return the queue position of the item or its tree, or None if this replica has not queued it."""
+        key = self.key_of(item)
+        if self.source is QueueSource.NONE or key not in self._queue:
+            return None
+        if self.source is QueueSource.FILES and item.message and self._queue.wait_of(key) is None:
+            return None  # a real scheduler has tried it, from a queue that the files do not have
+
+        found = await self._find_entry(key, item)
+        if found is None:
+            return None
+        # The item may have been deleted, or have got another key, during a pause.
+        if item.uid not in self._reader.state.items or key != self.key_of(item):
+            return None
+
+        row = shown_row(self._reader, self._queue.row(*found.listed))
+        # Of a preemptor's message, keep only the part about preemption. Any other message stays whole.
+        _rejections, _, wait_detail = row.message.rpartition(PREEMPTION_LEAD)
+        return QueuePlace(row, found.count_in_state, found.count_in_state_and_pool, wait_detail=wait_detail)
+
+    async def _find_entry(self, key: str, item: Item) -> _FoundEntry | None:
+        """Find the item's entry. The queue is listed state by state, so read on to the end of that entry's state.
+
+        Positions count from 1 in each state, so the last position is the number of entries.
+        """
+        own_entry = None
+        own_listing = None
+        last_position = 0
+        last_position_in_pool = 0
+        pause = ShortSteps(self._reader.clock)
+        for listed in self._queue.listed(pause.is_used_up):
+            if listed is None:  # the time of this step is used up
+                await pause()
+                continue
+            entry, position, position_in_pool = listed
+            if own_entry is not None and entry.state is not own_entry.state:
+                break
+            if entry.key.uid == key:
+                own_entry = entry
+                own_listing = listed
+            last_position = position
+            if entry.key.pool == item.pool:
+                last_position_in_pool = position_in_pool
+
+        if own_listing is None:
+            return None
+        return _FoundEntry(own_listing, last_position, last_position_in_pool)

@@ -1,0 +1,238 @@
+"""Builds the pages of the List calls: items, groups, candidates, reservations and the queue.
+
+A list scans the state in short steps, so that a large cluster does not block the scheduler. Its rows may therefore be a
+moment apart.
+"""
+
+from collections.abc import AsyncIterator, Iterable, Sequence
+from typing import TypeVar
+
+from berth_server.api import group_results, paging, results
+from berth_server.api.paging import ListQuery
+from berth_server.groups.model.assembly import members_below
+from berth_server.inspection.explain.pending import PendingExplainer
+from berth_server.inspection.group_list import summarize_groups
+from berth_server.inspection.standing import standing_rows
+from berth_server.kinds.pod.model.node import NODES, facts_of
+from berth_server.objects.candidate import Candidate, CandidateRef
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
+from berth_server.objects.item import Item
+from berth_server.objects.quantity import MAX_UNITS
+from berth_server.objects.steps import ShortSteps
+from berth_server.objects.timestamps import instant
+from berth_server.placement.cycle.descriptions import reservation_info
+from berth_server.placement.groups.trees import Trees
+from berth_server.placement.queueing.pending_rows import shown_row
+from berth_server.placement.service import PlacementService
+from berth_server.state.reservations import Reservation
+
+T = TypeVar("T")
+_ReservationRow = Reservation | results.ReservationInfo
+"""A reservation, or the finished row of a standing reservation."""
+
+
+class StateLister:
+    """Serves the List calls of one server."""
+
+    def __init__(self, service: PlacementService, pending_explainer: PendingExplainer) -> None:
+        self._service = service
+        self._pending_explainer = pending_explainer
+
+    def _scan(self, things: Iterable[T]) -> AsyncIterator[T]:
+        """Iterate over a copy in short steps. An object may be outdated when its turn comes."""
+        return ShortSteps(self._service.clock).each(list(things))
+
+    async def list_items(self, query: ListQuery) -> results.Page[results.ItemSummary]:
+        """Return a page of items, by namespace and name."""
+        self._service.reader.check_kind(query.kind, "kind")
+        phases = {phase or "Pending" for phase in query.phases}
+
+        def is_wanted(item: Item) -> bool:
+            if query.candidate and not (item.holds_capacity and item.assigned_name == query.candidate):
+                return False
+            if phases and (item.phase or "Pending") not in phases:
+                return False
+            return item.kind == query.kind and query.selects(item.namespace, item.name, item.labels)
+
+        items = self._members_of_group(query) if query.group else self._service.state.items.values()
+        page, next_token = await paging.smallest(self._scan(items), _by_name, is_wanted, query, "items")
+        rows = [_summarize_item(item) async for item in self._scan(page)]
+        return results.Page(rows, next_token)
+
+    def _members_of_group(self, query: ListQuery) -> list[Item]:
+        """Return the members of the named PodGroup, or all members below the named CompositePodGroup."""
+        state = self._service.state
+        uids: set[str] = set()
+        for kind in (POD_GROUP, COMPOSITE_POD_GROUP):
+            group = state.groups.named(kind, query.namespace, query.group)
+            if group is not None:
+                uids.update(members_below(state, group))
+        return [state.items[uid] for uid in uids]
+
+    async def list_groups(self, query: ListQuery) -> results.Page[group_results.GroupSummary]:
+        """Return a page of groups, by namespace and name."""
+        Trees(self._service.reader).check_followed()  # raises if the server does not watch groups
+
+        def is_wanted(group: Group) -> bool:
+            return query.selects(group.namespace, group.name, group.labels)
+
+        groups = self._scan(self._service.state.groups)
+        page, next_token = await paging.smallest(groups, _by_name_and_kind, is_wanted, query, "groups")
+        return results.Page(await summarize_groups(self._service.reader, page), next_token)
+
+    async def list_candidates(self, query: ListQuery) -> results.Page[results.CandidateSummary]:
+        """Return a page of candidates, by namespace and name."""
+        self._service.reader.check_kind(query.kind, "kind")
+        candidates = self._service.state.candidates
+
+        def is_wanted(candidate: Candidate) -> bool:
+            is_in_pool = candidate.pool.kind == query.kind and query.pool in ("", candidate.pool.name)
+            return is_in_pool and query.selects(candidate.namespace, candidate.name, candidate.labels)
+
+        scanned = self._scan(candidates.values())
+        page, next_token = await paging.smallest(scanned, _by_name, is_wanted, query, "candidates")
+
+        rows = []
+        async for listed in self._scan(page):
+            current = candidates.get(listed.uid)  # None if it was deleted during the scan
+            if current is not None:
+                rows.append(_summarize_candidate(self._service, current, include_labels=query.include_labels))
+        return results.Page(rows, next_token)
+
+    async def list_reservations(self, query: ListQuery) -> results.Page[results.ReservationInfo]:
+        """Return a page of reservations, oldest first, and after them the standing reservations."""
+        service = self._service
+        service.reader.require_leader()
+
+        def is_wanted(row: _ReservationRow) -> bool:
+            if isinstance(row, Reservation):
+                return query.selects(row.item.namespace, row.item.name, row.item.labels)
+            return True  # `standing_rows` has filtered its rows already
+
+        standing = standing_rows(service.state, query.namespace, query.selector)
+        all_rows: list[_ReservationRow] = [*service.reservations, *standing]
+        page, next_token = await paging.smallest(self._scan(all_rows), _by_age, is_wanted, query, "reservations")
+        rows = [reservation_info(service.clock, row) if isinstance(row, Reservation) else row for row in page]
+        return results.Page(rows, next_token)
+
+    async def list_pending(self, query: ListQuery) -> results.Page[results.PendingItem]:
+        """Return a page of the queue. After the queue come the pending items outside it, if the query asks for them."""
+        self._service.reader.require_leader()
+        # The token of a page is the number of rows before it.
+        token_scope = query.scope("pending")
+        start = paging.offset(query.page_token, token_scope)
+        end = start + query.page_size
+
+        rows, seen_count = await self._rows_of_queue(query, start, end)
+        has_next_page = seen_count > end
+
+        if query.include_unqueued and not has_next_page:
+            on_earlier_pages = max(start - seen_count, 0)
+            # One row more than fits shows whether another page follows.
+            wanted_count = query.page_size - len(rows) + 1
+            explainer = self._pending_explainer
+            rows += await explainer.list_unqueued(query.namespace, query.selector, on_earlier_pages, wanted_count)
+            has_next_page = len(rows) > query.page_size
+
+        next_token = paging.encode(token_scope, str(end)) if has_next_page else ""
+        return results.Page(rows[: query.page_size], next_token)
+
+    async def _rows_of_queue(self, query: ListQuery, start: int, end: int) -> tuple[list[results.PendingItem], int]:
+        """Return the slice `start:end` of the entries that the query selects, and how many such entries were seen.
+
+        The scan stops at the first selected entry after the slice.
+        """
+        state = self._service.state
+        queue = self._service.queue
+        rows = []
+        seen_count = 0
+        pause = ShortSteps(self._service.clock)
+        for listed in queue.listed(pause.is_used_up):
+            if listed is None:  # the time of this step is used up
+                await pause()
+                continue
+            entry, position, pool_position = listed
+            uid = entry.key.uid
+            subject = state.groups.get(uid) if entry.key.is_group else state.items.get(uid)
+            if subject is None or not query.selects(subject.namespace, subject.name, subject.labels):
+                continue
+
+            seen_count += 1
+            if seen_count > end:
+                break
+            if seen_count > start:
+                rows.append(shown_row(self._service.reader, queue.row(entry, position, pool_position)))
+        return rows, seen_count
+
+
+def _by_name(thing: Item | Candidate) -> str:
+    return f"{thing.namespace}/{thing.name}"
+
+
+def _by_name_and_kind(group: Group) -> str:
+    """A PodGroup and a CompositePodGroup may share a name. The space sorts before every character of a name."""
+    return f"{group.namespace}/{group.name} {group.kind}"
+
+
+def _by_age(row: _ReservationRow) -> str:
+    """Digits sort before letters, so the standing reservations come last."""
+    if isinstance(row, Reservation):
+        return f"{row.created_at:020d}/{row.id}"
+    return f"standing/{row.uid}/{row.candidate.name}"
+
+
+def _summarize_item(item: Item) -> results.ItemSummary:
+    fault = item.fault
+    assigned = CandidateRef(item.assigned_name, item.assigned_uid) if item.holds_capacity else None
+    return results.ItemSummary(
+        kind=item.kind,
+        namespace=item.namespace,
+        name=item.name,
+        uid=item.uid,
+        version=item.version,
+        pool=item.pool,
+        phase=item.phase or "Pending",
+        assigned=assigned,
+        requests=dict(item.requests),
+        attempt=item.attempt,
+        created_at=instant(item.arrival) if item.arrival else None,
+        message=item.message,
+        fault="" if fault is None else fault.reason,
+        priority=item.priority,
+    )
+
+
+def _summarize_candidate(
+    service: PlacementService, candidate: Candidate, *, include_labels: bool
+) -> results.CandidateSummary:
+    state = service.state
+    kind = service.kinds[candidate.pool.kind]
+    use = state.occupancy.ledger.use(candidate.uid)
+    capacity = candidate.capacity or {}
+
+    capacity_and_use = {}
+    is_overcommitted = False
+    for resource, amount in sorted(capacity.items()):
+        used = use.get(resource, 0)
+        capacity_and_use[resource] = (amount, min(used, MAX_UNITS))
+        if used > amount:
+            is_overcommitted = True
+
+    restriction = ""
+    taints: Sequence[str] = ()
+    if candidate.pool == NODES:
+        node_facts = facts_of(candidate)
+        restriction = node_facts.restriction
+        taints = [str(taint) for taint in node_facts.taints]
+
+    return results.CandidateSummary(
+        candidate=candidate.ref,
+        pool=candidate.pool,
+        reason=kind.messages.unavailable[state.availability(candidate)],
+        restriction=restriction,
+        taints=taints,
+        resources=capacity_and_use,
+        node=candidate.node,
+        labels=candidate.labels if include_labels else None,
+        overcommitted=is_overcommitted,
+    )

@@ -1,0 +1,222 @@
+"""Tries whether a proposed change lets a set of pending items fit, in the cheapest way that is enough.
+
+- A change to the items, such as lower requests, or the end of terminating items: on a `Trial`, which is a light overlay
+  on the live state.
+- A change to the cluster, such as another Node: on a fork, which is a copy of the state and costs much more.
+- A change after which a Deployment or a StatefulSet would create or delete Pods: in a rehearsal, which plays the
+  controller on a fork.
+"""
+
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import Self
+
+from berth_server.api.errors import PlacementError
+from berth_server.api.requests import ReadOptions
+from berth_server.api.simulation import SimulateRequest, Step
+from berth_server.framework.advice import Proposal
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.inspection.remedies import search
+from berth_server.inspection.remedies.pending_set import PendingSet, PendingSetFinder, as_gang, is_manifest
+from berth_server.inspection.remedies.rehearsals import rehearse_proposal
+from berth_server.inspection.remedies.rollouts import CurrentRollout
+from berth_server.inspection.remedies.simulated import apply_to_fork, candidates_to_add
+from berth_server.inspection.remedies.user_steps import add_steps_without_rehearsal
+from berth_server.inspection.simulate.limits import LimitReachedError
+from berth_server.inspection.simulate.simulator import Simulation, Simulator
+from berth_server.objects.advice import Remedy
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
+from berth_server.objects.workload import controller_name, revision_name
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.groups.verdict import if_unjudged
+from berth_server.state.trial import Trial
+
+
+class PendingProver(Frozen):
+    """Proves the proposals for one pending set."""
+
+    reader: Reader
+    simulator: Simulator
+    read: ReadOptions
+    pause: ShortSteps
+    pending_sets: PendingSetFinder
+    pending_set: PendingSet
+    effort: search.Effort
+    effort_for_rehearsals: search.Effort
+    is_local: bool
+    """Whether the items can only go where the cluster changes, so that a fork needs just the changed candidates."""
+
+    async def prove(self, proposal: Proposal) -> Remedy | None:
+        """Try one proposal. Return its remedy, with the steps that it needs, or None if the items would not fit."""
+        item = self.pending_set.item
+        rollout = self.pending_set.rollout
+        if proposal.edit and rollout and rollout.is_kept_outdated(item):
+            return None  # the edit would correct an earlier template, which can no longer be changed
+
+        prover = self._for_whole_daemon_set() if _edits_daemon_set(proposal, item) else self
+        try:
+            return await prover.prove_as_given(_with_workload_name(proposal, item))
+        except PlacementError:  # the item or the candidate to copy was deleted meanwhile
+            return None
+        except LimitReachedError:
+            raise search.OutOfEffortError from None
+
+    def _for_whole_daemon_set(self) -> Self:
+        """Return a prover for the DaemonSet's pending Pods on all Nodes, which share the template that is edited."""
+        item = self.pending_set.item
+        all_pods = self.pending_sets.gang_of_replicas(item, revision_name(item))
+        return replace(self, pending_set=replace(self.pending_set, tree=all_pods), is_local=False)
+
+    async def prove_as_given(self, proposal: Proposal) -> Remedy | None:
+        """Try the proposal on exactly this pending set. Raises PlacementError and LimitReachedError."""
+        rollout = self.pending_set.rollout
+        if rollout is not None and rollout.acts_on(proposal):
+            return await self._prove_by_rehearsal(rollout, proposal)
+
+        candidate_names = await self._place_after_change(proposal)
+        if candidate_names is None:
+            return None
+        remedy = add_steps_without_rehearsal(proposal, self.pending_set)
+        return remedy.placing(candidate_names)
+
+    async def _prove_by_rehearsal(self, rollout: CurrentRollout, proposal: Proposal) -> Remedy | None:
+        """Play the proposal under the Pods' controller, on a fork of the whole cluster."""
+        # An edit must let the pending Pods fit, unless they are outdated. A trial shows that without the costly fork.
+        needs_trial = proposal.edit is not None and not rollout.is_updating
+        if needs_trial and await self._place_after_change(proposal) is None:
+            return None
+
+        async with self._changed_fork(proposal, self.effort_for_rehearsals) as simulation:
+            return await rehearse_proposal(rollout, proposal, simulation.survey, self.effort_for_rehearsals)
+
+    async def _place_after_change(self, proposal: Proposal) -> list[str] | None:
+        """Return the name of each pending item's candidate after the change, or None if the items would not fit."""
+        changes_cluster = proposal.candidates or proposal.related or proposal.remedy.added
+        if changes_cluster:
+            return await self._place_on_fork(proposal)
+
+        evaluation_count = 1 if self.is_local else len(self.pending_set.members)
+        self.effort.spend(len(self.reader.state.candidates) * evaluation_count)
+        return await place_on_trial(self.reader, self.pending_set, proposal, self.read.profile, self.pause)
+
+    async def _place_on_fork(self, proposal: Proposal) -> list[str] | None:
+        only_uids = None
+        if self.is_local and not proposal.related:
+            only_uids = self._uids_of_involved_candidates(proposal)
+        async with self._changed_fork(proposal, self.effort, only_uids) as simulation:
+            return await place_on_trial(simulation.reader, self.pending_set, proposal, self.read.profile, self.pause)
+
+    def _uids_of_involved_candidates(self, proposal: Proposal) -> list[str]:
+        """Return the UIDs of the candidates that the proposal changes, and of the one that it copies."""
+        uids = [candidate.uid for candidate in proposal.candidates]
+        copied = self.reader.state.candidate_named(self.pending_set.item.pool, proposal.remedy.like)
+        if copied is not None:
+            uids.append(copied.uid)
+        return uids
+
+    @asynccontextmanager
+    async def _changed_fork(
+        self, proposal: Proposal, effort: search.Effort, only_uids: Sequence[str] | None = None
+    ) -> AsyncIterator[Simulation]:
+        """Fork the cluster, or only the candidates with these UIDs, and apply the proposal's changes to the fork."""
+        effort.spend(self._work_of_fork(proposal, only_uids))
+
+        additions = candidates_to_add(self.pending_set.item.pool, proposal.remedy)
+        request = SimulateRequest([Step("item", self.pending_set.ref)], additions, self.read)
+        async with self.simulator.prepared(request, only=only_uids) as simulation:
+            apply_to_fork(proposal, simulation.fork)
+            await simulation.run(())  # starts the DaemonSets of the added candidates
+            yield simulation
+
+    def _work_of_fork(self, proposal: Proposal, only_uids: Sequence[str] | None) -> int:
+        state = self.reader.state
+        if only_uids is None:
+            object_count = len(state.items) + len(state.candidates)
+        else:
+            object_count = len(only_uids)
+            for uid in only_uids:
+                object_count += len(list(state.occupancy.ledger.items_on(uid)))
+        object_count += len(state.related) // search.RELATED_PER_OBJECT
+        object_count += proposal.remedy.added + len(self.pending_set.members)
+
+        work_of_tables = len(state.items)  # even the smallest fork copies the tables of all items
+        return search.WORK_PER_COPIED_OBJECT * object_count + work_of_tables
+
+
+def _edits_daemon_set(proposal: Proposal, item: Item) -> bool:
+    if proposal.edit is None:
+        return False
+    return item.is_daemon and not is_manifest(item) and not item.group
+
+
+def _with_workload_name(proposal: Proposal, item: Item) -> Proposal:
+    """Name the item's controller in the remedy, if the item is one of its replicas."""
+    if not item.owners or item.group:
+        return proposal
+    remedy = replace(proposal.remedy, workload=controller_name(item))
+    return replace(proposal, remedy=remedy)
+
+
+async def place_on_trial(
+    reader: Reader, pending_set: PendingSet, proposal: Proposal, profile: str, pause: ShortSteps
+) -> list[str] | None:
+    """Evaluate the items on `reader`'s state, with the proposal's edit and without the items that it awaits.
+
+    Return the name of the candidate of each placed item, or None if the items would not fit.
+    """
+    tree = _tree_to_place(pending_set, proposal)
+    trial = Trial(reader.state, [awaited.uid for awaited in proposal.remedy.awaited])
+    context = PlacementContext(reader.state, reader.engines_of(profile), reader.kinds, trial, pause)
+    # Items without a group are placed one by one, so an arrangement that only a search finds would not happen.
+    is_real_group = bool(pending_set.item.group)
+    outcome = await evaluate(context, tree, search=is_real_group, skip=True)
+
+    if not outcome.fits:
+        return None
+    pending_count = sum(len(leaf.pending) for leaf in leaves(tree))
+    if pending_set.must_place_all and len(outcome.placed) < pending_count:
+        return None
+    if await if_unjudged(reader, outcome.placed, profile, pause):
+        return None  # a member with a constraint that Berth cannot evaluate would stay Pending
+
+    candidate_names = []
+    for placed in outcome.placed:
+        candidate = reader.state.candidates.get(placed.candidate)
+        if candidate is None:
+            return None  # it was deleted during the evaluation
+        candidate_names.append(candidate.name)
+    return candidate_names
+
+
+def _tree_to_place(pending_set: PendingSet, proposal: Proposal) -> Tree:
+    """Return the items that the proposal must place, as they are after its edit."""
+    item = pending_set.item
+    tree = pending_set.tree
+    if proposal.related and not item.group:
+        # A claim concerns only the replicas that use it. Each replica of a StatefulSet has its own.
+        users_of_claim = [member for member in pending_set.members if member.spec == item.spec]
+        tree = as_gang(users_of_claim)
+    if proposal.edit is None:
+        return tree
+    return _edit_members(tree, proposal.edit)
+
+
+def _edit_members(tree: Tree, edit: Callable[[Item], Item]) -> Tree:
+    """Return the tree with the edit applied to each pending member."""
+    if not isinstance(tree, Leaf):
+        children = tuple(_edit_members(child, edit) for child in tree.children)
+        return replace(tree, children=children)
+
+    # Items that share their spec are placed by counting, which is fast. So each template is edited only once.
+    member_by_template = {member.template: member for member in tree.pending}
+    edited_by_template = {template: edit(member) for template, member in member_by_template.items()}
+    members = []
+    for member in tree.pending:
+        edited = edited_by_template[member.template]
+        members.append(replace(member, spec=edited.spec, requests=edited.requests))
+    return replace(tree, pending=tuple(members))

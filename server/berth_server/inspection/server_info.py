@@ -1,0 +1,97 @@
+"""Builds the larger parts of the answer of GetServerInfo: the watched kinds, the profiles and the counts."""
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+
+from berth_server.api.server_info import PluginInfo, ProfileInfo, ViewInfo
+from berth_server.framework.profile import Profile
+from berth_server.groups.model.rank import rank_of
+from berth_server.kinds.pod.devices.conflicts import conflicts
+from berth_server.objects.steps import ShortSteps
+from berth_server.placement.cycle.sharing import Sharing
+from berth_server.placement.service import PlacementService
+from berth_server.queue.key import Rank
+from berth_server.state.reservations import State
+
+
+def describe_views(service: PlacementService) -> list[ViewInfo]:
+    """Describe the server's view of each watched kind."""
+    views = []
+    for kind, view in service.ingest.views.items():
+        # `absent` says why the kind could not be listed, if so.
+        limitation = ""
+        if view.absent and view.absent.hides_objects:
+            limitation = service.kinds.followed[kind].limitation
+        info = ViewInfo(
+            kind=kind,
+            objects=len(view.held),
+            version=view.version,
+            age=service.ingest.age(kind),
+            undecodable=view.undecodable,
+            absent=view.absent,
+            limitation=limitation,
+        )
+        views.append(info)
+    return views
+
+
+def describe_profiles(service: PlacementService) -> list[ProfileInfo]:
+    """Describe each profile, with its plugins for all kinds."""
+    profiles = []
+    for name, engine_by_kind in service.reader.engines.items():
+        plugins: list[PluginInfo] = []
+        for engine in engine_by_kind.values():
+            plugins += _describe_plugins(engine.profile)
+        profiles.append(ProfileInfo(name, plugins))
+    return profiles
+
+
+def _describe_plugins(profile: Profile) -> Iterator[PluginInfo]:
+    weights = {plugin.NAME: weight for plugin, weight in profile.scores}
+    for name, arguments in profile.arguments.items():
+        arguments_as_text = {key: str(value) for key, value in arguments.items()}
+        yield PluginInfo(name, weights.get(name, 0), arguments_as_text)
+
+
+async def count_objects(service: PlacementService, process_counts: Callable[[], dict[str, int]]) -> dict[str, int]:
+    """Return the `counts` of GetServerInfo. The scans work on copies, in short steps."""
+    state = service.state
+
+    item_count_by_kind = Counter[str]()
+    uncompiled_terms = 0  # the affinity terms of placed items that Berth could not compile
+    sharing = Sharing(service.reader)  # finds the candidates that Berth shares with another scheduler
+    async for item in ShortSteps(service.clock).each(list(state.items.values())):
+        item_count_by_kind[item.kind] += 1
+        sharing.add(item)
+        if state.occupancy.where(item.uid):
+            uncompiled_terms += item.uncompiled_terms
+
+    groups = list(state.groups)
+    partly_bound_groups = 0
+    async for group in ShortSteps(service.clock).each(groups):
+        # Only a group that has bound members, but fewer than its minimum, has another rank in the queue.
+        if rank_of(state, service.kinds, group) is not Rank.FRESH:
+            partly_bound_groups += 1
+
+    return {
+        "candidates": len(state.candidates),
+        **{kind.messages.items: item_count_by_kind[kind.name] for kind in service.kinds},
+        "overcommitted_candidates": len(state.overcommits),
+        "unguarded_candidates": sharing.unguarded(),
+        "groups": len(groups),
+        "partly_bound_groups": partly_bound_groups,
+        "device_conflicts": len(conflicts(state)),
+        "uncompiled_terms": uncompiled_terms,
+        **process_counts(),
+        **_count_reservations(service),
+        **_count_pending(service),
+    }
+
+
+def _count_reservations(service: PlacementService) -> dict[str, int]:
+    count_by_state = Counter(reservation.state for reservation in service.reservations)
+    return {f"reservations_{state.value.lower()}": count_by_state[state] for state in State}
+
+
+def _count_pending(service: PlacementService) -> dict[str, int]:
+    return {f"pending_{name}": count for name, count in service.queueing.work.counts().items()}
