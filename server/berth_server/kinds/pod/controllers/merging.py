@@ -18,27 +18,41 @@ _RULES: Final = (
 
 def keep_omitted(spec: JSON, running: JSON) -> list[str]:
     """Add to a manifest's Pod `spec`, in place, what only the `running` spec has. Return a name for each addition."""
-    # `_fill_in` changes `spec`, and says whether it has added anything.
-    kept = [rule for rule in _RULES if _fill_in(spec, rule, running.get(rule))]
-    stated = {str(container.get("name")): container for container in containers(spec)}
-    for container in entries(running.get("containers")):
-        name = str(container.get("name"))
-        if name not in stated:
-            spec["containers"] = [*entries(spec.get("containers")), container]
-            kept.append(f"container {name}")
-        elif _fill_in(stated[name], "resources", container.get("resources")):
-            kept.append(f"resources of {name}")
-    return kept
+    additions = []
+    for rule in _RULES:
+        was_added = _fill_in(spec, rule, running.get(rule))
+        if was_added:
+            additions.append(rule)
+    return additions + _keep_omitted_containers(spec, running)
+
+
+def _keep_omitted_containers(spec: JSON, running: JSON) -> list[str]:
+    """Add the running containers that `spec` lacks, and the resources that its own containers lack."""
+    additions = []
+    manifest_containers = {str(container.get("name")): container for container in containers(spec)}
+    for running_container in entries(running.get("containers")):
+        name = str(running_container.get("name"))
+        if name not in manifest_containers:
+            spec["containers"] = [*entries(spec.get("containers")), running_container]
+            additions.append(f"container {name}")
+        elif _fill_in(manifest_containers[name], "resources", running_container.get("resources")):
+            additions.append(f"resources of {name}")
+    return additions
 
 
 def _fill_in(parent: JSON, key: str, running: Any) -> bool:
     """Copy `running` to `parent[key]` if that is missing, and merge two objects key by key. Return True on a change."""
     if isinstance(parent.get(key), dict):
         running_fields = at(running)  # empty unless `running` is an object
-        # A list and not a generator, so that `any` does not stop before all keys are filled in.
-        changes = [_fill_in(parent[key], inner, value) for inner, value in running_fields.items()]
-        return any(changes)
-    if parent.get(key) is not None or running in (None, {}, []):
+        has_changed = False
+        for field, value in running_fields.items():
+            if _fill_in(parent[key], field, value):
+                has_changed = True
+        return has_changed
+
+    if parent.get(key) is not None:
+        return False  # the manifest's own value wins
+    if running in (None, {}, []):
         return False
     parent[key] = running
     return True

@@ -16,16 +16,16 @@ class PlainModel(ControllerModel):
 
     def __init__(self, wanted: int, target: str) -> None:
         super().__init__(UpdatePolicy(Strategy.ON_DELETE), wanted, target)
-        self._lost: dict[str, None] = {}
+        self._lost_revisions: dict[str, None] = {}
         """An ordered set of the revisions whose Pod has gone, and has not been replaced yet."""
 
     @override
     def observe(self, pod: OwnedPod) -> None:
         super().observe(pod)
         if pod.is_gone:
-            self._lost[pod.revision] = None
+            self._lost_revisions[pod.revision] = None
         else:
-            self._lost.pop(pod.revision, None)
+            self._lost_revisions.pop(pod.revision, None)
 
     @override
     def sync(self, chance: Chance) -> NextStep:
@@ -35,6 +35,12 @@ class PlainModel(ControllerModel):
         if self.policy.strategy is Strategy.RECREATE and any(pod.revision != self.target for pod in self.pods):
             return NextStep(delete=[pod for pod in active if not self.keeps(pod)])
         missing = max(self.wanted - len(active), 0)
+        new_pods = (NewPod(revision) for revision in self._revisions_to_create(missing))
+        return NextStep(create=new_pods, delete=self._surplus(active, self.wanted, chance))
+
+    def _revisions_to_create(self, count: int) -> list[str]:
+        if self.target:
+            return [self.target] * count
         # Without a common template, the Pods that were lost last are replaced first.
-        revisions = [self.target] * missing if self.target else list(reversed(self._lost))[:missing]
-        return NextStep(create=map(NewPod, revisions), delete=self._surplus(active, self.wanted, chance))
+        last_lost_first = list(reversed(self._lost_revisions))
+        return last_lost_first[:count]

@@ -4,7 +4,7 @@ The usual case is a change to an immutable field, such as a Deployment's selecto
 before it plays the rollout. "Follows" names the function of Kubernetes that a rule follows.
 """
 
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -17,7 +17,7 @@ from berth_server.objects.selectors import Requirement, Selector, compile_select
 from berth_server.objects.template import JSON, at
 from berth_server.objects.updates import Strategy, UpdatePolicy
 
-_STRATEGIES: Final = {"Deployment": "strategy", "StatefulSet": "updateStrategy"}
+_STRATEGY_FIELDS: Final = {"Deployment": "strategy", "StatefulSet": "updateStrategy"}
 """The field of the strategy, for the kinds that allow `rollingUpdate` only with the type RollingUpdate.
 
 A DaemonSet may have `rollingUpdate` with any type.
@@ -26,40 +26,77 @@ ALL_AT_ONCE: Final = "set maxSurge to 0 and maxUnavailable to 100%, which stops 
 """Advice with the effect of the strategy Recreate. Unlike a change to Recreate, every way of applying accepts it."""
 
 
-def refusal_of_update(census: Census, policy: UpdatePolicy, chance: Chance) -> tuple[str, str] | None:
-    """Return (problem, fix) if the API server would refuse the update, or None if Berth knows of no problem.
+class RefusedUpdate(NamedTuple):
+    """Why the API server would refuse an update, and what the user can do about it."""
+
+    problem: str
+    fix: str
+
+
+def refusal_of_update(census: Census, policy: UpdatePolicy, chance: Chance) -> RefusedUpdate | None:
+    """Return why the API server would refuse the update, or None if Berth knows of no problem.
 
     `census` is the running workload, and `policy` comes from the new manifest. Follows `ValidateDeploymentSpec` and
     `ValidateStatefulSetSpec`.
     """
     kind = census.key.kind
-    if kind not in (*_STRATEGIES, "DaemonSet", "ReplicaSet"):
+    if kind not in ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet"):
         return None
     spec = msgspec.json.decode(policy.spec)
-    strategy_field = _STRATEGIES.get(kind)
-    forbids_rolling_update = policy.strategy is not Strategy.ROLLING
-    if strategy_field and forbids_rolling_update and at(spec, strategy_field).get("rollingUpdate") is not None:
-        return f"{policy.strategy.value} allows no rollingUpdate", f"remove spec.{strategy_field}.rollingUpdate"
-    selector = compile_selector(at(spec, "selector"), "", Faults())
-    labels = at(msgspec.json.decode(policy.template), "metadata", "labels")
-    if selector is not None and not selector.matches({name: str(value or "") for name, value in labels.items()}):
-        return "spec.selector does not match the template", "give the template the labels of the selector"
+    if refusal := _check_manifest(kind, spec, policy):
+        return refusal
+
     if policy.is_hook:
         return None  # a hook is deleted and created again, so the rules for updates do not apply
-    if changed := _changed_immutable(census, spec):
-        return f"spec.{changed} cannot be changed", f"keep its present value, or delete the {kind} first"
-    # The running workload has `rollingUpdate`, which the new strategy forbids, so the upgrade must remove that field.
-    # A manifest that `is_merged` comes from an API server, and shows the result. For any other, Berth cannot know, and
-    # each rehearsal assumes one answer.
-    leaves_rolling = strategy_field and forbids_rolling_update and _has_rolling_update(census.newest)
-    question = "whether the upgrade removes the default rollingUpdate, which server-side apply does not"
-    if leaves_rolling and not policy.is_merged and not chance.assumes(question):
-        if kind == "Deployment":
-            fix = f"keep RollingUpdate, and {ALL_AT_ONCE}"
-        else:
-            fix = f"patch spec.{strategy_field} by hand first"
-        return f"{policy.strategy.value} allows no rollingUpdate", fix
+    if field := _first_changed_immutable_field(census, spec):
+        return RefusedUpdate(f"spec.{field} cannot be changed", f"keep its present value, or delete the {kind} first")
+    return _check_leftover_rolling_update(census, policy, chance)
+
+
+def _check_manifest(kind: str, spec: JSON, policy: UpdatePolicy) -> RefusedUpdate | None:
+    """Find a mistake that the new manifest has by itself."""
+    if _forbids_rolling_update(kind, policy):
+        field = _STRATEGY_FIELDS[kind]
+        if at(spec, field).get("rollingUpdate") is not None:
+            problem = f"{policy.strategy.value} allows no rollingUpdate"
+            return RefusedUpdate(problem, f"remove spec.{field}.rollingUpdate")
+
+    selector = _selector_of(spec)
+    if selector is not None and not selector.matches(_template_labels(policy)):
+        problem = "spec.selector does not match the template"
+        return RefusedUpdate(problem, "give the template the labels of the selector")
     return None
+
+
+def _check_leftover_rolling_update(census: Census, policy: UpdatePolicy, chance: Chance) -> RefusedUpdate | None:
+    """Refuse a new strategy that forbids `rollingUpdate`, if the running workload has that field and keeps it."""
+    kind = census.key.kind
+    if not _forbids_rolling_update(kind, policy) or not _has_rolling_update(census.newest):
+        return None
+    if policy.is_merged:
+        return None  # the manifest comes from an API server and shows the result, which `_check_manifest` has checked
+    # For any other manifest Berth cannot know, and each rehearsal assumes one answer.
+    if chance.assumes("whether the upgrade removes the default rollingUpdate, which server-side apply does not"):
+        return None
+
+    problem = f"{policy.strategy.value} allows no rollingUpdate"
+    if kind == "Deployment":
+        return RefusedUpdate(problem, f"keep RollingUpdate, and {ALL_AT_ONCE}")
+    return RefusedUpdate(problem, f"patch spec.{_STRATEGY_FIELDS[kind]} by hand first")
+
+
+def _forbids_rolling_update(kind: str, policy: UpdatePolicy) -> bool:
+    return kind in _STRATEGY_FIELDS and policy.strategy is not Strategy.ROLLING
+
+
+def _selector_of(spec: JSON) -> Selector | None:
+    return compile_selector(at(spec, "selector"), "", Faults())
+
+
+def _template_labels(policy: UpdatePolicy) -> dict[str, str]:
+    template = msgspec.json.decode(policy.template)
+    labels = at(template, "metadata", "labels")
+    return {name: str(value or "") for name, value in labels.items()}
 
 
 def _has_rolling_update(stored: StoredController | None) -> bool:
@@ -71,7 +108,7 @@ def _has_rolling_update(stored: StoredController | None) -> bool:
     return has_surge or bool(at(stored.spec.update_strategy, "rollingUpdate"))
 
 
-def _changed_immutable(census: Census, spec: JSON) -> str | None:
+def _first_changed_immutable_field(census: Census, spec: JSON) -> str | None:
     """Name the first immutable field that changes. An upgrade also resets one that the manifest no longer has.
 
     Follows `ValidateStatefulSetUpdate`, `ValidateDeploymentUpdate` and `ValidateDaemonSetUpdate`.
@@ -81,21 +118,25 @@ def _changed_immutable(census: Census, spec: JSON) -> str | None:
     if census.newest is None:
         before: JSON = {"selector": _without_hash(census.idle_selector)}
     else:
-        before = _immutable(census.newest.manifest(namespace="")["spec"])
-    after = _immutable(spec)
+        before = _immutable_fields(census.newest.manifest(namespace="")["spec"])
+    after = _immutable_fields(spec)
     if not (before["selector"] and after["selector"]):  # a file that was written by hand may lack it
         del before["selector"]
-    return next((name for name in before if before[name] != after[name]), None)
+
+    for field, value in before.items():
+        if value != after[field]:
+            return field
+    return None
 
 
-def _immutable(spec: JSON) -> JSON:
+def _immutable_fields(spec: JSON) -> JSON:
     """Return the immutable fields in a form that defaults and controllers do not affect."""
     claims = spec.get("volumeClaimTemplates")
     return {
-        "selector": _without_hash(compile_selector(at(spec, "selector"), "", Faults())),
+        "selector": _without_hash(_selector_of(spec)),
         "serviceName": spec.get("serviceName") or "",
         "podManagementPolicy": spec.get("podManagementPolicy") == "Parallel",
-        "volumeClaimTemplates": list(map(_claim, claims)) if isinstance(claims, list) else [],
+        "volumeClaimTemplates": [_comparable_claim(claim) for claim in claims] if isinstance(claims, list) else [],
     }
 
 
@@ -106,7 +147,7 @@ def _without_hash(selector: Selector | None) -> set[Requirement]:
     return {requirement for requirement in selector.requirements or () if requirement.key != "pod-template-hash"}
 
 
-def _claim(template: Any) -> JSON:
+def _comparable_claim(template: Any) -> JSON:
     """Return the fields of a volumeClaimTemplate in a form that can be compared, so that `1Gi` equals `1024Mi`."""
     metadata = at(template, "metadata")
     spec = at(template, "spec")

@@ -41,13 +41,14 @@ class StatefulSetModel(SlottedModel):
         """Follows `getStatefulSetMaxUnavailable`."""
         if self.policy.strategy is not Strategy.ROLLING:
             return RolloutLimits(max_surge=0, max_unavailable=0)
-        unavailable = self.policy.max_unavailable.of(len(self._replaced), round_up=False)
-        return RolloutLimits(max_surge=0, max_unavailable=1 if self._is_serial else max(unavailable, 1))
+        configured = self.policy.max_unavailable.of(len(self._updated_ordinals), round_up=False)
+        max_unavailable = 1 if self._is_serial else max(configured, 1)
+        return RolloutLimits(max_surge=0, max_unavailable=max_unavailable)
 
     @override
     def keeps(self, pod: OwnedPod) -> bool:
         """Whether the controller has no reason to replace the Pod. Below the partition it keeps an old revision."""
-        is_below_partition = self._is_wanted(pod.slot) and pod.slot not in self._replaced
+        is_below_partition = self._is_wanted(pod.slot) and pod.slot not in self._updated_ordinals
         return super().keeps(pod) or (is_below_partition and not pod.is_terminating)
 
     @property
@@ -60,7 +61,8 @@ class StatefulSetModel(SlottedModel):
         """Return the Pod that holds the controller up. With OrderedReady, that is the lowest unavailable one."""
         if self.policy.is_parallel:
             return super().awaited()
-        return min((pod for pod in self.pods if not pod.is_available), key=lambda pod: pod.slot, default=None)
+        unavailable_pods = [pod for pod in self.pods if not pod.is_available]
+        return min(unavailable_pods, key=lambda pod: pod.slot, default=None)
 
     @override
     def must_be_deleted(self, pod: OwnedPod) -> bool:
@@ -72,71 +74,104 @@ class StatefulSetModel(SlottedModel):
         """Follows `updateStatefulSet` and `recreateDeleteAndWait`."""
         if self.policy.strategy is Strategy.RECREATE and any(pod.revision != self.target for pod in self.pods):
             return NextStep(delete=[pod for pod in self.active if pod.revision != self.target])
-        if not self.policy.is_parallel:
-            return self._in_order() if self._unsettled else self._update()
-        slots = sorted(self._unsettled)
-        unwanted = [slot for slot in slots if not self._is_wanted(slot)]
-        surplus = [pod for slot in unwanted for pod in self._by_slot[slot]]
-        if active := [pod for pod in surplus if not pod.is_terminating]:
-            return NextStep(delete=active)
-        missing = [self._new_pod(slot) for slot in slots if not self._by_slot[slot]]
-        missing = [new for new in missing if not self._is_deleted_at_once(new)]
-        return NextStep(missing) if missing else self._update()
+        if self.policy.is_parallel:
+            return self._sync_in_parallel()
+        if self._unsettled:
+            return self._scale_in_order()
+        return self._delete_outdated()
 
     @property
     def is_looping(self) -> bool:
         """Whether the controller creates a Pod from the old template and deletes it as outdated, without end."""
-        return any(self._is_deleted_at_once(self._new_pod(slot)) for slot in self._unsettled if not self._by_slot[slot])
+        empty_slots = [slot for slot in self._unsettled if not self._by_slot[slot]]
+        return any(self._is_deleted_at_once(self._new_pod(slot)) for slot in empty_slots)
+
+    def _sync_in_parallel(self) -> NextStep:
+        """Delete all surplus Pods, or else create all missing ones, or else go on with the update."""
+        slots = sorted(self._unsettled)
+        unwanted_slots = [slot for slot in slots if not self._is_wanted(slot)]
+        surplus_pods = self._active_pods_in(unwanted_slots)
+        if surplus_pods:
+            return NextStep(delete=surplus_pods)
+
+        missing_pods = [self._new_pod(slot) for slot in slots if not self._by_slot[slot]]
+        lasting_pods = [new for new in missing_pods if not self._is_deleted_at_once(new)]
+        if lasting_pods:
+            return NextStep(create=lasting_pods)
+        return self._delete_outdated()
 
     def _is_deleted_at_once(self, new: NewPod) -> bool:
         """Whether a new Pod would get the old template in a slot that the update replaces.
 
         With the policy Parallel, the controller does not wait for such a Pod to be ready before it deletes the Pod.
         """
-        return self.policy.is_parallel and new.revision != self.target and new.slot in self._replaced
+        return self.policy.is_parallel and new.revision != self.target and new.slot in self._updated_ordinals
 
-    def _in_order(self) -> NextStep:
+    def _scale_in_order(self) -> NextStep:
         """Create the lowest missing Pod, or delete the highest surplus one. Any unavailable Pod before it blocks.
 
         Follows `processReplica` and `processCondemned`.
         """
-        first = next(filter(self._is_wanted, sorted(self._unsettled)), None)
-        if first is not None:
-            if self._by_slot[first]:
+        for slot in sorted(self._unsettled):
+            if not self._is_wanted(slot):
+                continue
+            if self._by_slot[slot]:
                 return NextStep()  # wait for that Pod to become available
-            return NextStep(create=[self._new_pod(first)])
-        # Only surplus Pods are left. An unavailable one goes only if no lower Pod is unavailable too.
-        last = self._by_slot[max(self._unsettled)][0]
-        may_go = not last.is_terminating and (last.is_available or last is self.awaited())
-        return NextStep(delete=[last] if may_go else ())
+            return NextStep(create=[self._new_pod(slot)])
 
-    def _update(self) -> NextStep:
+        # Only surplus Pods are left.
+        highest_slot = max(self._unsettled)
+        pod = self._by_slot[highest_slot][0]
+        if pod.is_terminating:
+            return NextStep()
+        # An unavailable Pod goes only if no lower Pod is unavailable too.
+        if pod.is_available or pod is self.awaited():
+            return NextStep(delete=[pod])
+        return NextStep()
+
+    def _delete_outdated(self) -> NextStep:
         """Delete the outdated Pods with the highest ordinals, as far as maxUnavailable allows.
 
         Unless the update is serial, an outdated Pod that is unavailable already is always deleted. Follows
         `updateStatefulSetAfterInvariantEstablished`.
         """
-        unavailable = sorted(slot for slot in self._unsettled if slot in self._replaced)
+        pods = self._active_pods_in(self._slots_to_update_now())
+        return NextStep(delete=[pod for pod in pods if not self.keeps(pod)])
+
+    def _slots_to_update_now(self) -> list[int]:
+        unavailable_slots = sorted(slot for slot in self._unsettled if slot in self._updated_ordinals)
         if self._is_serial:
-            slots = sorted({*unavailable, *self._outdated})[-1:]  # only the highest
-        else:
-            may_stop = max(self.limits.max_unavailable - len(unavailable), 0)
-            slots = unavailable + sorted(self._outdated, reverse=True)[:may_stop]
-        pods = (pod for slot in slots for pod in self._by_slot[slot])
-        return NextStep(delete=[pod for pod in pods if not pod.is_terminating and not self.keeps(pod)])
+            slots = [*unavailable_slots, *self._outdated]
+            return [max(slots)] if slots else []
+
+        stops_allowed = max(self.limits.max_unavailable - len(unavailable_slots), 0)
+        highest_first = sorted(self._outdated, reverse=True)
+        return unavailable_slots + highest_first[:stops_allowed]
+
+    def _active_pods_in(self, slots: list[int]) -> list[OwnedPod]:
+        pods = []
+        for slot in slots:
+            pods += [pod for pod in self._by_slot[slot] if not pod.is_terminating]
+        return pods
 
     def _new_pod(self, slot: int) -> NewPod:
         """Return the Pod to create for an ordinal. Below the partition it gets the old revision.
 
         Follows `newVersionedStatefulSetPod`.
         """
-        partition = self.policy.partition
-        if partition is None:
-            # Without `rollingUpdate` in the spec, the controller takes the number of Pods that it has not updated.
-            is_updating = self._current not in ("", self.target)
-            partition = sum(pod.revision == self._current for pod in self.active) if is_updating else 0
-        stays_old = self._current and slot in self._ordinals[:partition]
-        return NewPod(self._current if stays_old else self.target, slot)
+        old_ordinals = self._ordinals[: self._partition_for_new_pods()]
+        if self._current and slot in old_ordinals:
+            return NewPod(self._current, slot)
+        return NewPod(self.target, slot)
+
+    def _partition_for_new_pods(self) -> int:
+        if self.policy.partition is not None:
+            return self.policy.partition
+        is_updating = self._current and self._current != self.target
+        if not is_updating:
+            return 0
+        # Without `rollingUpdate` in the spec, the controller takes the number of Pods that it has not updated.
+        return sum(1 for pod in self.active if pod.revision == self._current)
 
     @override
     def _is_wanted(self, slot: int) -> bool:
@@ -148,6 +183,6 @@ class StatefulSetModel(SlottedModel):
         return range(self.policy.first_ordinal, self.policy.first_ordinal + self.wanted)
 
     @property
-    def _replaced(self) -> range:
+    def _updated_ordinals(self) -> range:
         """The ordinals that a rolling update replaces: those from the partition up."""
         return self._ordinals[self.policy.partition :]
