@@ -16,7 +16,7 @@ from berth_server.kinds.pod.advice.pods_in_the_way import find_pod_in_the_way
 from berth_server.kinds.pod.advice.rejections import CAPACITY, OF_CLAIMS, SELECTION, TAINT, NodeRejections
 from berth_server.kinds.pod.advice.request_origins import describe_request_origins
 from berth_server.kinds.pod.advice.volumes import describe_unusable_volumes, of_deleted_claim
-from berth_server.kinds.pod.devices.claim_writes import FINALIZER
+from berth_server.kinds.pod.devices.claim_patches import FINALIZER
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.model.finalizers import deletion_of, held_by
 from berth_server.kinds.pod.model.neighbours import is_being_set_up, node_group_of

@@ -10,7 +10,8 @@ Reading the objects of resource.k8s.io:
 - `stored`: the form in which the state keeps them.
 - `amounts`, `semver`: the quantities and versions in them.
 - `claims`: parses claims and classes.
-- `inventory`: builds a pool of devices from ResourceSlices.
+- `inventory`: the parsed devices, pools and Sites.
+- `pool_builder`, `device_parsing`: build a pool of devices from ResourceSlices.
 
 Knowing which devices exist and which are free:
 
@@ -25,18 +26,29 @@ Placing one Pod:
 - `extended`: makes a claim from a request such as `example.com/gpu: 1`.
 - `pre_filter`: builds the Pod's `Demand`.
 - `demand`: filters, scores and reserves with it.
-- `allocator`: searches the devices of one Node. `counting` cuts hopeless branches off that search.
+- `variant`: the claims that the Pod has on a set of Nodes.
+- `site_search`: runs the search on each Site, and turns the results into filter codes.
 - `allocation`: turns the search's result into `status.allocation`.
 - `claim_writes`: writes the claims before the bind, and undoes that after a failure.
+- `claim_patches`: builds each of these writes.
 - `conditions`: reads the taints and binding conditions of allocated devices.
 - `release`: frees a claim whose allocation keeps its Pod from fitting.
 - `reserved`: lets a reservation keep its devices through a failover or a transfer.
 
+Searching the devices of one Node:
+
+- `allocator`: the depth-first search.
+- `matching`: whether a device suits a request.
+- `picks`, `counter_ledger`: the devices that the search has picked so far, and what those leave for the next pick.
+- `pruning`, `counting`: cut hopeless branches off the search.
+
 Evaluating CEL selectors:
 
 - `selectors`: compiles and evaluates them, with caches.
-- `cel`, `cel_syntax`: the adapter to the CEL library.
+- `cel`: the adapter to the CEL library. `cel_syntax` decodes its trees, and `cel_errors` rewords its errors.
+- `cel_functions`, `cel_boxes`, `cel_domains`: add what Kubernetes' CEL has and the library lacks.
 - `cel_cost`, `cost_limit`: estimate the work of a selector, and decline those that would block the scheduler.
+- `cel_sizes`, `cel_call_cost`, `cel_regex`: the parts of that estimate for values, calls and regular expressions.
 - `warm_up`: evaluates selectors ahead of the cycle, in short steps.
 
 Reporting:

@@ -6,25 +6,24 @@ from uuid import NAMESPACE_OID, uuid5
 
 import msgspec
 
-from berth_server.kinds.pod.devices.allocator import Pick
 from berth_server.kinds.pod.devices.amounts import format_amount
 from berth_server.kinds.pod.devices.claims import Claim, Class, Option
-from berth_server.kinds.pod.devices.objects import AllocatedDevice, AllocatedDevices, Allocation
+from berth_server.kinds.pod.devices.objects import AllocatedDevice, AllocatedDevices, Allocation, Quantity
+from berth_server.kinds.pod.devices.picks import Pick
 
 _TERMS: Final = "nodeSelectorTerms"
 
 
 def allocation_for(claim: Claim, picks: Sequence[Pick], node: str) -> Allocation:
     """Return the claim's allocation on a Node, without timestamp and configuration, which `as_status` adds."""
-    results = [_result(claim, pick) for pick in picks]
+    results = [_allocated_device(claim, pick) for pick in picks]
     return Allocation(devices=AllocatedDevices(results or None), node_selector=_node_selector(picks, node))
 
 
 def chosen_options(claim: Claim, allocation: Allocation) -> list[Option]:
     """Return the option that the allocation satisfies for each request."""
     names = {result.request for result in allocation.results}
-    every_option = (option for options in claim.requests.options for option in options)
-    return [option for option in every_option if option.name in names]
+    return [option for option in claim.requests.every_option() if option.name in names]
 
 
 def as_status(claim: Claim, allocation: Allocation, classes: Mapping[str, Class], timestamp: str) -> dict[str, Any]:
@@ -35,22 +34,17 @@ def as_status(claim: Claim, allocation: Allocation, classes: Mapping[str, Class]
     """
     # `to_builtins` omits `devices` from an allocation that has none, so an empty one is the default.
     body: dict[str, Any] = {"devices": {}, **msgspec.to_builtins(allocation), "allocationTimestamp": timestamp}
-    if config := _config(claim, chosen_options(claim, allocation), classes):
+    config = _driver_config(claim, chosen_options(claim, allocation), classes)
+    if config:
         body["devices"]["config"] = config
     return body
 
 
-def _result(claim: Claim, pick: Pick) -> AllocatedDevice:
+def _allocated_device(claim: Claim, pick: Pick) -> AllocatedDevice:
     """Return the entry of `devices.results` for one pick. Empty values become None, which leaves them out of JSON."""
     device = pick.device
     option = pick.option
     driver, pool, device_name = device.id
-    # Only the pick of a shareable device has a share: the amount that the pick consumes of each capacity.
-    consumed = {device.capacity[name].name: format_amount(amount) for name, amount in (pick.share or {}).items()}
-    # The share ID is derived from names and is not random, because Reserve must give equal results for equal inputs.
-    share_name = f"{claim.uid}/{claim.namespace}/{claim.name}/{option.name}/{device.title}"
-    share_id = None if pick.share is None else str(uuid5(NAMESPACE_OID, share_name))
-    skipped_operations = list(device.skipped_operations) or None
     return AllocatedDevice(
         request=option.name,
         driver=driver,
@@ -60,10 +54,27 @@ def _result(claim: Claim, pick: Pick) -> AllocatedDevice:
         tolerations=list(option.tolerations) or None,
         binding_conditions=device.spec.binding_conditions,
         binding_failure_conditions=device.spec.binding_failure_conditions,
-        share_id=share_id,
-        consumed_capacity={**consumed} or None,
-        skip_node_operations=skipped_operations,
+        share_id=_share_id(claim, pick),
+        consumed_capacity=_consumed_capacity(pick),
+        skip_node_operations=list(device.skipped_operations) or None,
     )
+
+
+def _share_id(claim: Claim, pick: Pick) -> str | None:
+    """Return the ID of the pick's share of a shareable device, or None if the pick has no share."""
+    if pick.share is None:
+        return None
+    # The ID is derived from names and is not random, because Reserve must give equal results for equal inputs.
+    share_name = f"{claim.uid}/{claim.namespace}/{claim.name}/{pick.option.name}/{pick.device.title}"
+    return str(uuid5(NAMESPACE_OID, share_name))
+
+
+def _consumed_capacity(pick: Pick) -> dict[str, Quantity] | None:
+    """Return what the pick consumes of a shareable device, with each capacity named as in the device's slice."""
+    if not pick.share:
+        return None
+    capacities = pick.device.capacity
+    return {capacities[full_name].name: format_amount(amount) for full_name, amount in pick.share.items()}
 
 
 def _node_selector(picks: Sequence[Pick], node: str) -> Any:
@@ -71,33 +82,36 @@ def _node_selector(picks: Sequence[Pick], node: str) -> Any:
 
     If a device is tied to one Node, the selector names `node`. Otherwise it joins the requirements of all devices.
     """
-    this_node = {_TERMS: [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]}
-    merged: dict[str, list[Any]] = {}
-    for device in (pick.device for pick in picks):
-        # `reach` has the fields of the slice or device that say which Nodes can use the device.
-        terms = (device.reach.node_selector or {}).get(_TERMS, ())
-        if device.reach.node_name or device.spec.binds_to_node:
-            return this_node
-        # The API allows one term. A cluster from files may have more, and those cannot be merged.
-        if len(terms) > 1:
-            return this_node
-        for part in ("matchExpressions", "matchFields"):
-            for requirement in (requirement for term in terms for requirement in term.get(part) or ()):
-                if requirement not in merged.setdefault(part, []):
-                    merged[part].append(requirement)
-    return {_TERMS: [merged]} if merged else None
+    joined_term: dict[str, list[Any]] = {}
+    for pick in picks:
+        reach = pick.device.reach  # the fields of the slice or device that say which Nodes can use the device
+        terms = (reach.node_selector or {}).get(_TERMS, ())
+        is_tied_to_node = reach.node_name or pick.device.spec.binds_to_node
+        # The API allows one term. A cluster from files may have more, and those cannot be joined.
+        if is_tied_to_node or len(terms) > 1:
+            return _selector_for_node(node)
+        for term in terms:
+            _add_requirements(joined_term, term)
+    return {_TERMS: [joined_term]} if joined_term else None
 
 
-def _config(claim: Claim, options: Sequence[Option], classes: Mapping[str, Class]) -> list[dict[str, Any]]:
+def _selector_for_node(node: str) -> dict[str, Any]:
+    requirement = {"key": "metadata.name", "operator": "In", "values": [node]}
+    return {_TERMS: [{"matchFields": [requirement]}]}
+
+
+def _add_requirements(joined_term: dict[str, list[Any]], term: Mapping[str, Any]) -> None:
+    """Add to `joined_term` the requirements of `term` that it does not have yet."""
+    for field in ("matchExpressions", "matchFields"):
+        for requirement in term.get(field) or ():
+            requirements = joined_term.setdefault(field, [])
+            if requirement not in requirements:
+                requirements.append(requirement)
+
+
+def _driver_config(claim: Claim, options: Sequence[Option], classes: Mapping[str, Class]) -> list[dict[str, Any]]:
     """Return the configuration of the classes, then the claim's entries that apply to a chosen option."""
-    entries: list[dict[str, Any]] = []
-    for name in dict.fromkeys(option.device_class for option in options):
-        requests = [option.name for option in options if option.device_class == name]
-        entries += [{**entry, "source": "FromClass", "requests": requests} for entry in _entries(classes[name].config)]
-    for entry in _entries(claim.config):
-        applies_to_all = not entry.get("requests")
-        if applies_to_all or any(option.is_in(entry["requests"]) for option in options):
-            entries.append({**entry, "source": "FromClaim"})
+    entries = _config_from_classes(options, classes) + _config_from_claim(claim, options)
     for entry in entries:
         # An entry without `requests` applies to all requests, so a list of all of them is left out.
         if all(option.is_in(entry.get("requests")) for option in options):
@@ -105,6 +119,27 @@ def _config(claim: Claim, options: Sequence[Option], classes: Mapping[str, Class
     return entries
 
 
-def _entries(config: str) -> list[dict[str, Any]]:
+def _config_from_classes(options: Sequence[Option], classes: Mapping[str, Class]) -> list[dict[str, Any]]:
+    requests_by_class: dict[str, list[str]] = {}
+    for option in options:
+        requests_by_class.setdefault(option.device_class, []).append(option.name)
+
+    entries = []
+    for class_name, requests in requests_by_class.items():
+        class_config = _decode_config(classes[class_name].config)
+        entries += [{**entry, "source": "FromClass", "requests": requests} for entry in class_config]
+    return entries
+
+
+def _config_from_claim(claim: Claim, options: Sequence[Option]) -> list[dict[str, Any]]:
+    entries = []
+    for entry in _decode_config(claim.config):
+        applies_to_all = not entry.get("requests")
+        if applies_to_all or any(option.is_in(entry["requests"]) for option in options):
+            entries.append({**entry, "source": "FromClaim"})
+    return entries
+
+
+def _decode_config(config: str) -> list[dict[str, Any]]:
     entries: list[dict[str, Any]] = msgspec.json.decode(config or "[]")
     return entries

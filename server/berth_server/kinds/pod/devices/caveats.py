@@ -2,6 +2,8 @@
 
 A *blocker* keeps Berth from binding the Pod, as when Berth may not list ResourceSlices. Any other caveat only warns
 that Berth may reject a Node that kube-scheduler would accept. `kinds.pod.caveats` collects both.
+
+The functions named `_why_...` return a reason, or "" if there is none.
 """
 
 from collections.abc import Iterable, Iterator
@@ -20,7 +22,7 @@ from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
 from berth_server.objects.item import Item
 from berth_server.state.view import View
 
-_OFF: Final = "device allocation is off: set kinds.pod.allocateDevices"
+_ALLOCATION_IS_OFF: Final = "device allocation is off: set kinds.pod.allocateDevices"
 _NOT_GA: Final = "a claim or class uses a field that is not GA"
 
 
@@ -29,8 +31,11 @@ def unevaluable(index: DeviceIndex, claims: Iterable[Claim]) -> dict[Claim, str]
     pending = [claim for claim in claims if claim.allocation is None]
     if is_oversized(selectors_of(pending, index.classes)):
         return {}  # the filter rejects the Pod, without compiling a selector
-    reasons = {claim: _of_claim(index, claim) for claim in pending}
-    return {claim: reason for claim, reason in reasons.items() if reason}
+    reasons = {}
+    for claim in pending:
+        if reason := _why_claim_is_unevaluable(index, claim):
+            reasons[claim] = reason
+    return reasons
 
 
 def device_blockers(item: Item, view: View) -> Iterator[str]:
@@ -46,71 +51,94 @@ def _blocking_reason(item: Item, view: View) -> str:
     claims = pod_claims(item, view)
     if isinstance(claims, DeviceRefusal):
         # The Pod cannot use one of its claims, such as a missing one. The filter reports that.
-        return _cannot_allocate(item, view)
-    reasons = unevaluable(view.index(DeviceIndex), (pod_claim.claim for pod_claim in claims))
+        return _why_allocation_is_barred(item, view)
+    if not claims:
+        return ""
+
+    reasons = unevaluable(view.index(DeviceIndex), [pod_claim.claim for pod_claim in claims])
     if reasons:
-        return next(iter(reasons.values()))
-    return _cannot_allocate(item, view) if claims else ""
+        first_reason, *_ = reasons.values()
+        return first_reason
+    return _why_allocation_is_barred(item, view)
 
 
 def device_caveats(item: Item, view: View) -> Iterator[str]:
     """Yield the caveats that do not stop a binding. Berth may reject Nodes that kube-scheduler would accept."""
-    needs = needs_of(item)
-    # `needs.extended` has the requests for extended resources, such as `example.com/gpu: 1`.
-    caveats = list(_of_extended(item, view)) if needs.extended else []
-    has_templates = any(claim.template for claim in needs.resource_claims)
+    reasons: list[str] = []
+    if needs_of(item).extended:
+        reasons += _why_extended_resources_are_unserved(item, view)
+    if _needs_forbidden_templates(item, view):
+        reasons.append("cannot list resourceclaimtemplates")
+    if _needs_devices(item, view) and _has_unsupported_devices(view):
+        reasons.append("devices with fields that are not GA are skipped")
+
+    unique_reasons = dict.fromkeys(reasons)
+    return (f"{DYNAMIC_RESOURCES} ({reason})" for reason in unique_reasons)
+
+
+def _needs_forbidden_templates(item: Item, view: View) -> bool:
     # No controller has created the claims of a Pod from a manifest, so Berth must read the templates.
-    if has_templates and is_hypothetical(item) and view.is_forbidden(ResourceClaimTemplate.kind):
-        caveats.append("cannot list resourceclaimtemplates")
-    # The delegated resources are the extended resources that Berth serves with devices.
-    if needs.resource_claims or extended.delegated(item, view):
-        # A site has the pools of devices that one Node can reach.
-        sites = view.index(DeviceIndex).layout(view).sites
-        if any(pool.unsupported for site in sites for pool in site.pools):
-            caveats.append("devices with fields that are not GA are skipped")
-    return (f"{DYNAMIC_RESOURCES} ({text})" for text in dict.fromkeys(caveats))
+    has_templates = any(claim.template for claim in needs_of(item).resource_claims)
+    return has_templates and is_hypothetical(item) and view.is_forbidden(ResourceClaimTemplate.kind)
 
 
-def _of_claim(index: DeviceIndex, claim: Claim) -> str:
-    """Return why Berth cannot evaluate a claim, or ""."""
-    if claim.requests.alpha:
-        return _NOT_GA
-    for option in (option for options in claim.requests.options for option in options):
-        if reason := _unevaluable(index.classes.get(option.device_class), option.selectors):
-            return reason
-    return ""
+def _needs_devices(item: Item, view: View) -> bool:
+    """Whether the Pod has claims, or extended resources that Berth serves with devices."""
+    return bool(needs_of(item).resource_claims or extended.delegated(item, view))
 
 
-def _of_extended(item: Item, view: View) -> Iterator[str]:
-    """Yield the reasons why Berth cannot serve the Pod's extended resources with devices."""
+def _has_unsupported_devices(view: View) -> bool:
+    """Whether some Node reaches a pool with a device that uses a feature that Berth does not implement."""
+    sites = view.index(DeviceIndex).layout(view).sites
+    return any(pool.unsupported for site in sites for pool in site.pools)
+
+
+def _why_extended_resources_are_unserved(item: Item, view: View) -> Iterator[str]:
+    """Yield the reasons why Berth cannot serve a request such as `example.com/gpu: 1` with devices."""
     if view.is_forbidden(DeviceClass.kind):
         # A class could only matter on a Node that does not advertise the resource itself.
         if any(extended.lacking(view, request.resource).any() for request in needs_of(item).extended):
             yield "cannot list deviceclasses"
         return
     # These classes provide the Pod's extended resources on the Nodes that do not advertise them.
-    for device_class in extended.backed(item, view).values():
-        if missing := unlisted(view):
-            yield f"cannot list {missing}"
-        elif reason := _unevaluable(device_class, ()) or extended.unavailable(view) or _cannot_allocate(item, view):
+    for device_class in extended.backing_classes(item, view).values():
+        if reason := _why_class_cannot_serve(device_class, item, view):
             yield reason
 
 
-def _cannot_allocate(item: Item, view: View) -> str:
+def _why_class_cannot_serve(device_class: Class, item: Item, view: View) -> str:
+    if missing := unlisted(view):
+        return f"cannot list {missing}"
+    if reason := _why_class_is_unevaluable(device_class, request_selectors=()):
+        return reason
+    if reason := extended.why_unavailable(view):
+        return reason
+    return _why_allocation_is_barred(item, view)
+
+
+def _why_claim_is_unevaluable(index: DeviceIndex, claim: Claim) -> str:
+    if claim.requests.alpha:
+        return _NOT_GA
+    for option in claim.requests.every_option():
+        device_class = index.classes.get(option.device_class)
+        if device_class is None:
+            continue  # the filter reports a missing class
+        if reason := _why_class_is_unevaluable(device_class, option.selectors):
+            return reason
+    return ""
+
+
+def _why_class_is_unevaluable(device_class: Class, request_selectors: tuple[str, ...]) -> str:
+    if device_class.alpha:
+        return _NOT_GA
+    return first_limitation(device_class.selectors + request_selectors)
+
+
+def _why_allocation_is_barred(item: Item, view: View) -> str:
     """Return why this server may not write the allocation of the Pod's claims, or ""."""
     routing = routing_of(item)
     if not routing.allocates:
-        return _OFF
+        return _ALLOCATION_IS_OFF
     # An old API version is no obstacle for another scheduler's Pod: that scheduler can write the served version.
     is_allocated_by_berth = routing.holds_devices
     return unwritable(view) if is_allocated_by_berth else ""
-
-
-def _unevaluable(device_class: Class | None, selectors: tuple[str, ...]) -> str:
-    """Return why Berth cannot evaluate a class with a request's selectors, or "".
-
-    The filter reports a missing class.
-    """
-    if device_class is None:
-        return ""
-    return _NOT_GA if device_class.alpha else first_limitation(device_class.selectors + selectors)

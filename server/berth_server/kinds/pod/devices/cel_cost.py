@@ -9,13 +9,20 @@ The result is in steps. A step takes about 0.1 microseconds and allocates a few 
 bounds both time and memory.
 """
 
-import re
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from functools import reduce
+from collections.abc import Mapping
+from dataclasses import replace
 from math import inf
 from typing import Final
 
+from berth_server.kinds.pod.devices.cel_call_cost import (
+    MAP_INSERT,
+    PYTHON_CALL_STEPS,
+    PYTHON_VALUE_STEPS,
+    REGEX_FUNCTIONS,
+    estimate_call,
+)
+from berth_server.kinds.pod.devices.cel_regex import count_instructions
+from berth_server.kinds.pod.devices.cel_sizes import NO_SIZE, ValueSize, covering_size, unknown_scalar
 from berth_server.kinds.pod.devices.cel_syntax import CallNode, Collection, Constant, Loop, Name, Node
 from berth_server.kinds.pod.devices.inventory import Extent
 
@@ -27,378 +34,200 @@ _MAX_NODES: Final = 2_000
 """Type checking can take time in proportion to the square of the number of nodes."""
 _MAX_COMPUTED_KEYS: Final = 6
 """Each map such as `{a: a}` can double the size of a type, and with it the time of type checking."""
-_CALL: Final = 4
+_CALL_STEPS: Final = 4
 """The steps of calling a function of the library."""
-_PYTHON_CALL: Final = 150
-"""The steps of calling a function that the module `cel` implements in Python."""
-_PYTHON_VALUE: Final = 60
-"""The steps that it takes to pass one item of a list or map to Python. A quantity is the most expensive."""
-_QUANTITY_TEXT: Final = 200
-"""The longest canonical form of a quantity."""
-_NUMBER_TEXT: Final = 1400
-"""The longest number that `format` can print."""
-_UNICODE_CLASS: Final = 1500
-"""The instructions of a regular expression such as `\\pL`."""
 
-CHARACTER_CLASS: Final = r"\[\^?\]?(?:\[:\w+:\]|\\.|[^\]\\])*\]?"
-"""Matches `[a-z]` in a regular expression. The bracket is optional, so that an unclosed class is scanned only once."""
-_REGEX_TOKENS: Final = re.compile(
-    rf"\{{(?P<least>\d{{1,4}})(?:,(?P<most>\d{{0,4}}))?\}}|\\[pPx]\{{\^?\w*\}}|\\[pP]?.|{CHARACTER_CLASS}|.", re.DOTALL
-)
-_EXPANDING: Final = re.compile(r"\{|\\[pPQ]|\\\Z")
-"""What can make a regular expression much larger than its text, alone or with a string that is appended."""
-
-# CEL's functions and operators, grouped by how they are charged. In a name such as `_[_]`, `_` stands for an operand.
 _LOOKUPS: Final = {"_._", "_?._", "_[_]", "_[?_]", "first", "last"}
-_CHOICES: Final = {"_?_:_", "dyn", "of", "ofNonZeroValue", "value", "or", "orValue"}
-"""The functions that return one of their arguments."""
-_PREDICATES: Final = {"_&&_", "_||_", "!_", "@not_strictly_false", "_==_", "_!=_", "_<_", "_<=_", "_>_", "_>=_", "@in"}
-_SEARCHES: Final = {"contains", "includes", "indexOf", "lastIndexOf", "equivalent", "intersects"}
-_SORTS: Final = {"distinct", "sort", "@sortByAssociatedKeys"}
-_MATCHES: Final = {"find", "findAll", "regex.extract", "regex.extractAll", "regex.replace"}
-_MAKE_QUANTITIES: Final = {"quantity", "semver", "add", "sub"}
-_READ_QUANTITIES: Final = {
-    *("isQuantity", "sign", "asInteger", "isInteger", "asApproximateFloat"),
-    *("isSemver", "major", "minor", "patch", "compareTo", "isGreaterThan", "isLessThan"),
-}
+"""The operators and functions that read one entry of a list or map. In a name, `_` stands for an operand."""
+_SCALAR_FIELDS_OF_DEVICE: Final = (b"driver", b"allowMultipleAllocations")
+_LOOP_VARIABLE_OF_BIND: Final = "#unused"
+"""`cel.bind` expands to a loop with this variable. The loop has no rounds, and only gives a value a name."""
+
+_Scope = Mapping[str, ValueSize]
+"""The size of each variable, by name."""
 
 
 class TooExpensiveError(Exception):
     """An expression may exceed the limit for one evaluation."""
 
 
-@dataclass(slots=True)
-class _Size:
-    """Upper bounds of a value, whatever its type is. An optional has the size of its content."""
-
-    text: float = 0
-    """The bytes of a string."""
-    count: float = 0
-    """The entries of a list or map."""
-    key: "_Size | None" = None
-    """The size of the largest key of a map."""
-    item: "_Size | None" = None
-    """The size of the largest item of a list, or value of a map."""
-    number: float = 0
-    """The value of an integer."""
-    pattern: float = 0
-    """The instructions of a string as a regular expression, or 0 if they are proportional to its length."""
-    weight: float = field(init=False)
-    """The steps that it takes to copy or compare the whole value."""
-    values: float = field(init=False)
-    """The number of keys and items at all depths, and the value itself."""
-
-    def __post_init__(self) -> None:
-        parts = [part for part in (self.key, self.item) if part is not None]
-        self.weight = 1 + self.text / 4 + self.count * sum(part.weight for part in parts)
-        self.values = 1 + self.count * sum(part.values for part in parts)
-
-
-_NOTHING: Final = _Size()
-_Scope = Mapping[str, _Size]
-"""The size of each variable, by name."""
-
-
 def steps_of(tree: Node, extent: Extent) -> int:
     """Return the most steps on a device that is no larger than `extent`. Raises TooExpensiveError."""
-    return _Estimate(extent).of(tree)
+    return _Estimate(extent).run(tree)
 
 
-class _Estimate:
-    """One walk of a syntax tree, which adds up the steps and raises TooExpensiveError as soon as a limit is passed.
+class _DeviceVariable:
+    """The size of the CEL variable `device`, and of its fields.
 
-    `_times` is how often the current node can be evaluated: the product of the rounds of the loops around it.
+    The variable is a map. Its fields `attributes` and `capacity` map domains to names, and names to values, as in
+    `device.attributes["gpu.example.com"].model`.
     """
 
     def __init__(self, extent: Extent) -> None:
-        # The variable `device` is a map. Its `attributes` and `capacity` map domains to names, and names to values.
-        self._text = _computed(extent.text)
-        # An attribute's value is a string or, if any device has list attributes, also a list of strings.
-        value = replace(self._text, count=extent.items, item=self._text) if extent.items else _computed(extent.text)
-        names = _Size(count=extent.names, key=self._text, item=value)
-        self._domains = _Size(count=extent.domains, key=self._text, item=names)
+        self._string = unknown_scalar(extent.text)
+        value = unknown_scalar(extent.text)
+        if extent.items:  # some device has list attributes, so a value may also be a list of strings
+            value = replace(value, count=extent.items, item=self._string)
+        names = ValueSize(count=extent.names, key=self._string, item=value)
+        self._domains = ValueSize(count=extent.domains, key=self._string, item=names)
         # `device` has four fields, so 6 is a safe bound on their number.
-        self._device = _Size(count=6, key=self._text, item=_union([self._text, self._domains]))
-        self._steps = self._iterations = 0.0
-        self._times = 1.0
-        self._nodes = self._computed_keys = 0
+        self.size = ValueSize(count=6, key=self._string, item=covering_size([self._string, self._domains]))
 
-    def of(self, tree: Node) -> int:
-        self._size(tree, {"device": self._device})
-        return int(self._steps)
+    def size_of_field(self, name: Constant) -> ValueSize:
+        return self._string if name.value in _SCALAR_FIELDS_OF_DEVICE else self._domains
 
-    def _charge(self, steps: float) -> None:
-        self._steps += steps * self._times
+
+class _WorkMeter:
+    """Adds up the work of an expression. `charge` raises TooExpensiveError as soon as any limit is passed."""
+
+    def __init__(self) -> None:
+        self.steps = 0.0
+        self.iterations = 0.0
+        self.nodes = 0
+        self.computed_keys = 0
+        self.repetitions = 1.0
+        """How often the current node can be evaluated: the product of the rounds of the loops around it."""
+
+    def charge(self, steps: float) -> None:
+        self.steps += steps * self.repetitions
         is_within_limits = (
-            self._steps <= MAX_STEPS
-            and self._iterations < _MAX_ITERATIONS
-            and self._nodes <= _MAX_NODES
-            and self._computed_keys <= _MAX_COMPUTED_KEYS
+            self.steps <= MAX_STEPS
+            and self.iterations < _MAX_ITERATIONS
+            and self.nodes <= _MAX_NODES
+            and self.computed_keys <= _MAX_COMPUTED_KEYS
         )
         if not is_within_limits:
             raise TooExpensiveError
 
-    def _size(self, node: Node, scope: _Scope) -> _Size:
-        """Charge the evaluation of a node, and return the size of its result."""
-        self._nodes += 1
-        self._charge(1)
+
+class _Estimate:
+    """One walk of a syntax tree. Each `_visit` method charges the work of a node, and returns its result's size."""
+
+    def __init__(self, extent: Extent) -> None:
+        self._device = _DeviceVariable(extent)
+        self._meter = _WorkMeter()
+
+    def run(self, tree: Node) -> int:
+        self._visit(tree, scope={"device": self._device.size})
+        return int(self._meter.steps)
+
+    def _visit(self, node: Node, scope: _Scope) -> ValueSize:
+        self._meter.nodes += 1
+        self._meter.charge(1)
         match node:
             case Constant(bytes(text)):
-                return _Size(len(text), pattern=_instructions(text.decode(errors="replace")))
+                # Any string may be used as a regular expression.
+                instructions = count_instructions(text.decode(errors="replace"))
+                return ValueSize(text=len(text), pattern=instructions)
             case Constant(int(number)):
-                return _Size(number=number)
+                return ValueSize(number=number)
             case Name(name) if name.startswith("."):
                 # A leading dot may refer to the global `device` although a local variable has that name, so cover both.
-                return _union([self._device, scope.get(name[1:])])
+                return covering_size([self._device.size, scope.get(name.removeprefix("."))])
             case Name(name):
-                return scope.get(name, _NOTHING)
+                return scope.get(name, NO_SIZE)
             case CallNode():
-                return self._call(node, scope)
+                return self._visit_call(node, scope)
             case Collection():
-                return self._collection(node, scope)
+                return self._visit_collection(node, scope)
             case Loop():
-                return self._loop(node, scope)
-        return _NOTHING
+                return self._visit_loop(node, scope)
+        return NO_SIZE
 
-    def _collection(self, node: Collection, scope: _Scope) -> _Size:
-        keys = [key for key in node.keys if key is not None]
-        # A key is None only in the literal of a protobuf message.
-        if len(keys) < len(node.keys):
-            # Quantities are messages, so a message literal could forge one with millions of digits.
-            raise TooExpensiveError
-        if not all(isinstance(key, Constant) for key in keys):
-            self._computed_keys += 1
-        key_sizes = [self._size(key, scope) for key in keys]
-        item_sizes = [self._size(item, scope) for item in node.items]
-        self._charge(_CALL + sum(size.weight for size in (*key_sizes, *item_sizes)))
-        return _Size(count=len(item_sizes), key=_union(key_sizes) if keys else None, item=_union(item_sizes))
+    def _visit_call(self, node: CallNode, scope: _Scope) -> ValueSize:
+        function, arguments = _with_full_name(node, scope)
+        sizes = [self._visit(argument, scope) for argument in arguments]
+        if not sizes:
+            sizes = [NO_SIZE]
+        if function == MAP_INSERT:
+            self._meter.computed_keys += 1
 
-    def _loop(self, loop: Loop, scope: _Scope) -> _Size:
-        """Charge a comprehension, and return the size of its result."""
-        over = self._size(loop.over, scope)
-        start = self._size(loop.start, scope)
-        if loop.variable == "#unused":  # `cel.bind` expands to a loop that has no rounds and only names a value
-            return self._size(loop.result, {**scope, loop.accumulator: start})
-
-        # The first variable is a key of a map. Of a list it is an item, or the index if there is a second variable.
-        index = _Size(number=over.count)
-        first = _union([over.key, index if loop.second_variable else over.item])
-        inner = {**scope, loop.variable: first, loop.second_variable: over.item or _NOTHING, loop.accumulator: start}
-        rounds = max(over.count, 1)
-        outer_times = self._times
-        self._times *= rounds
-        self._iterations += self._times
-        self._size(loop.condition, inner)
-        added = self._size(loop.step, inner)
-        # Each round copies the list that the earlier rounds have built, or passes their map to Python and back.
-        built = replace(added, count=added.count * rounds, number=inf)
-        builds_map = built.key is not None
-        self._charge(_PYTHON_CALL + _PYTHON_VALUE * built.values + 2 * built.weight if builds_map else built.count)
-        self._times = outer_times
-        return self._size(loop.result, {**scope, loop.accumulator: built})
-
-    def _call(self, call: CallNode, scope: _Scope) -> _Size:
-        """Charge a function call, and return the size of its result."""
-        function, arguments = call
-        # The parser reads `regex.extract(...)` as a method of a variable `regex`. Restore the function's full name.
-        match arguments:
-            case (Name("regex" | ".regex"), *rest) if f"regex.{function}" in _MATCHES:
-                if "regex" in scope:  # this may be a method of that variable as well
-                    raise TooExpensiveError
-                function = f"regex.{function}"
-                arguments = tuple(rest)
-        sizes = [self._size(argument, scope) for argument in arguments] or [_NOTHING]
-        if function == "cel.@mapInsert":
-            self._computed_keys += 1
         if function in _LOOKUPS:
             # A lookup reads only its key, the last argument, and not the whole container.
-            self._charge(_CALL + sizes[-1].weight)
-            return self._looked_up(sizes[0], arguments[-1] if arguments else None)
-        self._charge(_CALL + sum(size.weight for size in sizes))
-        result, steps = _applied(function, sizes)
-        self._charge(steps + result.weight)
-        return result
+            self._meter.charge(_CALL_STEPS + sizes[-1].weight)
+            key = arguments[-1] if arguments else None
+            return self._size_of_entry(container=sizes[0], key=key)
 
-    def _looked_up(self, container: _Size, key: Node | None) -> _Size:
+        self._meter.charge(_CALL_STEPS + sum(size.weight for size in sizes))
+        cost = estimate_call(function, sizes)
+        self._meter.charge(cost.extra_steps + cost.result.weight)
+        return cost.result
+
+    def _size_of_entry(self, container: ValueSize, key: Node | None) -> ValueSize:
         """Return the size of `container[key]`."""
-        if container is self._device and isinstance(key, Constant):
-            return self._text if key.value in (b"driver", b"allowMultipleAllocations") else self._domains
-        # The fields of a quantity or version are strings.
-        return _union([container.item, _computed(container.text)]) if container.text else container.item or _NOTHING
+        if container is self._device.size and isinstance(key, Constant):
+            return self._device.size_of_field(key)
+        if container.text:
+            # The container may be a quantity or a version, whose fields are strings.
+            return covering_size([container.item, unknown_scalar(container.text)])
+        return container.item or NO_SIZE
+
+    def _visit_collection(self, node: Collection, scope: _Scope) -> ValueSize:
+        keys = [key for key in node.keys if key is not None]
+        is_message_literal = len(keys) < len(node.keys)
+        if is_message_literal:
+            # Quantities are protobuf messages, so a message literal could forge one with millions of digits.
+            raise TooExpensiveError
+        if not all(isinstance(key, Constant) for key in keys):
+            self._meter.computed_keys += 1
+
+        key_sizes = [self._visit(key, scope) for key in keys]
+        item_sizes = [self._visit(item, scope) for item in node.items]
+        self._meter.charge(_CALL_STEPS + sum(size.weight for size in key_sizes + item_sizes))
+        largest_key = covering_size(key_sizes) if keys else None
+        return ValueSize(count=len(item_sizes), key=largest_key, item=covering_size(item_sizes))
+
+    def _visit_loop(self, loop: Loop, scope: _Scope) -> ValueSize:
+        container = self._visit(loop.over, scope)
+        accumulator = self._visit(loop.start, scope)
+        if loop.variable == _LOOP_VARIABLE_OF_BIND:
+            return self._visit(loop.result, {**scope, loop.accumulator: accumulator})
+
+        rounds = max(container.count, 1)
+        outer_repetitions = self._meter.repetitions
+        self._meter.repetitions *= rounds
+        self._meter.iterations += self._meter.repetitions
+
+        body_scope = {**scope, **_loop_variables(loop, container), loop.accumulator: accumulator}
+        self._visit(loop.condition, body_scope)
+        after_one_round = self._visit(loop.step, body_scope)
+        after_all_rounds = replace(after_one_round, count=after_one_round.count * rounds, number=inf)
+        self._meter.charge(_steps_to_copy(after_all_rounds))
+
+        self._meter.repetitions = outer_repetitions
+        return self._visit(loop.result, {**scope, loop.accumulator: after_all_rounds})
 
 
-def _first_three(arguments: Sequence[_Size]) -> list[_Size]:
-    """Return three sizes, also for a function that has fewer arguments."""
-    return [*arguments, _NOTHING, _NOTHING, _NOTHING][:3]
+def _with_full_name(call: CallNode, scope: _Scope) -> CallNode:
+    """Restore the name of a function such as `regex.extract`, which the parser reads as a method of `regex`."""
+    full_name = f"regex.{call.function}"
+    match call.arguments:
+        case (Name("regex" | ".regex"), *arguments) if full_name in REGEX_FUNCTIONS:
+            if "regex" in scope:  # there is a variable of that name, so the call may really be a method
+                raise TooExpensiveError
+            return CallNode(full_name, tuple(arguments))
+    return call
 
 
-def _applied(function: str, arguments: Sequence[_Size]) -> tuple[_Size, float]:
-    """Return the size of a function's result, and its steps beyond reading the arguments and writing the result.
+def _loop_variables(loop: Loop, container: ValueSize) -> _Scope:
+    """Return the sizes of a loop's one or two variables.
 
-    The plain numbers here and below are rough factors for how much slower an operation is than copying its argument.
+    A single variable is a map's key or a list's item. Two variables are a key and a value, or an index and an item.
     """
-    first, second, _ = _first_three(arguments)
-    if function in _CHOICES:
-        return _union(arguments), 0
-    if function in _SEARCHES:
-        return _computed(0), _search_steps(function, arguments)
-    if function == "matches" or function in _MATCHES:
-        return _regex_applied(function, arguments)
-    if function in _MAKE_QUANTITIES or function in _READ_QUANTITIES:
-        return _quantity_applied(function, arguments)
-    if function in ("sum", "min", "max", "isSorted"):
-        return _union([first.item, _computed(0)]), _PYTHON_CALL + 30 * first.weight
-    if function in _SORTS:
-        return _union(arguments), first.count * sum(size.weight for size in arguments)
-    if function.startswith("get"):  # a part of a timestamp, for which the library may load a time zone
-        return _computed(0), 10 * _PYTHON_CALL
-    if function in _PREDICATES:
-        return _NOTHING, 0
-    steps = first.weight * second.weight if function in ("replace", "split") else 0
-    return _built(function, arguments), steps
+    index = ValueSize(number=container.count)
+    first_of_list = index if loop.second_variable else container.item
+    return {
+        loop.variable: covering_size([container.key, first_of_list]),
+        loop.second_variable: container.item or NO_SIZE,
+    }
 
 
-def _search_steps(function: str, arguments: Sequence[_Size]) -> float:
-    """Return the steps of a function that may compare each part of one argument with each part of another."""
-    first, second, _ = _first_three(arguments)
-    weights = [size.weight for size in arguments]
-    steps = sum(weights[1:]) * max(weights)
-    # `includes`, and a search in a list, are implemented in Python. A search in a string is not.
-    if function == "includes" or (function in ("indexOf", "lastIndexOf") and first.count):
-        steps += _PYTHON_CALL + _PYTHON_VALUE * (first.values + second.values)
-    return steps
+def _steps_to_copy(accumulator: ValueSize) -> float:
+    """Return the work that each round spends on what the earlier rounds have built.
 
-
-def _regex_applied(function: str, arguments: Sequence[_Size]) -> tuple[_Size, float]:
-    text, pattern, replacement = _first_three(arguments)
-    if function == "matches":
-        return _NOTHING, _matching(text, pattern)
-    # Every match may scan the rest of the text again.
-    steps = _PYTHON_CALL + _matching(text, pattern) * (1 + text.text / 64) + 10 * text.text
-    result = _replaced(text, replacement, factor=2) if function == "regex.replace" else _parts(text)
-    return result, steps
-
-
-def _quantity_applied(function: str, arguments: Sequence[_Size]) -> tuple[_Size, float]:
-    # Parsing a version in Python takes far longer than copying it.
-    steps = _PYTHON_CALL + 10 * sum(max(size.text - _QUANTITY_TEXT, 0) for size in arguments)
-    if function in _READ_QUANTITIES:
-        return _computed(0), steps
-    first, _, _ = _first_three(arguments)
-    # Normalizing can add 4 characters to a version, as from `1` to `1.0.0`.
-    return _computed(max(first.text + 4, _QUANTITY_TEXT)), steps
-
-
-def _built(function: str, arguments: Sequence[_Size]) -> _Size:
-    """Return the size of the result of a function that takes time in proportion to its arguments and result."""
-    first, second, third = _first_three(arguments)
-    match function:
-        case "_+_":
-            text = first.text + second.text
-            count = first.count + second.count
-            number = first.number + second.number
-            pattern = inf if first.pattern or second.pattern else 0
-            return _Size(text, count, item=_union([first.item, second.item]), number=number, pattern=pattern)
-        case "size":
-            return _Size(number=max(first.text, first.count))
-        case "range":
-            length = arguments[-1].number
-            return _Size(count=length, item=_Size(number=length))
-        case "flatten":
-            return _Size(count=first.weight, item=_union(_descendants(first)))
-        case "cel.@mapInsert":
-            is_one_entry = len(arguments) == 3
-            return _Size(count=1, key=second, item=third) if is_one_entry else second
-    return _built_from_text(function, arguments)
-
-
-def _built_from_text(function: str, arguments: Sequence[_Size]) -> _Size:
-    """Like `_built`, for the functions on strings and for all remaining functions."""
-    first, second, third = _first_three(arguments)
-    match function:
-        case "replace":
-            return _replaced(first, third, factor=1)
-        case "split":
-            return _parts(first)
-        case "join":
-            return _computed(first.count * ((first.item or _NOTHING).text + second.text))
-        case "format":
-            return _computed(first.text + _NUMBER_TEXT * second.weight)
-        case "string" | "quote":
-            # An escape lengthens a character, and a number or a time becomes a short text.
-            return _computed(4 * arguments[-1].text + 40)
-    # No other function of the library returns more than it was given.
-    return replace(_union(arguments), number=inf, pattern=inf)
-
-
-def _computed(text: float) -> _Size:
-    """Return the size of a string or number whose content is unknown."""
-    return _Size(text, number=inf, pattern=inf)
-
-
-def _replaced(text: _Size, replacement: _Size, factor: int) -> _Size:
-    """Return the size of a string after `factor` replacements were inserted at each of its positions."""
-    return _computed(text.text + factor * (text.text + 1) * replacement.text)
-
-
-def _parts(text: _Size) -> _Size:
-    """Return the size of one part of a string, or of a list of its parts."""
-    return _Size(text.text, text.text + 1, item=_computed(text.text), pattern=inf)
-
-
-def _descendants(size: _Size) -> Iterable[_Size]:
-    while size.item is not None:
-        size = size.item
-        yield size
-
-
-def _union(sizes: Iterable[_Size | None]) -> _Size:
-    """Return a size that covers all of `sizes`."""
-    return reduce(_larger, sizes, None) or _NOTHING
-
-
-def _larger(one: _Size | None, other: _Size | None) -> _Size | None:
-    if one is None or other is None or one is other:
-        return one or other
-    return _Size(
-        max(one.text, other.text),
-        max(one.count, other.count),
-        _larger(one.key, other.key),
-        _larger(one.item, other.item),
-        max(one.number, other.number),
-        max(one.pattern, other.pattern),
-    )
-
-
-def _matching(text: _Size, pattern: _Size) -> float:
-    """Return the steps of one match. The library compiles the regular expression for every call."""
-    return 100 + (pattern.pattern + pattern.text) * (12 + text.text / 8)
-
-
-def _instructions(pattern: str) -> float:
-    """Estimate the size of a compiled regular expression, in which `a{100}` and Unicode classes are expanded.
-
-    Return 0 if the pattern has nothing that expands, so that its size is proportional to its length.
+    A list is copied. A map is passed to Python and back.
     """
-    if not _EXPANDING.search(pattern):
-        return 0
-    if r"\Q" in pattern:  # it changes what the brackets mean
-        return inf
-    # `groups` has the size so far of each open parenthesis. `last` is the size of the element that a repetition
-    # repeats.
-    groups = [0.0]
-    last = 0.0
-    for token in _REGEX_TOKENS.finditer(pattern):
-        text = token[0]
-        if text == "(":
-            groups.append(0)
-        elif token["least"]:
-            last *= max(int(token["most"] or token["least"]), 1)  # a repetition such as {3} or {2,5}
-        elif text == ")" and len(groups) > 1:
-            last = groups.pop() + 1
-        elif text in "*+?":
-            last += 1
-        else:
-            last = max(len(text) / 4, 1) + _UNICODE_CLASS * text.lower().count(r"\p")
-        groups[-1] += last
-    return sum(groups) + 1
+    is_map = accumulator.key is not None
+    if is_map:
+        return PYTHON_CALL_STEPS + PYTHON_VALUE_STEPS * accumulator.values + 2 * accumulator.weight
+    return accumulator.count

@@ -14,40 +14,42 @@ If the Pod is not bound after all, `roll_back` undoes the writes.
 
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
 from berth_server.framework.binding import Await, Fail, PreBindStep, Send
 from berth_server.kinds.pod.devices.allocation import as_status, chosen_options
-from berth_server.kinds.pod.devices.allocator import DeviceSearch
+from berth_server.kinds.pod.devices.claim_patches import (
+    FINALIZER,
+    create_extended_claim,
+    deallocated,
+    deleted,
+    set_consumers,
+    store_allocation,
+)
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
 from berth_server.kinds.pod.devices.conditions import awaited_condition, failed_device, unready_devices
 from berth_server.kinds.pod.devices.extended import ExtendedClaim
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.layout import selected
 from berth_server.kinds.pod.devices.objects import Allocation, Consumer
+from berth_server.kinds.pod.devices.picks import PickStack
 from berth_server.kinds.pod.devices.pod_claims import PodClaim, group_of, pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
-from berth_server.kinds.pod.devices.stored import EXTENDED_ANNOTATION, ResourceClaim
 from berth_server.kinds.pod.devices.usage import devices_of
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
-from berth_server.objects import wire
 from berth_server.objects.assumptions import Assumption, Assumptions
 from berth_server.objects.clock import SECOND
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import format_time, micros
-from berth_server.objects.writes import CreateObject, DeleteObject, ExactPatch, ObjectWrite, PatchObject, StatusPatch
+from berth_server.objects.writes import ObjectWrite, StatusPatch
 from berth_server.state.view import View
 
-FINALIZER: Final = "resource.kubernetes.io/delete-protection"
-_POD_STATUS: Final = "extendedResourceClaimStatus"
-_FINALIZERS: Final = (1, 14)
-"""The protobuf field numbers of `metadata.finalizers`."""
-_RESERVED_FOR: Final = (3, 2)
-"""The protobuf field numbers of `status.reservedFor`."""
-_specs: Final = msgspec.json.Decoder(ExtendedClaim)
+_POD_STATUS_FIELD: Final = "extendedResourceClaimStatus"
+_extended_claim_decoder: Final = msgspec.json.Decoder(ExtendedClaim)
 
 
 def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int, timeout: float) -> PreBindStep:
@@ -56,28 +58,153 @@ def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int
     `wall` is the time in microseconds. A device has `timeout` seconds from its allocation to meet its binding
     conditions.
     """
-    own = pod_claims(item, view)
+    claims = pod_claims(item, view)
     row = view.columns.row_of_name.get(node)
-    if isinstance(own, DeviceRefusal):
-        return Fail(own.message)
+    if isinstance(claims, DeviceRefusal):
+        return Fail(claims.message)
     if row is None:
         return Fail(f"Node {node} is gone")
-    by_key = {pod_claim.claim.key: pod_claim for pod_claim in own}
-    steps: list[PreBindStep] = []
-    for assumption in assumed:
-        # An assumption without a UID, about a claim that the Pod's spec does not list, is for extended resources.
-        if assumption.claim not in by_key and not devices_of(assumption).uid:
-            steps.append(_extended_step(item, row, assumption, view, wall, timeout))
-        else:
-            steps.append(_step(item, row, by_key.get(assumption.claim), assumption, view, wall, timeout))
-    sends = [step for step in steps if isinstance(step, Send)]
-    writes = [write for step in sends for write in step.writes]
-    failure = next((step for step in steps if isinstance(step, Fail)), None)
-    if failure is not None:
-        return failure
+
+    pre_bind = _DevicePreBind(item, row, view, wall, timeout)
+    claims_by_key = {pod_claim.claim.key: pod_claim for pod_claim in claims}
+    steps = [pre_bind.step_for(assumption, claims_by_key.get(assumption.claim)) for assumption in assumed]
+    return _combine_steps(steps)
+
+
+def _combine_steps(steps: Sequence[PreBindStep]) -> PreBindStep:
+    """Return the first failure, or else the writes of all claims, or else the first wait."""
+    writes: list[ObjectWrite | StatusPatch] = []
+    waits = []
+    for step in steps:
+        if isinstance(step, Fail):
+            return step
+        if isinstance(step, Send):
+            writes.extend(step.writes)
+        elif isinstance(step, Await):
+            waits.append(step)
     if writes:
         return Send(writes)
-    return next((step for step in steps if step is not None), None)  # the first claim that must be awaited
+    return waits[0] if waits else None
+
+
+class _DevicePreBind(Frozen):
+    """One call of PreBind for a Pod and its Node. A step of None means that a claim is ready."""
+
+    item: Item
+    row: int
+    view: View
+    wall: int
+    timeout: float
+
+    def step_for(self, assumption: Assumption, pod_claim: PodClaim | None) -> PreBindStep:
+        """Return the next step for one assumption. `pod_claim` is its claim, or None if the Pod's spec lacks it."""
+        claim_uid = devices_of(assumption).uid
+        is_for_extended_resources = pod_claim is None and not claim_uid
+        if is_for_extended_resources:
+            return self._step_for_extended_resources(assumption)
+        return self._step_for_claim(assumption, pod_claim)
+
+    def _step_for_extended_resources(self, assumption: Assumption) -> PreBindStep:
+        """Create, allocate and await the claim for extended resources, and then name it in the Pod's status."""
+        spec_json = devices_of(assumption).extended
+        name_in_status = routing_of(self.item).extended_claim
+        if not spec_json:
+            # This Node needs no claim, so remove the name that an earlier attempt has left in the Pod's status.
+            return Send([StatusPatch({_POD_STATUS_FIELD: None})]) if name_in_status else None
+
+        spec = _extended_claim_decoder.decode(spec_json)
+        claim = self.view.index(DeviceIndex).claims.get(assumption.claim)
+        if claim is None:
+            return Send([create_extended_claim(self.item, assumption.claim, spec.devices)])
+        if claim.stored.controller != self.item.uid or claim.stored.deleting:
+            return Fail(f"{claim.title} is being deleted or belongs to another Pod")
+
+        step = self._step_for_claim(assumption, PodClaim(claim))
+        if step is not None:
+            return step
+        if name_in_status != claim.name:
+            status = {"resourceClaimName": claim.name, "requestMappings": msgspec.to_builtins(spec.mappings)}
+            return Send([StatusPatch({_POD_STATUS_FIELD: status})])
+        return None
+
+    def _step_for_claim(self, assumption: Assumption, pod_claim: PodClaim | None) -> PreBindStep:
+        """Allocate an existing claim, reserve it for the Pod, and wait for its devices."""
+        if pod_claim is None or not pod_claim.claim.is_meant_by(devices_of(assumption).uid):
+            return Fail(f"claim {'/'.join(assumption.claim)} was replaced")
+        claim = pod_claim.claim
+        consumer = _consumer_of(self.item, pod_claim)
+        if claim.allocation is None:
+            return self._allocate(claim, assumption, consumer)
+
+        usable_nodes = selected(claim.allocation.node_selector, self.view)
+        if not usable_nodes[self.row]:
+            return Fail(f"{claim.title} was allocated for other Nodes in the meantime")
+        if failure := failed_device(claim, claim.allocation, self.view.index(DeviceIndex)):
+            # After a refusal, the next attempt prefers other devices.
+            return Fail(failure, is_refusal=True, devices=unready_devices(claim))
+
+        if not pod_claim.is_reserved(self.item):
+            return Send([set_consumers(claim, [*claim.consumers, consumer])])
+        return self._await_binding_conditions(claim, claim.allocation)
+
+    def _allocate(self, claim: Claim, assumption: Assumption, consumer: Consumer) -> Send | Fail:
+        """Return the writes that store the assumed allocation, after checking that its devices are still free."""
+        index = self.view.index(DeviceIndex)
+        # The view shows one assumption for each claim, and only the devices of that one are kept from other claims.
+        other_assumptions = dict(self.view.assumed(DYNAMIC_RESOURCES))
+        shown_assumption = other_assumptions.pop(claim.key, None)
+        if shown_assumption is not None and shown_assumption != assumption:
+            return Fail(f"{claim.title} is being allocated for another Pod")
+
+        # For the check, the shared table of devices in use must have everything but this claim's own choice.
+        index.usage.show(other_assumptions, released=frozenset())
+        allocation = allocation_of(devices_of(assumption).allocation)
+        if loss := self._describe_lost_device(claim, allocation):
+            return Fail(f"{loss}, so it cannot be allocated to {claim.title}")
+
+        timestamp = format_time(datetime.fromtimestamp(self.wall // SECOND, UTC))
+        status = as_status(claim, allocation, index.classes, timestamp)
+        return Send(store_allocation(claim, status, consumer))
+
+    def _describe_lost_device(self, claim: Claim, allocation: Allocation) -> str:
+        """Describe a chosen device that the claim can no longer get, or return "".
+
+        For example, another scheduler may have allocated the device since Reserve.
+        """
+        index = self.view.index(DeviceIndex)
+        site = index.layout(self.view).site(self.row)
+        reachable_devices = {device.id: device for device in site.devices}
+        options = {option.name: option for option in chosen_options(claim, allocation)}
+        # Without any picks, the stack tells what would keep a new search from taking a device.
+        empty_stack = PickStack(claims=(), site=site, uses=index.usage.uses)
+
+        for result in allocation.results:
+            option = options[result.request]
+            if option.device_class not in index.classes:
+                return f"device class {option.device_class} is gone"
+            device = reachable_devices.get(result.device_id)
+            obstacle = "gone" if device is None else empty_stack.obstacle(option, device)
+            if obstacle:
+                return f"device {'/'.join(result.device_id)} is now {obstacle}"
+        return ""
+
+    def _await_binding_conditions(self, claim: Claim, allocation: Allocation) -> Await | Fail | None:
+        condition = awaited_condition(claim)
+        if not condition:
+            return None
+        allocated_at = micros(allocation.allocation_timestamp) or self.wall
+        if self.wall - allocated_at > self.timeout * SECOND:
+            message = f"device binding timeout: waited {self.timeout:.0f} s for {condition}"
+            return Fail(message, is_refusal=True, devices=unready_devices(claim))
+        return Await(condition, uids=[claim.uid], devices=unready_devices(claim), timeout=self.timeout)
+
+
+def _consumer_of(item: Item, pod_claim: PodClaim) -> Consumer:
+    """Return the entry for `status.reservedFor`: the PodGroup if its members share the claim, and else the Pod."""
+    group = pod_claim.group
+    if group is None:
+        return Consumer(api_group="", resource="pods", name=item.name, uid=item.uid)
+    return Consumer(api_group="scheduling.k8s.io", resource="podgroups", name=group.name, uid=group.uid)
 
 
 def roll_back(item: Item, assumed: Assumptions, view: View) -> Iterator[ObjectWrite]:
@@ -92,11 +219,11 @@ def roll_back(item: Item, assumed: Assumptions, view: View) -> Iterator[ObjectWr
             continue  # the claim is gone, or another of the same name has replaced it
         if claim.stored.extended and claim.stored.controller == item.uid:
             yield from deleted(claim)
-        # A scheduler adds the finalizer when it allocates a claim.
-        elif is_idle(item, claim, view) and FINALIZER in claim.finalizers:
+        elif is_idle(item, claim, view) and FINALIZER in claim.finalizers:  # a scheduler has allocated the claim
             yield deallocated(claim)
         elif any(consumer.uid == item.uid for consumer in claim.consumers):
-            yield _reserved_for(claim, [consumer for consumer in claim.consumers if consumer.uid != item.uid])
+            other_consumers = [consumer for consumer in claim.consumers if consumer.uid != item.uid]
+            yield set_consumers(claim, other_consumers)
 
 
 def is_idle(item: Item, claim: Claim, view: View) -> bool:
@@ -107,146 +234,19 @@ def is_idle(item: Item, claim: Claim, view: View) -> bool:
     """
     if claim.allocation is None or claim.key in view.assumed(DYNAMIC_RESOURCES):
         return False
-    others = {consumer.uid for consumer in claim.consumers} - {item.uid}
-    if others and (group := group_of(item, view)) is not None:
-        members = view.members(group)
-        waiting = {uid for uid in members if not view.is_placed(uid)}
-        others -= waiting
-        if waiting == members:
-            others.discard(group.uid)
-    return not others
+    other_consumers = {consumer.uid for consumer in claim.consumers if consumer.uid != item.uid}
+    if not other_consumers:
+        return True
+    return other_consumers <= _unplaced_uids_of_group(item, view)
 
 
-def deallocated(claim: Claim) -> ObjectWrite:
-    """Return the write that frees a claim's devices."""
-    status = {"allocation": None, "reservedFor": None, "devices": None}  # in a merge patch, None removes a field
-    return PatchObject(*_target(claim), {"status": status}, subresource="status")
-
-
-def deleted(claim: Claim) -> list[ObjectWrite]:
-    """Return the writes that remove the finalizer from a claim for extended resources, and delete the claim."""
-    kept = [finalizer for finalizer in claim.finalizers if finalizer != FINALIZER]
-    unprotect = [] if kept == claim.finalizers else [_with_finalizers(claim, kept)]
-    return unprotect if claim.stored.deleting else [*unprotect, DeleteObject(*_target(claim))]
-
-
-def _step(
-    item: Item, row: int, pod_claim: PodClaim | None, assumption: Assumption, view: View, wall: int, timeout: float
-) -> PreBindStep:
-    """Return the next step for one claim, or None if it is ready. `pod_claim` is None if the Pod no longer has it."""
-    assumed = devices_of(assumption)
-    if pod_claim is None or not pod_claim.claim.is_meant_by(assumed.uid):
-        return Fail(f"claim {'/'.join(assumption.claim)} was replaced")
-    claim = pod_claim.claim
-    group = pod_claim.group
-    consumer = (
-        Consumer(api_group="", resource="pods", name=item.name, uid=item.uid)
-        if group is None
-        else Consumer(api_group="scheduling.k8s.io", resource="podgroups", name=group.name, uid=group.uid)
-    )
-    if claim.allocation is None:
-        return _allocate(claim, assumption, consumer, row, view, wall)
-    if not selected(claim.allocation.node_selector, view)[row]:
-        return Fail(f"{claim.title} was allocated for other Nodes in the meantime")
-    if failure := failed_device(claim, claim.allocation, view.index(DeviceIndex)):
-        # After a refusal, the next attempt prefers other devices.
-        return Fail(failure, is_refusal=True, devices=unready_devices(claim))
-    if not pod_claim.is_reserved(item):
-        return Send([_reserved_for(claim, [*claim.consumers, consumer])])
-    if awaited := awaited_condition(claim):
-        allocated_at = micros(claim.allocation.allocation_timestamp) or wall
-        if wall - allocated_at > timeout * SECOND:
-            message = f"device binding timeout: waited {timeout:.0f} s for {awaited}"
-            return Fail(message, is_refusal=True, devices=unready_devices(claim))
-        return Await(awaited, uids=[claim.uid], devices=unready_devices(claim), timeout=timeout)
-    return None
-
-
-def _extended_step(item: Item, row: int, assumption: Assumption, view: View, wall: int, timeout: float) -> PreBindStep:
-    """Create, allocate and await the claim for extended resources, and then name it in the Pod's status."""
-    assumed = devices_of(assumption)
-    name_in_status = routing_of(item).extended_claim
-    # This Node needs no claim, so remove the name that an earlier attempt has left in the Pod's status.
-    if not assumed.extended:
-        return Send([StatusPatch({_POD_STATUS: None})]) if name_in_status else None
-    spec = _specs.decode(assumed.extended)
-    claim = view.index(DeviceIndex).claims.get(assumption.claim)
-    if claim is None:
-        owner = {"apiVersion": "v1", "kind": item.kind, "name": item.name, "uid": item.uid, "controller": True}
-        metadata = {"ownerReferences": [owner], "annotations": {EXTENDED_ANNOTATION: "true"}}
-        body = {"metadata": metadata, "spec": {"devices": msgspec.to_builtins(spec.devices)}}
-        return Send([CreateObject(ResourceClaim.kind, *assumption.claim, uid="", version=0, body=body)])
-    if claim.stored.controller != item.uid or claim.stored.deleting:
-        return Fail(f"{claim.title} is being deleted or belongs to another Pod")
-    step = _step(item, row, PodClaim(claim), assumption, view, wall, timeout)
-    if step is None and name_in_status != claim.name:
-        status = {"resourceClaimName": claim.name, "requestMappings": msgspec.to_builtins(spec.mappings)}
-        return Send([StatusPatch({_POD_STATUS: status})])
-    return step
-
-
-def _allocate(claim: Claim, assumption: Assumption, consumer: Consumer, row: int, view: View, wall: int) -> Send | Fail:
-    """Return the writes that store the assumed allocation, after checking that its devices are still free."""
-    index = view.index(DeviceIndex)
-    others = dict(view.assumed(DYNAMIC_RESOURCES))
-    # The view shows one assumption for each claim, and only the devices of that one are kept from other claims.
-    if others.pop(claim.key, assumption) != assumption:
-        return Fail(f"{claim.title} is being allocated for another Pod")
-    # Switch the shared table of devices in use to everything but this claim's own choice. `_lost` reads the table.
-    index.usage.show(others, released=frozenset())
-    allocation = allocation_of(devices_of(assumption).allocation)
-    if lost := _lost(claim, allocation, row, view):
-        return Fail(f"{lost}, so it cannot be allocated to {claim.title}")
-    timestamp = format_time(datetime.fromtimestamp(wall // SECOND, UTC))
-    status = {
-        "allocation": as_status(claim, allocation, index.classes, timestamp),
-        "reservedFor": [msgspec.to_builtins(consumer)],
-    }
-    protect = [] if FINALIZER in claim.finalizers else [_with_finalizers(claim, [*claim.finalizers, FINALIZER])]
-    return Send([*protect, PatchObject(*_target(claim), {"status": status}, subresource="status")])
-
-
-def _lost(claim: Claim, allocation: Allocation, row: int, view: View) -> str:
-    """Describe a chosen device that the claim can no longer get, or return "".
-
-    For example, another scheduler may have allocated the device since Reserve.
-    """
-    index = view.index(DeviceIndex)
-    site = index.layout(view).site(row)
-    options = {option.name: option for option in chosen_options(claim, allocation)}
-    # The search is never run. It only tells what keeps an option from a device that the Node can reach.
-    search = DeviceSearch(claims=(), classes=index.classes, site=site, uses=index.usage.uses, steps=0)
-    devices = {device.id: device for device in site.devices}
-    for result in allocation.results:
-        option = options[result.request]
-        device = devices.get(result.device_id)
-        if option.device_class not in index.classes:
-            return f"device class {option.device_class} is gone"
-        obstacle = "gone" if device is None else search.obstacle(option, device)
-        if obstacle:
-            return f"device {'/'.join(result.device_id)} is now {obstacle}"
-    return ""
-
-
-def _with_finalizers(claim: Claim, finalizers: Sequence[str]) -> ObjectWrite:
-    """Return the write that replaces the claim's finalizers."""
-    body = {"metadata": {"finalizers": finalizers}}
-    # An ExactPatch also has the list in protobuf, for a claim whose raw JSON a merge patch would change.
-    values = [finalizer.encode() for finalizer in finalizers]
-    return ExactPatch(*_target(claim), body, subresource="", path=_FINALIZERS, values=values)
-
-
-def _reserved_for(claim: Claim, consumers: Sequence[Consumer]) -> ObjectWrite:
-    """Return the write that replaces the claim's consumers."""
-    body: dict[str, Any] = {"status": {"reservedFor": msgspec.to_builtins(consumers) or None}}
-    # The keys are the protobuf field numbers of a ResourceClaimConsumerReference.
-    values = [
-        wire.strings({1: consumer.api_group, 3: consumer.resource, 4: consumer.name, 5: consumer.uid})
-        for consumer in consumers
-    ]
-    return ExactPatch(*_target(claim), body, subresource="status", path=_RESERVED_FOR, values=values)
-
-
-def _target(claim: Claim) -> tuple[str, str, str, str, int]:
-    """Return the first arguments of an ObjectWrite: the claim's kind, namespace, name, UID and version."""
-    return ResourceClaim.kind, claim.namespace, claim.name, claim.uid, claim.version
+def _unplaced_uids_of_group(item: Item, view: View) -> set[str]:
+    """Return the UIDs of the unplaced members of the Pod's group, and that of the group if no member is placed."""
+    group = group_of(item, view)
+    if group is None:
+        return set()
+    members = view.members(group)
+    unplaced = {uid for uid in members if not view.is_placed(uid)}
+    if unplaced == members:
+        unplaced.add(group.uid)
+    return unplaced

@@ -4,6 +4,7 @@ A `Claim` has `Requests`, and each request has one or more `Option`s. A request 
 with `firstAvailable`, such as "one large GPU, or else two small ones", has an option for each entry.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Final
@@ -31,10 +32,14 @@ MAX_DEVICES: Final = 32
 MAX_CONSUMERS: Final = 256
 """The API's limit on the length of `status.reservedFor`."""
 _ALL: Final = "All"
-_claims: Final = msgspec.json.Decoder(StoredClaim)
-_classes: Final = msgspec.json.Decoder(StoredClass)
-_requests: Final = msgspec.json.Decoder(DeviceClaim)
-_allocations: Final = msgspec.json.Decoder(Allocation)
+_KNOWN_MODES: Final = ("", "ExactCount", _ALL)
+"""The values of `allocationMode` that Berth implements."""
+_COUNT_OF_ALL: Final = 0
+"""The `count` of an option that asks for all matching devices."""
+_claim_decoder: Final = msgspec.json.Decoder(StoredClaim)
+_class_decoder: Final = msgspec.json.Decoder(StoredClass)
+_spec_decoder: Final = msgspec.json.Decoder(DeviceClaim)
+_allocation_decoder: Final = msgspec.json.Decoder(Allocation)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -55,25 +60,40 @@ class Option:
     preference: int
     """The index in the prioritized list."""
 
+    @property
+    def wants_all(self) -> bool:
+        """Whether the option asks for all matching devices (`allocationMode: All`)."""
+        return self.count == _COUNT_OF_ALL
+
+    @property
+    def is_subrequest(self) -> bool:
+        """Whether the option is an entry of a prioritized list."""
+        return "/" in self.name
+
+    @property
+    def request_name(self) -> str:
+        """The name of the option's request, without that of the subrequest."""
+        request, _, _ = self.name.partition("/")
+        return request
+
     def without_selectors(self) -> "Option":
         """Return an option that accepts every device of the class."""
         return replace(self, selectors=())
 
-    def selector_title(self, number: int, of_class: int) -> str:
-        """Name a selector for messages.
-
-        `number` is an index into the selectors of the class followed by those of the request. The class has `of_class`.
-        """
-        if number < of_class:
-            return f"request {self.name}: class {self.device_class}, selector #{number}"
-        return f"request {self.name}: selector #{number - of_class}"
+    def selector_title(self, index: int, class_selector_count: int) -> str:
+        """Name a selector for messages. `index` counts the selectors of the class first, then those of the request."""
+        if index < class_selector_count:
+            return f"request {self.name}: class {self.device_class}, selector #{index}"
+        return f"request {self.name}: selector #{index - class_selector_count}"
 
     def is_in(self, names: list[str] | None) -> bool:
-        """Whether the `requests` of a constraint or a configuration include this option. An empty list includes all."""
-        if not names or self.name in names:
+        """Whether the `requests` of a constraint or a configuration include this option.
+
+        An empty list includes all options, and the name of a request includes all its subrequests.
+        """
+        if not names:
             return True
-        request, _, _ = self.name.partition("/")  # the name of a request includes all its subrequests
-        return request in names
+        return self.name in names or self.request_name in names
 
     def tolerates(self, taint: DeviceTaint) -> bool:
         """Whether a toleration matches the taint."""
@@ -91,6 +111,11 @@ class Requests:
     """Why the spec is invalid, or empty."""
     alpha: bool = False
     """Whether the spec uses a field or value that Berth does not know."""
+
+    def every_option(self) -> Iterator[Option]:
+        """Yield the options of all requests, in order."""
+        for options in self.options:
+            yield from options
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -158,81 +183,98 @@ class Class(Frozen):
 
 def claim_of(related: Related) -> Claim:
     """Parse a stored ResourceClaim."""
-    stored = _claims.decode(related.value.json)
+    stored = _claim_decoder.decode(related.value.json)
     requests = requests_of(stored.devices)
     return Claim(related.namespace, related.name, requests, related.uid, related.version, stored, related.value.config)
 
 
 def class_of(related: Related) -> Class:
     """Parse a stored DeviceClass."""
-    stored = _classes.decode(related.value.json)
+    stored = _class_decoder.decode(related.value.json)
     spec = stored.spec
-    alpha = bool(spec.alpha_request) or _has_unknown(spec.selectors)
-    resource = spec.extended_resource_name or ""
-    return Class(related.name, _expressions(spec.selectors), resource, stored.created, related.value.config, alpha)
+    return Class(
+        name=related.name,
+        selectors=_cel_expressions(spec.selectors),
+        extended_resource=spec.extended_resource_name or "",
+        created=stored.created,
+        config=related.value.config,
+        alpha=bool(spec.alpha_request) or _has_unknown_selector(spec.selectors),
+    )
 
 
 def requests_of(spec: DeviceClaim) -> Requests:
     """Parse the requests of a claim. Never raises."""
-    return _parse(msgspec.json.encode(spec))
+    return _parse_requests(msgspec.json.encode(spec))
 
 
 def requests_of_template(template: DeviceObject) -> Requests:
     """Parse the requests of a stored ResourceClaimTemplate."""
-    return _parse(template.json.encode())
+    return _parse_requests(template.json.encode())
 
 
 @lru_cache(maxsize=1024)
 def allocation_of(text: str) -> Allocation:
     """Decode an allocation that Berth has encoded."""
-    return _allocations.decode(text)
+    return _allocation_decoder.decode(text)
 
 
 @lru_cache(maxsize=1024)
-def _parse(data: bytes) -> Requests:
-    """Parse `spec.devices` from JSON. The cache gives equal specs the same object, by which searches are cached."""
-    spec = _requests.decode(data)
-    requests = spec.requests or ()
-    # A constraint without an attribute is of a type that Berth does not know.
-    alpha = any(not constraint.attribute for constraint in spec.constraints or ())
-    for request in requests:
-        for _, raw in _alternatives(request):
-            has_alpha_mode = raw.allocation_mode not in ("", "ExactCount", _ALL)
-            if raw.alpha_attributes or has_alpha_mode or _has_unknown(raw.selectors):
-                alpha = True
+def _parse_requests(data: bytes) -> Requests:
+    """Parse `spec.devices` from JSON.
+
+    The cache gives equal specs the same object. The results of searches are cached by that object's identity.
+    """
+    spec = _spec_decoder.decode(data)
     try:
-        return Requests(spec, tuple(map(_options, requests)), alpha=alpha)
+        options = tuple(_parse_options(request) for request in spec.requests or ())
     except ValueError as error:
         return Requests(spec, error=str(error))
+    return Requests(spec, options, alpha=_uses_unknown_feature(spec))
 
 
-def _alternatives(request: DeviceRequest) -> list[tuple[str, ExactRequest]]:
+def _uses_unknown_feature(spec: DeviceClaim) -> bool:
+    for constraint in spec.constraints or ():
+        if not constraint.attribute:
+            return True  # it is neither `matchAttribute` nor `distinctAttribute`
+    for request in spec.requests or ():
+        for _, raw in _raw_options(request):
+            has_unknown_mode = raw.allocation_mode not in _KNOWN_MODES
+            if raw.alpha_attributes or has_unknown_mode or _has_unknown_selector(raw.selectors):
+                return True
+    return False
+
+
+def _raw_options(request: DeviceRequest) -> list[tuple[str, ExactRequest]]:
     """Return the name and the fields of each option of a request."""
     if request.exactly is not None:
         return [(request.name, request.exactly)]
-    return [(f"{request.name}/{alternative.name}", alternative) for alternative in request.first_available or ()]
+    subrequests = request.first_available or ()
+    return [(f"{request.name}/{subrequest.name}", subrequest) for subrequest in subrequests]
 
 
-def _options(request: DeviceRequest) -> tuple[Option, ...]:
-    options = tuple(_option(name, raw, index) for index, (name, raw) in enumerate(_alternatives(request)))
+def _parse_options(request: DeviceRequest) -> tuple[Option, ...]:
+    options = []
+    for preference, (name, raw) in enumerate(_raw_options(request)):
+        options.append(_parse_option(name, raw, preference))
     if not options:
         raise ValueError(f"request {request.name}: set either exactly or firstAvailable")
-    return options
+    return tuple(options)
 
 
-def _option(name: str, raw: ExactRequest, preference: int) -> Option:
+def _parse_option(name: str, raw: ExactRequest, preference: int) -> Option:
     if raw.count < 0:
         raise ValueError(f"request {name}: count must be at least 1")
     try:
-        wanted = raw.capacity.requests if raw.capacity is not None else None
-        capacity = tuple((name, amount_of(amount)) for name, amount in (wanted or {}).items())
+        capacity = _parse_capacity(raw)
     except ValueError as error:
         raise ValueError(f"request {name}: capacity: {error}") from None
+
+    exact_count = raw.count or 1  # an omitted count is 1
     return Option(
         name=name,
         device_class=raw.device_class_name,
-        selectors=_expressions(raw.selectors),
-        count=0 if raw.allocation_mode == _ALL else raw.count or 1,  # an omitted count is 1
+        selectors=_cel_expressions(raw.selectors),
+        count=_COUNT_OF_ALL if raw.allocation_mode == _ALL else exact_count,
         admin=bool(raw.admin_access),
         tolerations=tuple(raw.tolerations or ()),
         capacity=capacity,
@@ -240,10 +282,16 @@ def _option(name: str, raw: ExactRequest, preference: int) -> Option:
     )
 
 
-def _expressions(selectors: list[DeviceSelector] | None) -> tuple[str, ...]:
+def _parse_capacity(raw: ExactRequest) -> tuple[tuple[str, Amount], ...]:
+    if raw.capacity is None or not raw.capacity.requests:
+        return ()
+    return tuple((name, amount_of(quantity)) for name, quantity in raw.capacity.requests.items())
+
+
+def _cel_expressions(selectors: list[DeviceSelector] | None) -> tuple[str, ...]:
     return tuple(selector.cel.expression for selector in selectors or () if selector.cel is not None)
 
 
-def _has_unknown(selectors: list[DeviceSelector] | None) -> bool:
+def _has_unknown_selector(selectors: list[DeviceSelector] | None) -> bool:
     """Whether a selector is of another type than CEL."""
     return any(selector.cel is None for selector in selectors or ())

@@ -6,7 +6,9 @@ from berth_server.state.cluster import ClusterState
 
 def conflicts(state: ClusterState) -> list[str]:
     """Describe each exclusive device that is allocated to more than one claim."""
-    return [
-        f"device {'/'.join(device)} is in {' and '.join(claim.title for claim in claims)}"
-        for device, claims in sorted(state.indexes.get(DeviceIndex).conflicts().items())
-    ]
+    claims_by_device = state.indexes.get(DeviceIndex).conflicts()
+    descriptions = []
+    for device_id, claims in sorted(claims_by_device.items()):
+        claim_titles = " and ".join(claim.title for claim in claims)
+        descriptions.append(f"device {'/'.join(device_id)} is in {claim_titles}")
+    return descriptions

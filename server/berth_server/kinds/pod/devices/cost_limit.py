@@ -13,11 +13,11 @@ claim that is declined costs no evaluation at all.
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, lru_cache
-from math import inf, prod
-from typing import Final
+from math import inf
+from typing import Final, NamedTuple
 
 from berth_server.kinds.pod.devices.claims import Claim, Class, Option
-from berth_server.kinds.pod.devices.inventory import DevicePool, Extent, entries_of
+from berth_server.kinds.pod.devices.inventory import DevicePool, Extent, Properties, entries_of
 from berth_server.kinds.pod.devices.selectors import CompiledSelector, Selectors, compiled, limitation
 
 MAX_SELECTORS: Final = 100
@@ -29,17 +29,24 @@ _STEPS_PER_DEVICE: Final = 10_000
 """What each device adds to a Pod's allowance: enough for several ordinary selectors, even if no devices are equal."""
 _LOOKUP_STEPS: Final = 40
 """The steps that it takes to find the cached result of an equal device."""
-_MAX_SHARED: Final = 256
+_MAX_CACHED_COMBINATIONS: Final = 256
 """With more combinations of values, a cached result may be dropped before an equal device needs it."""
 _TOO_EXPENSIVE: Final = "the expression is too expensive"
+
+
+class _CostProblem(NamedTuple):
+    """The expression that is most to blame for passing a limit."""
+
+    expression: str
+    message: str
 
 
 class SelectorCostLimit:
     """Checks the selectors of claims against the limits, for a fixed set of device pools. It caches its decisions."""
 
     def __init__(self, pools: Collection[DevicePool]) -> None:
-        self._pools = pools
-        self._verdict = lru_cache(maxsize=256)(self._check)
+        self._devices = _DeviceStatistics(pools)
+        self._cached_find_problem = lru_cache(maxsize=256)(self._find_problem)
 
     def excess(self, claims: Sequence[Claim], classes: Mapping[str, Class]) -> str:
         """Return a message that names the claim or selector at fault, or "" if the selectors are within the limit."""
@@ -47,77 +54,106 @@ class SelectorCostLimit:
         if is_oversized(selector_lists):
             limits = f"{MAX_SELECTORS} different selectors, of {MAX_TEXT // 1024} KiB in all"
             return f"{claims[0].title}: the selectors are too expensive: the claims of a Pod may have {limits}"
-        expression, problem = self._verdict(selector_lists)
-        if not problem:
+
+        problem = self._cached_find_problem(selector_lists)
+        if problem is None:
             return ""
-        # Find the first request that uses the expression, to name it. `of_class` has the selectors of its class.
-        claim, option, of_class = next(
-            (claim, option, of_class)
-            for claim, option, of_class in _requests(claims, classes)
-            if expression in of_class + option.selectors
-        )
-        where = option.selector_title((of_class + option.selectors).index(expression), len(of_class))
-        return f"{claim.title}, {where}: {problem}"
+        return f"{_name_first_use(problem.expression, claims, classes)}: {problem.message}"
 
-    def _check(self, selector_lists: frozenset[Selectors]) -> tuple[str, str]:
-        """Return the most expensive expression and what is wrong with it, or two empty strings if all is well."""
-        selectors = {expression: compiled(expression) for expression in sorted(frozenset().union(*selector_lists))}
-        steps_once = {expression: selector.steps(self._extent) for expression, selector in selectors.items()}
-        for expression, steps in steps_once.items():
+    def _find_problem(self, selector_lists: frozenset[Selectors]) -> _CostProblem | None:
+        selectors = {expression: compiled(expression) for expression in sorted(_expressions_in(selector_lists))}
+        steps_per_evaluation = {}
+        for expression, selector in selectors.items():
+            steps = selector.steps(self._devices.largest_extent)
             if steps == inf:
-                return expression, f"{_TOO_EXPENSIVE}; use fewer loops, and shorter lists, strings and patterns"
+                fix = "use fewer loops, and shorter lists, strings and patterns"
+                return _CostProblem(expression, f"{_TOO_EXPENSIVE}; {fix}")
+            steps_per_evaluation[expression] = steps
 
-        devices = self._devices
-        # Even a cached result must be looked up, for each selector on each device. The rest is left for evaluations.
-        lookup_steps = _LOOKUP_STEPS * sum(map(len, selector_lists))
-        allowed = _BASE_STEPS + devices * (_STEPS_PER_DEVICE - lookup_steps)
-        if devices * sum(steps_once.values()) <= allowed:
-            return "", ""  # the usual case, which needs no look at each device
-        steps_in_all = {
-            expression: steps * self._evaluations(selectors[expression]) for expression, steps in steps_once.items()
-        }
-        if sum(steps_in_all.values()) <= allowed:
-            return "", ""
+        allowed_steps = self._allowed_steps(selector_lists)
+        if self._devices.count * sum(steps_per_evaluation.values()) <= allowed_steps:
+            return None  # the usual case, which needs no look at each device
+
+        total_steps = {}
+        for expression, steps in steps_per_evaluation.items():
+            total_steps[expression] = steps * self._devices.most_evaluations(selectors[expression])
+        if sum(total_steps.values()) <= allowed_steps:
+            return None
+
+        most_expensive = max(total_steps, key=lambda expression: total_steps[expression])
         fix = "use fewer or simpler selectors, or attributes that many devices share"
-        return max(steps_in_all, key=steps_in_all.__getitem__), f"{_TOO_EXPENSIVE} for {devices} devices; {fix}"
+        return _CostProblem(most_expensive, f"{_TOO_EXPENSIVE} for {self._devices.count} devices; {fix}")
 
-    def _evaluations(self, selector: CompiledSelector) -> int:
+    def _allowed_steps(self, selector_lists: frozenset[Selectors]) -> int:
+        """Return the steps that all evaluations together may take."""
+        # Even a cached result must be looked up, for each selector on each device. The rest is left for evaluations.
+        lookups_per_device = sum(len(selectors) for selectors in selector_lists)
+        steps_per_device = _STEPS_PER_DEVICE - _LOOKUP_STEPS * lookups_per_device
+        return _BASE_STEPS + self._devices.count * steps_per_device
+
+
+class _DeviceStatistics:
+    """How many devices the pools have, how large they are, and how much they differ. Computed on first use."""
+
+    def __init__(self, pools: Collection[DevicePool]) -> None:
+        self._pools = pools
+
+    @cached_property
+    def count(self) -> int:
+        return sum(len(part.devices) for pool in self._pools for part in pool.parts)
+
+    @cached_property
+    def largest_extent(self) -> Extent:
+        """Upper bounds on the size of a device in any pool."""
+        extents = {pool.extent for pool in self._pools}
+        extents.add(Extent())  # the smallest size, for a cluster without pools
+        domains = max(extent.domains for extent in extents)
+        names = max(extent.names for extent in extents)
+        text = max(extent.text for extent in extents)
+        items = max(extent.items for extent in extents)
+        return Extent(domains, names, text, items)
+
+    def most_evaluations(self, selector: CompiledSelector) -> int:
         """Return the most evaluations that the selector needs: one for each group of devices that look equal to it."""
         if selector.names is None:  # the selector may read any attribute or capacity
-            return self._devices
-        kinds, values = self._variety
-        combinations = kinds * prod(values[name] + 1 for name in selector.names)  # + 1: the name is missing
-        return min(combinations, self._devices) if combinations <= _MAX_SHARED else self._devices
+            return self.count
+        combinations = self._device_type_count
+        for name in selector.names:
+            combinations *= self._value_counts[name] + 1  # + 1: a device may lack the name
+        if combinations > _MAX_CACHED_COMBINATIONS:
+            return self.count
+        return min(combinations, self.count)
 
     @cached_property
-    def _devices(self) -> int:
-        return sum(len(devices) for pool in self._pools for _, devices in pool.parts)
+    def _device_type_count(self) -> int:
+        """The number of different (driver, shareable) pairs."""
+        return len({(device.driver, device.shareable) for device in self._different_devices})
 
     @cached_property
-    def _extent(self) -> Extent:
-        """The largest size of a device in any pool."""
-        # Take the maximum of each field. `Extent()` is the smallest size, for a cluster without pools.
-        return Extent(*map(max, zip(Extent(), *{pool.extent for pool in self._pools}, strict=True)))
+    def _value_counts(self) -> Counter[str]:
+        """The number of different values of each attribute and capacity, by its full name."""
+        return Counter(name for name, *_ in entries_of(self._different_devices))
 
     @cached_property
-    def _variety(self) -> tuple[int, Counter[str]]:
-        """The number of different (driver, shareable) pairs, and the number of different values of each full name."""
-        different = {device.properties for pool in self._pools for device in pool.devices()}
-        kinds = {(device.driver, device.shareable) for device in different}
-        return len(kinds), Counter(name for name, *_ in entries_of(different))
+    def _different_devices(self) -> set[Properties]:
+        return {device.properties for pool in self._pools for device in pool.devices()}
 
 
 def selectors_of(claims: Iterable[Claim], classes: Mapping[str, Class]) -> frozenset[Selectors]:
     """Return the different lists of selectors that the requests of the claims apply to a device."""
-    return frozenset(of_class + option.selectors for _, option, of_class in _requests(claims, classes))
+    selector_lists = set()
+    for _, option, class_selectors in _options_with_class(claims, classes):
+        selector_lists.add(class_selectors + option.selectors)
+    return frozenset(selector_lists)
 
 
 def is_oversized(selector_lists: frozenset[Selectors]) -> bool:
     """Whether the selectors are too many or too long to be compiled."""
-    expressions: frozenset[str] = frozenset().union(*selector_lists)
+    expressions = _expressions_in(selector_lists)
     # A device caches a result for each list and for each expression, so both are limited.
-    are_too_many = max(len(selector_lists), len(expressions)) > MAX_SELECTORS
-    return are_too_many or sum(map(len, expressions)) > MAX_TEXT
+    if len(selector_lists) > MAX_SELECTORS or len(expressions) > MAX_SELECTORS:
+        return True
+    return sum(len(expression) for expression in expressions) > MAX_TEXT
 
 
 def first_limitation(selectors: Selectors) -> str:
@@ -127,13 +163,31 @@ def first_limitation(selectors: Selectors) -> str:
     """
     if is_oversized(frozenset({selectors})):
         return ""
-    return next(filter(None, map(limitation, selectors)), "")
+    for expression in selectors:
+        if reason := limitation(expression):
+            return reason
+    return ""
 
 
-def _requests(claims: Iterable[Claim], classes: Mapping[str, Class]) -> Iterator[tuple[Claim, Option, Selectors]]:
+def _expressions_in(selector_lists: frozenset[Selectors]) -> frozenset[str]:
+    return frozenset().union(*selector_lists)
+
+
+def _name_first_use(expression: str, claims: Iterable[Claim], classes: Mapping[str, Class]) -> str:
+    """Name the first selector with this expression, such as `claim data/gpu, request gpu: selector #0`."""
+    for claim, option, class_selectors in _options_with_class(claims, classes):
+        selectors = class_selectors + option.selectors
+        if expression in selectors:
+            selector_title = option.selector_title(selectors.index(expression), len(class_selectors))
+            return f"{claim.title}, {selector_title}"
+    raise LookupError(f"no claim has the selector {expression}")
+
+
+def _options_with_class(
+    claims: Iterable[Claim], classes: Mapping[str, Class]
+) -> Iterator[tuple[Claim, Option, Selectors]]:
     """Yield each option whose class exists, with its claim and the selectors of that class."""
     for claim in claims:
-        for options in claim.requests.options:
-            for option in options:
-                if option.device_class in classes:
-                    yield claim, option, classes[option.device_class].selectors
+        for option in claim.requests.every_option():
+            if option.device_class in classes:
+                yield claim, option, classes[option.device_class].selectors

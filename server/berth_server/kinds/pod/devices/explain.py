@@ -6,16 +6,16 @@ data/gpu, request gpu: needs 2 devices of class gpu, 1 free (3 in use)`.
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
 from berth_server.framework.contracts import Nearest
-from berth_server.kinds.pod.devices.allocator import DeviceSearch, Site
+from berth_server.kinds.pod.devices.allocator import DeviceSearch
 from berth_server.kinds.pod.devices.claims import MAX_DEVICES, Claim, Option
 from berth_server.kinds.pod.devices.conditions import failed_device
 from berth_server.kinds.pod.devices.demand import Demand
-from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS
+from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS, Site
 from berth_server.kinds.pod.devices.layout import selected
 from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
 from berth_server.objects.frozen import Frozen
@@ -30,46 +30,55 @@ _MAX_CHECKS: Final = 100_000
 """The most pairs of a request and a device to compare in finding the nearest Node. That work blocks the event loop."""
 
 
+class _DeviceShortfall(NamedTuple):
+    """How far a Node is from fitting. Of two shortfalls, the one that compares as smaller is nearer."""
+
+    missing_devices: int
+    negated_matching_devices: int
+    """Negated, like the next field, because more devices are better."""
+    negated_class_devices: int
+
+
 class _Supply(Frozen):
-    """The devices that one option finds on one Node, without the Pod's other requests."""
+    """The devices that one Node has for one option of a request, without regard to the Pod's other requests."""
 
     claim: Claim
     option: Option
-    of_class: int
+    class_devices: int
     """The number of devices that the selectors of the class accept."""
     obstacles: Counter[str]
-    """The devices that the request's selectors accept too, counted by `DeviceSearch.obstacle`.
-
-    _FREE counts the free ones.
-    """
+    """The devices that the request's selectors accept too, counted by their obstacle, such as "in use" or _FREE."""
 
     @property
-    def needs(self) -> int:
-        """The number of devices that the option needs.
-
-        A request for all devices needs every match. If none matches, it needs MAX_DEVICES, which ranks the Node last.
-        """
-        return self.option.count or self.obstacles.total() or MAX_DEVICES
+    def matching_devices(self) -> int:
+        return self.obstacles.total()
 
     @property
-    def missing(self) -> int:
-        """How many more free devices the option needs."""
-        return max(self.needs - self.obstacles[_FREE], 0)
+    def free_devices(self) -> int:
+        return self.obstacles[_FREE]
 
     @property
-    def distance(self) -> tuple[int, int, int]:
-        """Smaller is nearer: fewer missing devices, then more that match, then more of the class."""
-        return self.missing, -self.obstacles.total(), -self.of_class
+    def needed_devices(self) -> int:
+        if not self.option.wants_all:
+            return self.option.count
+        if self.matching_devices == 0:
+            return MAX_DEVICES  # ranks the Node last
+        return self.matching_devices
+
+    @property
+    def missing_devices(self) -> int:
+        return max(self.needed_devices - self.free_devices, 0)
 
 
 def detail(demand: Demand, row: int, code: int) -> str:
     """Explain one Node's rejection. `demand` has the Pod's claims, and `code` is the filter's DeviceReason."""
-    if (refusal := _refusal(demand, code)) is not None:
+    refusal = _refusal_on_all_nodes(demand, code)
+    if refusal is not None:
         return refusal.message
     if code == DeviceReason.UNAVAILABLE:
-        return _unavailable(demand, row)
+        return _describe_unavailable_claim(demand, row)
     if code == DeviceReason.INSUFFICIENT:
-        return _shortage(demand, row)
+        return _describe_shortage(demand, row)
     if code == DeviceReason.SELECTOR_LIMIT:
         return demand.variant(row).declined  # names the selector that is too expensive
     # Search the Node again for the message. If that search has none, the filter's had too few steps left for this Node.
@@ -82,110 +91,154 @@ def nearest(demand: Demand, rows: Rows, code: int) -> Nearest:
     For another reason than INSUFFICIENT, the first row serves as an example, or no row if the reason is not about a
     Node.
     """
-    row = int(rows[0])
-    if (refusal := _refusal(demand, code)) is not None:
+    first_row = int(rows[0])
+    refusal = _refusal_on_all_nodes(demand, code)
+    if refusal is not None:
         return Nearest(_NO_ROW, refusal.message, missing_kind=refusal.missing_kind, error=refusal.error)
     if code == DeviceReason.SELECTOR_LIMIT:
-        return Nearest(_NO_ROW, detail(demand, row, code))
-    if code == DeviceReason.INSUFFICIENT:
-        # Nodes that reach the same devices share a Site and have the same result, so compare the first of each Site.
-        _, firsts = np.unique(demand.index.layout(demand.view).site_of[rows], return_index=True)
-        row = _least_short(demand, np.sort(rows[firsts]).tolist())
+        return Nearest(_NO_ROW, detail(demand, first_row, code))
+
+    row = _row_with_least_shortfall(demand, rows) if code == DeviceReason.INSUFFICIENT else first_row
     return Nearest(row, detail(demand, row, code))
 
 
-def _refusal(demand: Demand, code: int) -> DeviceRefusal | None:
-    """Return the rejection that applies to every Node, if there is one."""
-    return demand.refusal or (demand.invalid if code == DeviceReason.INVALID else None)
+def _refusal_on_all_nodes(demand: Demand, code: int) -> DeviceRefusal | None:
+    if demand.refusal is not None:
+        return demand.refusal
+    return demand.invalid if code == DeviceReason.INVALID else None
 
 
-def _least_short(demand: Demand, rows: list[int]) -> int:
+# --- finding the nearest Node -------------------------------------------------------------------------------------
+
+
+def _row_with_least_shortfall(demand: Demand, rows: Rows) -> int:
     """Return the row that lacks the fewest devices. The rows after the first _MAX_CHECKS checks are ignored."""
-    distances = {}
+    compared_rows = _first_row_of_each_site(demand, rows)
+    shortfalls = {}
     checks = 0
-    for row, (claims, site, search) in zip(rows, demand.searches(rows), strict=True):
-        distances[row] = _distance(_supplies(claims, site, search))
+    for row, (claims, site, search) in zip(compared_rows, demand.searches(compared_rows), strict=True):
+        shortfalls[row] = _total_shortfall(_best_supplies(claims, site, search))
         option_count = sum(len(options) for claim in claims for options in claim.requests.options)
         checks += (len(site.devices) + 1) * option_count  # + 1: a Node without devices takes some work too
         if checks > _MAX_CHECKS:
             break
-    return min(distances, key=distances.__getitem__)
+    return min(shortfalls, key=lambda row: shortfalls[row])
 
 
-def _unavailable(demand: Demand, row: int) -> str:
+def _first_row_of_each_site(demand: Demand, rows: Rows) -> list[int]:
+    """Leave out the Nodes that reach the same devices (the same Site) as an earlier one, and so have its result."""
+    site_numbers = demand.index.layout(demand.view).site_of[rows]
+    _, first_positions = np.unique(site_numbers, return_index=True)
+    first_rows: list[int] = np.sort(rows[first_positions]).tolist()
+    return first_rows
+
+
+def _total_shortfall(supplies: list[_Supply]) -> _DeviceShortfall:
+    return _DeviceShortfall(
+        missing_devices=sum(supply.missing_devices for supply in supplies),
+        negated_matching_devices=-sum(supply.matching_devices for supply in supplies),
+        negated_class_devices=-sum(supply.class_devices for supply in supplies),
+    )
+
+
+def _best_supplies(claims: Sequence[Claim], site: Site, search: DeviceSearch) -> list[_Supply]:
+    """Return, for each request, the supply of the option that lacks the fewest devices."""
+    best_supplies = []
+    for claim in claims:
+        for options in claim.requests.options:
+            supplies = [_count_supply(search, site, claim, option) for option in options]
+            best_supplies.append(min(supplies, key=lambda supply: supply.missing_devices))
+    return best_supplies
+
+
+def _count_supply(search: DeviceSearch, site: Site, claim: Claim, option: Option) -> _Supply:
+    any_of_class = option.without_selectors()
+    class_devices = [device for device in site.devices if search.selects(any_of_class, device) is True]
+    matching_devices = class_devices
+    if option.selectors:
+        matching_devices = [device for device in class_devices if search.selects(option, device) is True]
+    obstacles = Counter(search.obstacle(option, device) for device in matching_devices)
+    return _Supply(claim, option, len(class_devices), obstacles)
+
+
+# --- the texts ----------------------------------------------------------------------------------------------------
+
+
+def _describe_unavailable_claim(demand: Demand, row: int) -> str:
     """Explain why a claim that exists already rules out the Node."""
     variant = demand.variant(row)  # the claims that the Pod has on this Node
-    if variant.in_the_way is not None:
-        return f"{variant.in_the_way.title} is left from an earlier attempt and has to be deleted"
-    claim, allocation = next(pair for pair in variant.allocated if not demand.available(*pair)[row])
+    if variant.leftover_claim is not None:
+        return f"{variant.leftover_claim.title} is left from an earlier attempt and has to be deleted"
+
+    claim, allocation = next(
+        (claim, allocation) for claim, allocation in variant.allocated if not demand.available(claim, allocation)[row]
+    )
     if failure := failed_device(claim, allocation, demand.index):
         return failure
-    if selected(allocation.node_selector, demand.view)[row]:
-        # The allocation does select this Node, which leaves only one cause.
-        return f"{claim.title} has a device that needs the Node feature {SKIPS_OPERATIONS}"
-    pools = ", ".join(dict.fromkeys(f"{result.driver}/{result.pool}" for result in allocation.results))
-    return f"{claim.title} is allocated from pool {pools}, for other Nodes"
+    selected_nodes = selected(allocation.node_selector, demand.view)
+    if not selected_nodes[row]:
+        pools = dict.fromkeys(f"{result.driver}/{result.pool}" for result in allocation.results)
+        return f"{claim.title} is allocated from pool {', '.join(pools)}, for other Nodes"
+    # That leaves only one cause.
+    return f"{claim.title} has a device that needs the Node feature {SKIPS_OPERATIONS}"
 
 
-def _supplies(claims: Sequence[Claim], site: Site, search: DeviceSearch) -> list[_Supply]:
-    """Return, for each request, the supply of the option that lacks the fewest devices."""
-    return [
-        min((_supply(search, site, claim, option) for option in options), key=lambda supply: supply.missing)
-        for claim in claims
-        for options in claim.requests.options
-    ]
-
-
-def _supply(search: DeviceSearch, site: Site, claim: Claim, option: Option) -> _Supply:
-    any_of_class = option.without_selectors()
-    of_class = [device for device in site.devices if search.selects(any_of_class, device) is True]
-    matching = (device for device in of_class if not option.selectors or search.selects(option, device) is True)
-    return _Supply(claim, option, len(of_class), Counter(search.obstacle(option, device) for device in matching))
-
-
-def _distance(supplies: list[_Supply]) -> tuple[int, ...]:
-    """Add up the distances of the requests, element by element."""
-    return tuple(map(sum, zip(*(supply.distance for supply in supplies), strict=True)))
-
-
-def _shortage(demand: Demand, row: int) -> str:
+def _describe_shortage(demand: Demand, row: int) -> str:
     """Describe the request that lacks the most devices on the Node, and why the other devices cannot serve it."""
-    ((claims, site, search),) = demand.searches([row])
-    supplies = _supplies(claims, site, search)
-    worst = max(supplies, key=lambda supply: supply.missing)
+    claims, site, search = next(demand.searches([row]))
+    supplies = _best_supplies(claims, site, search)
+    worst = max(supplies, key=lambda supply: supply.missing_devices)
+
+    notes = _describe_unusable_devices(worst)
+    notes += [f"pool {pool.title} is {pool.problem}" for pool in site.pools if pool.problem]
+    if worst.missing_devices == 0:
+        notes.append(_describe_competition(supplies))
+
     option = worst.option
-    free = worst.obstacles[_FREE]
-    wanted = _many(option.count, "device") if option.count else "all devices"
-    text = f"{worst.claim.title}, request {option.name}: needs {wanted} of class {option.device_class}, {free} free"
-    notes = [f"{count} {obstacle}" for obstacle, count in sorted(worst.obstacles.items()) if obstacle]
-    if unmatched := worst.of_class - worst.obstacles.total():
-        notes.append(f"{unmatched} not matching {_short(' && '.join(option.selectors))}")
-    notes += [f"pool {'/'.join(pool.id)} is {pool.problem}" for pool in site.pools if pool.problem]
-    if not worst.missing:
-        notes.append(_together(supplies))
+    need = f"needs {_describe_count(option)} of class {option.device_class}"
+    text = f"{worst.claim.title}, request {option.name}: {need}, {worst.free_devices} free"
     return f"{text} ({'; '.join(notes)})" if notes else text
 
 
-def _together(supplies: list[_Supply]) -> str:
+def _describe_count(option: Option) -> str:
+    if option.wants_all:
+        return "all devices"
+    return "1 device" if option.count == 1 else f"{option.count} devices"
+
+
+def _describe_unusable_devices(supply: _Supply) -> list[str]:
+    """Return notes such as `3 in use` for the devices of the class that cannot serve the request."""
+    notes = []
+    for obstacle, count in sorted(supply.obstacles.items()):
+        if obstacle != _FREE:
+            notes.append(f"{count} {obstacle}")
+    unmatched_devices = supply.class_devices - supply.matching_devices
+    if unmatched_devices:
+        expression = " && ".join(supply.option.selectors)
+        notes.append(f"{unmatched_devices} not matching {_shorten(expression)}")
+    return notes
+
+
+def _describe_competition(supplies: list[_Supply]) -> str:
     """Name what keeps requests from being satisfied together when each has enough devices alone."""
-    constraints = dict.fromkeys(
-        f"the same {constraint.match_attribute}"
-        if constraint.match_attribute
-        else f"a different {constraint.distinct_attribute}"
-        for supply in supplies
-        for constraint in supply.claim.requests.spec.constraints or ()
-    )
+    constraints = []
+    for supply in supplies:
+        for constraint in supply.claim.requests.spec.constraints or ():
+            if constraint.match_attribute:
+                constraints.append(f"the same {constraint.match_attribute}")
+            else:
+                constraints.append(f"a different {constraint.distinct_attribute}")
+
     if constraints:
-        return f"too few have {' and '.join(constraints)}"
+        unique_constraints = dict.fromkeys(constraints)
+        return f"too few have {' and '.join(unique_constraints)}"
     if len(supplies) == 1:
         return "they share counters, so they cannot all be allocated"
     return f"too few for all {len(supplies)} requests together"
 
 
-def _many(count: int, what: str) -> str:
-    return f"{count} {what}{'' if count == 1 else 's'}"
-
-
-def _short(expression: str) -> str:
-    text = " ".join(expression.split())
-    return text if len(text) <= _MAX_EXPRESSION else f"{text[:_MAX_EXPRESSION]}..."
+def _shorten(expression: str) -> str:
+    one_line = " ".join(expression.split())
+    if len(one_line) <= _MAX_EXPRESSION:
+        return one_line
+    return f"{one_line[:_MAX_EXPRESSION]}..."

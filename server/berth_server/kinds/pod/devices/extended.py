@@ -6,11 +6,11 @@ resource: the scheduler then creates a claim for two devices of that class. This
 served in that way, and builds the claim. `claim_writes` creates it.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import lru_cache
 from hashlib import sha256
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 import numpy as np
@@ -47,29 +47,50 @@ class ExtendedClaim(msgspec.Struct, frozen=True):
     mappings: list[RequestMapping]
 
 
+class _BackedResource(NamedTuple):
+    """An extended resource, and the name of the DeviceClass that backs it."""
+
+    resource: str
+    class_name: str
+
+
+class _ContainerUse(NamedTuple):
+    """Says that a container gets the devices of one request of the claim."""
+
+    container: str
+    request: ExtendedRequest
+
+
 def lacking(view: View, resource: str) -> Mask:
     """Return the mask of the Nodes whose allocatable amount of a resource is zero or missing."""
-    index = view.columns.resources.get(resource)
-    return np.ones(len(view.columns), np.bool_) if index is None else view.columns.capacity[index] <= 0
+    resource_index = view.columns.resources.get(resource)
+    if resource_index is None:  # no Node has the resource
+        return np.ones(len(view.columns), np.bool_)
+    is_lacking: Mask = view.columns.capacity[resource_index] <= 0
+    return is_lacking
 
 
-def backed(item: Item, view: View) -> dict[str, Class]:
+def backing_classes(item: Item, view: View) -> dict[str, Class]:
     """Return the backing class of each extended resource that the Pod requests and that some Node lacks."""
     index = view.index(DeviceIndex)
-    backings = (
-        (name, index.backing(name)) for name in sorted({request.resource for request in needs_of(item).extended})
-    )
-    return {
-        name: device_class for name, device_class in backings if device_class is not None and lacking(view, name).any()
-    }
+    resources = {request.resource for request in needs_of(item).extended}
+    classes = {}
+    for resource in sorted(resources):
+        device_class = index.backing_class(resource)
+        if device_class is not None and lacking(view, resource).any():
+            classes[resource] = device_class
+    return classes
 
 
-def unavailable(view: View) -> str:
+def why_unavailable(view: View) -> str:
     """Return why this cluster cannot serve extended resources with claims, or "" if it can."""
+    if reason := unwritable(view):
+        return reason
     # With its feature gate off, the API server drops `extendedResourceName`, and also the Pod's status that names the
     # claim. Only the implicit name of a class would then get this far, and its Pod could never be bound.
-    is_enabled = view.index(DeviceIndex).names_extended_resource()
-    return unwritable(view) or ("" if is_enabled else without_extended(view))
+    if view.index(DeviceIndex).has_extended_resource_name():
+        return ""  # the gate must be on
+    return without_extended(view)
 
 
 def delegated(item: Item, view: View) -> Mapping[str, Class]:
@@ -80,17 +101,25 @@ def delegated(item: Item, view: View) -> Mapping[str, Class]:
     # `allocates` is False for Berth's own Pods if the configuration turns device allocation off.
     if not needs_of(item).extended or not routing_of(item).allocates:
         return {}
-    backing = backed(item, view)
-    if not backing:
+    classes = backing_classes(item, view)
+    if not classes:
         return {}
-    if unlisted(view) or unavailable(view):
+    if unlisted(view) or why_unavailable(view):
         return {}  # Berth cannot list the devices, or the cluster cannot take such a claim
-    # Leave out the classes that Berth cannot evaluate, because of an unknown field or a selector.
-    return {
-        name: device_class
-        for name, device_class in backing.items()
-        if not device_class.alpha and not first_limitation(device_class.selectors)
-    }
+    return {resource: device_class for resource, device_class in classes.items() if _can_evaluate(device_class)}
+
+
+def _can_evaluate(device_class: Class) -> bool:
+    """Whether Berth knows all fields of the class, and can evaluate its selectors."""
+    return not device_class.alpha and not first_limitation(device_class.selectors)
+
+
+def existing(index: DeviceIndex, item: Item) -> Claim | None:
+    """Return the claim that a scheduler has created for the Pod's extended resources, or None."""
+    for claim in index.linked(item.uid):
+        if claim.stored.extended and claim.stored.controller == item.uid:
+            return claim
+    return None
 
 
 def variants(item: Item, view: View, classes: Mapping[str, Class]) -> Iterator[tuple[Mask, Claim | None, str]]:
@@ -99,90 +128,106 @@ def variants(item: Item, view: View, classes: Mapping[str, Class]) -> Iterator[t
     Yield each group's mask, the claim that the Pod needs there, and the claim's ExtendedClaim as JSON. For the Nodes
     that lack nothing, the claim is None and the JSON is empty.
     """
-    # A key lists the (resource, class name) pairs that its Nodes lack. Each resource splits every group in two.
-    parts: dict[tuple[tuple[str, str], ...], Mask] = {(): np.ones(len(view.columns), np.bool_)}
-    for name, device_class in classes.items():
-        lacks = lacking(view, name)
-        split = {lacked: rows & ~lacks for lacked, rows in parts.items()}
-        split |= {(*lacked, (name, device_class.name)): rows & lacks for lacked, rows in parts.items()}
-        parts = {lacked: rows for lacked, rows in split.items() if rows.any()}
-    for lacked, rows in parts.items():
-        if not lacked:
+    for lacked_resources, rows in _group_nodes_by_lack(view, classes).items():
+        if not lacked_resources:
             yield rows, None, ""
             continue
-        requests, text = _claim(needs_of(item).extended, lacked)
-        # The name follows from the Pod and the spec, so a repeated creation cannot make a second claim.
-        digest = sha256(f"{item.uid}{text}".encode()).hexdigest()[:5]
-        name = f"{item.name[:_MAX_PREFIX].rstrip('.-')}-extended-resources-{digest}"
-        origin = f"extended resource {', '.join(resource for resource, _ in lacked)}"
-        yield rows, Claim(item.namespace, name, requests, origin=origin), text
+        requests, spec_json = _build_spec(needs_of(item).extended, lacked_resources)
+        resource_names = ", ".join(lacked.resource for lacked in lacked_resources)
+        origin = f"extended resource {resource_names}"
+        yield rows, Claim(item.namespace, _claim_name(item, spec_json), requests, origin=origin), spec_json
 
 
-def existing(index: DeviceIndex, item: Item) -> Claim | None:
-    """Return the claim that a scheduler has created for the Pod's extended resources, or None."""
-    own = (claim for claim in index.linked(item.uid) if claim.stored.extended and claim.stored.controller == item.uid)
-    return next(own, None)
+def _group_nodes_by_lack(view: View, classes: Mapping[str, Class]) -> dict[tuple[_BackedResource, ...], Mask]:
+    """Return the mask of each group of Nodes, by the resources that these Nodes lack. No group is empty."""
+    all_nodes = np.ones(len(view.columns), np.bool_)
+    groups: dict[tuple[_BackedResource, ...], Mask] = {(): all_nodes}
+    for resource, device_class in classes.items():
+        # Each resource splits every group in two: the Nodes that have the resource, and those that lack it.
+        backed = _BackedResource(resource, device_class.name)
+        lacks_resource = lacking(view, resource)
+        with_resource = {lacked: rows & ~lacks_resource for lacked, rows in groups.items()}
+        without_resource = {(*lacked, backed): rows & lacks_resource for lacked, rows in groups.items()}
+        halves = with_resource | without_resource
+        groups = {lacked: rows for lacked, rows in halves.items() if rows.any()}
+    return groups
+
+
+def _claim_name(item: Item, spec_json: str) -> str:
+    """Derive the name from the Pod and the spec, so that a repeated creation cannot make a second claim."""
+    digest = sha256(f"{item.uid}{spec_json}".encode()).hexdigest()[:5]
+    prefix = item.name[:_MAX_PREFIX].rstrip(".-")
+    return f"{prefix}-extended-resources-{digest}"
 
 
 @lru_cache(maxsize=256)
-def _claim(asked: Sequence[ExtendedRequest], classes: Collection[tuple[str, str]]) -> tuple[Requests, str]:
-    """Build the claim for the (resource, class name) pairs `classes`.
-
-    Return its requests, and its ExtendedClaim JSON.
-    """
-    requests: list[DeviceRequest] = []
+def _build_spec(pod_requests: Sequence[ExtendedRequest], resources: Sequence[_BackedResource]) -> tuple[Requests, str]:
+    """Build the spec of the claim for these resources. Return its parsed requests, and its ExtendedClaim as JSON."""
+    device_requests: list[DeviceRequest] = []
     mappings: list[RequestMapping] = []
-    for resource, class_name in classes:
-        of_resource = [request for request in asked if request.resource == resource]
-        needed, uses = _shared_between_containers(of_resource)
-        requests += [
-            DeviceRequest(
-                _name(request),
-                ExactRequest(device_class_name=class_name, allocation_mode="ExactCount", count=request.count),
-            )
-            for request in needed
-        ]
-        mappings += [RequestMapping(user.container, resource, _name(request)) for user, request in uses]
-    devices = DeviceClaim(sorted(requests, key=lambda request: request.name))
+    for resource, class_name in resources:
+        container_requests = [request for request in pod_requests if request.resource == resource]
+        claim_requests, uses = _share_between_containers(container_requests)
+        for request in claim_requests:
+            exactly = ExactRequest(device_class_name=class_name, allocation_mode="ExactCount", count=request.count)
+            device_requests.append(DeviceRequest(_request_name(request), exactly))
+        mappings += [RequestMapping(use.container, resource, _request_name(use.request)) for use in uses]
+
+    devices = DeviceClaim(sorted(device_requests, key=lambda request: request.name))
     return requests_of(devices), to_json(ExtendedClaim(devices, mappings))
 
 
-def _shared_between_containers(
-    asked: Sequence[ExtendedRequest],
-) -> tuple[list[ExtendedRequest], list[tuple[ExtendedRequest, ExtendedRequest]]]:
-    """Decide which devices each container gets of one resource.
-
-    Return the requests that the claim needs, and pairs of a container's request and a claim request that serves it.
+def _share_between_containers(requests: Sequence[ExtendedRequest]) -> tuple[list[ExtendedRequest], list[_ContainerUse]]:
+    """Decide which devices each container gets of one resource. Return the claim's requests, and who uses them.
 
     An init container exits before the later containers start, so it borrows their devices. All init containers that
     need more than they can borrow share one extra request, for the largest shortfall. For example, if an init container
     asks for 3 GPUs and the main container for 2, the claim has one request for 2 and one for 1.
     """
     # `exits` is True for an init container, unless it is a sidecar.
-    lasting = [request for request in asked if not request.exits]
-    uses = [(request, request) for request in lasting]
-    borrowed = {request: _borrowed(request, lasting) for request in asked if request.exits}
-    shortfall = {
-        request: request.count - sum(lender.count for lender in lenders) for request, lenders in borrowed.items()
-    }
-    extra = [replace(request, count=count) for request, count in shortfall.items() if count > 0]
-    largest = [max(extra, key=lambda request: request.count)] if extra else []  # one request at most
-    for borrower, lenders in borrowed.items():
-        uses += [(borrower, lender) for lender in lenders]
-        if shortfall[borrower] > 0:
-            uses += [(borrower, lender) for lender in largest]
-    return [*lasting, *largest], uses
+    lasting_requests = [request for request in requests if not request.exits]
+    init_requests = [request for request in requests if request.exits]
+    lenders_of = {request: _find_lenders(request, lasting_requests) for request in init_requests}
+    extra_request = _request_for_largest_shortfall(lenders_of)
+
+    uses = [_ContainerUse(request.container, request) for request in lasting_requests]
+    for borrower, lenders in lenders_of.items():
+        uses += [_ContainerUse(borrower.container, lender) for lender in lenders]
+        if extra_request is not None and _shortfall(borrower, lenders) > 0:
+            uses.append(_ContainerUse(borrower.container, extra_request))
+
+    if extra_request is None:
+        return lasting_requests, uses
+    return [*lasting_requests, extra_request], uses
 
 
-def _borrowed(init: ExtendedRequest, lasting: Sequence[ExtendedRequest]) -> list[ExtendedRequest]:
+def _find_lenders(borrower: ExtendedRequest, lasting_requests: Sequence[ExtendedRequest]) -> list[ExtendedRequest]:
     """Return the requests of later containers that an init container borrows: the first ones that cover its count."""
-    wanted: list[ExtendedRequest] = []
-    for request in lasting:
-        if request.position > init.position and sum(other.count for other in wanted) < init.count:
-            wanted.append(request)
-    return wanted
+    lenders: list[ExtendedRequest] = []
+    for request in lasting_requests:
+        starts_later = request.position > borrower.position
+        if starts_later and _shortfall(borrower, lenders) > 0:
+            lenders.append(request)
+    return lenders
 
 
-def _name(request: ExtendedRequest) -> str:
+def _shortfall(borrower: ExtendedRequest, lenders: Sequence[ExtendedRequest]) -> int:
+    """Return how many more devices an init container needs than it borrows."""
+    return borrower.count - sum(lender.count for lender in lenders)
+
+
+def _request_for_largest_shortfall(
+    lenders_of: Mapping[ExtendedRequest, Sequence[ExtendedRequest]],
+) -> ExtendedRequest | None:
+    """Return the extra request that the init containers share, or None if each can borrow enough."""
+    candidates = []
+    for borrower, lenders in lenders_of.items():
+        shortfall = _shortfall(borrower, lenders)
+        if shortfall > 0:
+            candidates.append(replace(borrower, count=shortfall))
+    return max(candidates, key=lambda request: request.count, default=None)
+
+
+def _request_name(request: ExtendedRequest) -> str:
     """Name a request by the index of its container, and of the resource among that container's requests."""
     return f"container-{request.position}-request-{request.rank}"

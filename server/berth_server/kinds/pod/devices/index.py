@@ -10,17 +10,11 @@ from typing import TYPE_CHECKING, ClassVar, Final
 import msgspec
 
 from berth_server.kinds.pod.devices.claims import Claim, Class, claim_of, class_of
-from berth_server.kinds.pod.devices.inventory import (
-    Counters,
-    DeviceId,
-    DevicePool,
-    PoolId,
-    build_pool,
-    newest_slices,
-    rule_taints,
-)
+from berth_server.kinds.pod.devices.device_parsing import rule_taints
+from berth_server.kinds.pod.devices.inventory import Counters, DeviceId, DevicePool, PoolId, newest_slices
 from berth_server.kinds.pod.devices.layout import Layout
 from berth_server.kinds.pod.devices.objects import DeviceTaint, RuleSpec, SliceSpec
+from berth_server.kinds.pod.devices.pool_builder import build_pool
 from berth_server.kinds.pod.devices.stored import (
     KEPT_COUNTERS,
     DeviceClass,
@@ -37,9 +31,9 @@ from berth_server.state.view import View
 if TYPE_CHECKING:
     from berth_server.objects.assumptions import ClaimKey
 
-_IMPLICIT: Final = "deviceclass.resource.kubernetes.io/"
+_IMPLICIT_RESOURCE_PREFIX: Final = "deviceclass.resource.kubernetes.io/"
 """Every class backs the extended resource whose name is this prefix and the name of the class."""
-_rules: Final = msgspec.json.Decoder(RuleSpec)
+_rule_decoder: Final = msgspec.json.Decoder(RuleSpec)
 
 
 class DeviceIndex:
@@ -55,15 +49,18 @@ class DeviceIndex:
         self._layout = Layout()
         self.usage = Usage(self.claims, changed=self._layout.outdate)
         """Which devices are in use. Views differ in that, so a reader first selects its own with `usage.show`."""
-        self._linked: dict[str, set[ClaimKey]] = {}
+        self._claim_keys_by_uid: dict[str, set[ClaimKey]] = {}
         """For the UID of a Pod or PodGroup, the claims that it controls or that are reserved for it."""
+
+        # What the pools of devices are built from.
         self._slices: dict[PoolId, dict[str, SliceSpec]] = {}
         self._rules: dict[str, RuleSpec] = {}
         self.kept: dict[PoolId, dict[str, Counters]] = {}
         """The counters of allocated devices that their slices no longer show. See `kept_counters`."""
-        self._pools: dict[PoolId, DevicePool] = {}
+
+        self._built_pools: dict[PoolId, DevicePool] = {}
         """The pools that have been built since their last change."""
-        self._laid_out: object = None
+        self._facets_of_layout: object = None
         """The `facets` of the Nodes at the time the layout was built, or None if a device pool has changed since.
 
         The state replaces that object when the labels or status of a Node change, so its identity serves as a version.
@@ -81,26 +78,28 @@ class DeviceIndex:
 
     def layout(self, view: View) -> Layout:
         """Return the devices that each of the view's Nodes reaches. An outdated layout is rebuilt first."""
-        if self._laid_out is not view.pool.facets:
+        if self._facets_of_layout is not view.pool.facets:
             for _ in self.build_pools():
                 pass
-            self._layout.rebuild(self._pools.values(), view)
-            self._laid_out = view.pool.facets
+            self._layout.rebuild(self._built_pools.values(), view)
+            self._facets_of_layout = view.pool.facets
         return self._layout
 
     def build_pools(self) -> Iterator[None]:
         """Build the pools that have changed, and yield after each. The index may change at each yield."""
-        if len(self._pools) == len(self._slices):
+        if len(self._built_pools) == len(self._slices):
             return  # every pool is built
-        for name in self._slices.keys() - self._pools.keys():
+        for pool_id in self._slices.keys() - self._built_pools.keys():
             # During an earlier yield, the pool may have been removed, or built by another caller.
-            if name in self._slices and name not in self._pools:
-                self._pools[name] = build_pool(name, self._slices[name], self._rules.values(), self.kept.get(name, {}))
-                yield
+            if pool_id not in self._slices or pool_id in self._built_pools:
+                continue
+            kept_counters = self.kept.get(pool_id, {})
+            self._built_pools[pool_id] = build_pool(pool_id, self._slices[pool_id], self._rules.values(), kept_counters)
+            yield
 
     def linked(self, uid: str) -> list[Claim]:
         """Return the claims that the object with this UID controls or is a consumer of, ordered by name."""
-        return [self.claims[key] for key in sorted(self._linked.get(uid, ()))]
+        return [self.claims[key] for key in sorted(self._claim_keys_by_uid.get(uid, ()))]
 
     def slices(self, pool: PoolId) -> Mapping[str, SliceSpec]:
         """Return the slices of all generations of a pool, by name."""
@@ -114,94 +113,112 @@ class DeviceIndex:
     def taints(self, device: DeviceId) -> list[DeviceTaint]:
         """Return the taints of a device, also if its pool is incomplete or no longer has it."""
         driver, pool, name = device
-        slices = newest_slices(self.slices((driver, pool)))
-        published = (spec for slice_spec in slices for spec in slice_spec.devices or ())
-        specs = (spec for spec in published if spec.name == name)
-        return [*(taint for spec in specs for taint in spec.taints or ()), *rule_taints(self._rules.values(), device)]
+        taints: list[DeviceTaint] = []
+        for slice_spec in newest_slices(self.slices((driver, pool))):
+            for spec in slice_spec.devices or ():
+                if spec.name == name:
+                    taints += spec.taints or ()
+        return taints + rule_taints(self._rules.values(), device)
 
-    def names_extended_resource(self) -> bool:
-        """Whether a class has an `extendedResourceName`."""
+    def has_extended_resource_name(self) -> bool:
+        """Whether any class has an `extendedResourceName`."""
         return any(device_class.extended_resource for device_class in self.classes.values())
 
-    def backing(self, resource: str) -> Class | None:
+    def backing_class(self, resource: str) -> Class | None:
         """Return the class that backs an extended resource. Of several, the newest wins, then the first by name."""
-        if resource.startswith(_IMPLICIT):
-            return self.classes.get(resource.removeprefix(_IMPLICIT))
+        if resource.startswith(_IMPLICIT_RESOURCE_PREFIX):
+            return self.classes.get(resource.removeprefix(_IMPLICIT_RESOURCE_PREFIX))
         backers = [device_class for device_class in self.classes.values() if device_class.extended_resource == resource]
-        # Of equal keys, `max` returns the first.
-        return max(
-            sorted(backers, key=lambda device_class: device_class.name),
-            key=lambda device_class: device_class.created,
-            default=None,
-        )
+        backers.sort(key=lambda device_class: device_class.name)  # of equally new classes, `max` returns the first
+        return max(backers, key=lambda device_class: device_class.created, default=None)
 
     def conflicts(self) -> dict[DeviceId, list[Claim]]:
         """Return the devices that several stored allocations use, at least one exclusively, with their claims."""
         self.usage.show(assumed={}, released=frozenset())
-        # `uses` lists a share for each shared allocation of the device, and None for an exclusive one.
-        users: dict[DeviceId, list[Claim]] = {
-            device: [] for device, uses in self.usage.uses.items() if len(uses) > 1 and None in uses
-        }
-        if not users:
+        claims_by_device: dict[DeviceId, list[Claim]] = {}
+        for device, shares in self.usage.uses.items():
+            if len(shares) > 1 and None in shares:  # an exclusive allocation is listed as None, in place of a share
+                claims_by_device[device] = []
+        if not claims_by_device:
             return {}
+
         for _, claim in sorted(self.claims.items()):
-            for device in users.keys() & {device for device, _ in uses_of(claim.allocation)}:
-                users[device].append(claim)
-        return {device: claims for device, claims in users.items() if len(claims) > 1}
+            devices_of_claim = {device for device, _ in uses_of(claim.allocation)}
+            for device in devices_of_claim:
+                if device in claims_by_device:
+                    claims_by_device[device].append(claim)
+        return {device: claims for device, claims in claims_by_device.items() if len(claims) > 1}
+
+    # --- applying changes -----------------------------------------------------------------------------------------
 
     def _add(self, related: Related) -> None:
         match related.kind:
             case ResourceClaim.kind:
-                claim = self.claims[related.namespace, related.name] = claim_of(related)
-                for uid in _links(claim):
-                    self._linked.setdefault(uid, set()).add(claim.key)
+                self._add_claim(claim_of(related))
             case ResourceSlice.kind:
-                spec = slice_of(related)
-                self._slices.setdefault((spec.driver, spec.pool.name), {})[related.name] = spec
-                self._outdate([(spec.driver, spec.pool.name)])
+                self._add_slice(related.name, slice_of(related))
             case DeviceClass.kind:
                 self.classes[related.name] = class_of(related)
                 self._layout.outdate_all()
             case DeviceTaintRule.kind:
-                self._rules[related.name] = _rules.decode(related.value.json)
-                self._outdate(self._slices)
+                self._rules[related.name] = _rule_decoder.decode(related.value.json)
+                self._outdate_pools(self._slices.keys())  # a rule may taint devices of any pool
             case _:  # KEPT_COUNTERS
-                pool, counters = kept_of(related)
-                self.kept[pool] = counters
-                self._outdate([pool])
+                pool_id, counters = kept_of(related)
+                self.kept[pool_id] = counters
+                self._outdate_pools([pool_id])
 
     def _remove(self, related: Related) -> None:
         match related.kind:
             case ResourceClaim.kind:
-                claim = self.claims.pop((related.namespace, related.name))
-                for uid in _links(claim):
-                    self._linked[uid].remove(claim.key)
-                    if not self._linked[uid]:
-                        del self._linked[uid]
+                self._remove_claim(self.claims[related.namespace, related.name])
             case ResourceSlice.kind:
-                spec = slice_of(related)
-                pool = (spec.driver, spec.pool.name)
-                del self._slices[pool][related.name]
-                self._outdate([pool])
-                if not self._slices[pool]:
-                    del self._slices[pool]
+                self._remove_slice(related.name, slice_of(related))
             case DeviceClass.kind:
                 del self.classes[related.name]
                 self._layout.outdate_all()
             case DeviceTaintRule.kind:
                 del self._rules[related.name]
-                self._outdate(self._slices)
+                self._outdate_pools(self._slices.keys())
             case _:  # KEPT_COUNTERS
-                pool, _ = kept_of(related)
-                del self.kept[pool]
-                self._outdate([pool])
+                pool_id, _ = kept_of(related)
+                del self.kept[pool_id]
+                self._outdate_pools([pool_id])
 
-    def _outdate(self, pools: Iterable[PoolId]) -> None:
-        self._laid_out = None
-        for pool in pools:
-            self._pools.pop(pool, None)
+    def _add_claim(self, claim: Claim) -> None:
+        self.claims[claim.key] = claim
+        for uid in _owner_and_consumer_uids(claim):
+            self._claim_keys_by_uid.setdefault(uid, set()).add(claim.key)
+
+    def _remove_claim(self, claim: Claim) -> None:
+        del self.claims[claim.key]
+        for uid in _owner_and_consumer_uids(claim):
+            keys = self._claim_keys_by_uid[uid]
+            keys.remove(claim.key)
+            if not keys:
+                del self._claim_keys_by_uid[uid]
+
+    def _add_slice(self, name: str, spec: SliceSpec) -> None:
+        pool_id = (spec.driver, spec.pool.name)
+        self._slices.setdefault(pool_id, {})[name] = spec
+        self._outdate_pools([pool_id])
+
+    def _remove_slice(self, name: str, spec: SliceSpec) -> None:
+        pool_id = (spec.driver, spec.pool.name)
+        del self._slices[pool_id][name]
+        if not self._slices[pool_id]:
+            del self._slices[pool_id]
+        self._outdate_pools([pool_id])
+
+    def _outdate_pools(self, pool_ids: Iterable[PoolId]) -> None:
+        """Have these pools, and the layout, rebuilt when they are next needed."""
+        self._facets_of_layout = None
+        for pool_id in pool_ids:
+            self._built_pools.pop(pool_id, None)
 
 
-def _links(claim: Claim) -> set[str]:
-    """Return the UIDs of the claim's controlling owner and of its consumers."""
-    return {claim.stored.controller, *(consumer.uid for consumer in claim.consumers)} - {""}
+def _owner_and_consumer_uids(claim: Claim) -> set[str]:
+    uids = {consumer.uid for consumer in claim.consumers}
+    uids.add(claim.stored.controller)
+    uids.discard("")  # the claim may have no controlling owner
+    return uids

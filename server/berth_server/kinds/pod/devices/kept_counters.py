@@ -13,8 +13,9 @@ from collections.abc import Container, Mapping
 from contextlib import suppress
 
 from berth_server.kinds.pod.devices.claims import claim_of
+from berth_server.kinds.pod.devices.device_parsing import counters_of
 from berth_server.kinds.pod.devices.index import DeviceIndex
-from berth_server.kinds.pod.devices.inventory import Counters, PoolId, counters_of, larger_counters, newest_slices
+from berth_server.kinds.pod.devices.inventory import Counters, PoolId, larger_counters, newest_slices
 from berth_server.kinds.pod.devices.objects import SliceSpec
 from berth_server.kinds.pod.devices.stored import ResourceClaim, ResourceSlice, kept_object, slice_of
 from berth_server.kinds.pod.devices.usage import uses_of
@@ -30,48 +31,79 @@ def remember_counters(state: ClusterState, before: Related | None, after: Relate
     changed = before or after
     if changed is not None and changed.kind == ResourceSlice.kind:
         # Adding a slice can remove devices too: it may start a new generation of the pool.
-        spec = slice_of(changed)
-        pool = spec.driver, spec.pool.name
-        # Reconstruct the pool's slices as they were before the change.
-        earlier = {name: other for name, other in _index(state).slices(pool).items() if name != changed.name}
-        if before is not None:
-            earlier[changed.name] = spec
-        _update(state, pool, earlier)
-    elif before is not None and before.kind == ResourceClaim.kind and _index(state).kept:
-        # The claim may have been deallocated, and then its devices need not be remembered any longer.
-        devices = (device for device, _ in uses_of(claim_of(before).allocation))
-        for pool in sorted({(driver, pool_name) for driver, pool_name, _ in devices}):
-            _update(state, pool, earlier_slices={})
+        _update_after_slice_change(state, changed, existed_before=before is not None)
+    elif before is not None and before.kind == ResourceClaim.kind:
+        _update_after_claim_change(state, before)
 
 
-def _update(state: ClusterState, pool: PoolId, earlier_slices: Mapping[str, SliceSpec]) -> None:
+def _update_after_slice_change(state: ClusterState, changed_slice: Related, *, existed_before: bool) -> None:
+    """`changed_slice` is the slice as it was before the change, or the new slice if it did not exist before."""
+    spec = slice_of(changed_slice)
+    pool = (spec.driver, spec.pool.name)
+    earlier_slices = dict(_index(state).slices(pool))
+    earlier_slices.pop(changed_slice.name, None)
+    if existed_before:
+        earlier_slices[changed_slice.name] = spec
+    _update_pool(state, pool, earlier_slices)
+
+
+def _update_after_claim_change(state: ClusterState, earlier_claim: Related) -> None:
+    """Forget the devices of a claim that has been deallocated."""
+    if not _index(state).kept:
+        return
+    pools = set()
+    for device_id, _ in uses_of(claim_of(earlier_claim).allocation):
+        driver, pool_name, _ = device_id
+        pools.add((driver, pool_name))
+    for pool in sorted(pools):
+        _update_pool(state, pool, earlier_slices={})
+
+
+def _update_pool(state: ClusterState, pool: PoolId, earlier_slices: Mapping[str, SliceSpec]) -> None:
     """Store what the pool's allocated devices consumed, if that is more than the driver publishes now."""
     index = _index(state)
-    stored = index.kept.get(pool, {})  # what is remembered so far, by device name
+    remembered = index.kept.get(pool, {})
     had_counters = any(device.consumes_counters for spec in earlier_slices.values() for device in spec.devices or ())
-    if not stored and not had_counters:
+    if not remembered and not had_counters:
         return
-    allocated = index.allocated(pool)
-    earlier = _consumption(earlier_slices, allocated)
-    published = _consumption(index.slices(pool), allocated)
-    kept = {}
-    for name in sorted(allocated & {*stored, *earlier}):
-        counters = larger_counters(stored.get(name, {}), earlier.get(name, {}))
-        # Remember a device that is no longer published, or that is published with less of some counter.
-        if name not in published or larger_counters(counters, published[name]) != published[name]:
-            kept[name] = counters
-    related = kept_object(pool, kept)
-    if not kept:
+
+    to_remember = _counters_to_remember(index, pool, earlier_slices)
+    related = kept_object(pool, to_remember)
+    if not to_remember:
         state.remove_related(related.key)
-    elif kept != stored:
+    elif to_remember != remembered:
         state.put_related(related)
+
+
+def _counters_to_remember(
+    index: DeviceIndex, pool: PoolId, earlier_slices: Mapping[str, SliceSpec]
+) -> dict[str, Counters]:
+    """Return, by name, the allocated devices that are no longer published, or are published with fewer counters."""
+    allocated_names = index.allocated(pool)
+    remembered = index.kept.get(pool, {})
+    published_before = _published_counters(earlier_slices, allocated_names)
+    published_now = _published_counters(index.slices(pool), allocated_names)
+
+    to_remember = {}
+    for name in sorted(allocated_names):
+        if name not in remembered and name not in published_before:
+            continue  # nothing is known about what the device consumed earlier
+        consumed = larger_counters(remembered.get(name, {}), published_before.get(name, {}))
+        if name not in published_now or not _covers(published_now[name], consumed):
+            to_remember[name] = consumed
+    return to_remember
+
+
+def _covers(published: Counters, consumed: Counters) -> bool:
+    """Whether `published` has every counter of `consumed`, with at least the same amount."""
+    return larger_counters(consumed, published) == published
 
 
 def _index(state: ClusterState) -> DeviceIndex:
     return state.indexes.get(DeviceIndex)
 
 
-def _consumption(slices: Mapping[str, SliceSpec], names: Container[str]) -> dict[str, Counters]:
+def _published_counters(slices: Mapping[str, SliceSpec], names: Container[str]) -> dict[str, Counters]:
     """Return the counters of the named devices in the newest generation of a pool, even if that is incomplete."""
     consumption = {}
     for spec in newest_slices(slices):

@@ -14,10 +14,9 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.kinds.pod.devices.allocator import Site
 from berth_server.kinds.pod.devices.claims import Requests
 from berth_server.kinds.pod.devices.cost_limit import SelectorCostLimit
-from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS, Device, DevicePool, PoolId
+from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS, Device, DevicePool, PoolId, Site
 from berth_server.kinds.pod.devices.objects import Reach
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.node_masks import any_term
@@ -27,16 +26,24 @@ from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows, View
 
 UNKNOWN: Final = -1
-"""As a filter code: the Site has no cached result. As a Site's number: the Site did not exist before."""
-# The values of `SiteResults.warmth`. Selectors were evaluated on none of a Site's devices, on its first free ones, or
-# on all.
+"""The filter code of a Site that has no cached result."""
+
+# The values of `SiteResults.warmth`, which says on which of a Site's devices `warm_up` has evaluated the selectors.
 COLD = 0
+"""On no device."""
 FIRST_FREE = 1
+"""On the first free devices, which are all that the search is likely to look at."""
 ALL_DEVICES = 2
+
 _MAX_SHAPES: Final = 64
+_NEW_SITE: Final = -1
+"""The earlier number of a Site that did not exist before. As an index, it selects the last entry of an array."""
+
 Shape = tuple[Requests, ...]
-_SiteKey = tuple[tuple[tuple[DevicePool, int], ...], bool]
-"""Identifies a Site: the (pool, index into `pool.parts`) pairs that a Node reaches, and `Site.skips_operations`."""
+_PartRef = tuple[DevicePool, int]
+"""A pool, and an index into its `parts`. A part is a group of devices that the same Nodes reach."""
+_SiteKey = tuple[tuple[_PartRef, ...], bool]
+"""Identifies a Site: the parts that a Node reaches, and `Site.skips_operations`."""
 
 
 class SiteResults(Frozen):
@@ -45,21 +52,26 @@ class SiteResults(Frozen):
     codes: NDArray[np.int8]
     """0 if the claims can be allocated, a DeviceReason if they cannot, or UNKNOWN."""
     scores: NDArray[np.int64]
-    """The score of the allocation that the search found. See `Demand.score`."""
+    """The score of the allocation that the search found. Earlier entries of prioritized lists score higher."""
     warmth: NDArray[np.int8]
-    """On which of the Site's devices `warm_up` has evaluated the selectors: COLD (none), FIRST_FREE or ALL_DEVICES."""
+    """COLD, FIRST_FREE or ALL_DEVICES."""
 
     @classmethod
-    def unknown(cls, sites: int) -> "SiteResults":
+    def unknown(cls, site_count: int) -> "SiteResults":
         """Return the results before any search."""
-        return cls(np.full(sites, UNKNOWN, np.int8), np.zeros(sites, np.int64), np.full(sites, COLD, np.int8))
+        return cls(
+            codes=np.full(site_count, UNKNOWN, np.int8),
+            scores=np.zeros(site_count, np.int64),
+            warmth=np.full(site_count, COLD, np.int8),
+        )
 
-    def renumbered(self, old: list[int]) -> "SiteResults":
-        """Return the results for a rebuilt list of Sites. `old` has each Site's earlier number, or UNKNOWN if new."""
-        # UNKNOWN is -1, so as an index it selects the last entry. Append the values of a new Site there.
+    def renumbered(self, old_numbers: list[int]) -> "SiteResults":
+        """Return the results for a rebuilt list of Sites, given each Site's earlier number or _NEW_SITE."""
+        # Append the values of a new Site, so that the index _NEW_SITE selects them.
         codes = np.append(self.codes, np.int8(UNKNOWN))
         scores = np.append(self.scores, 0)
-        return SiteResults(codes[old], scores[old], np.append(self.warmth, np.int8(COLD))[old])
+        warmth = np.append(self.warmth, np.int8(COLD))
+        return SiteResults(codes[old_numbers], scores[old_numbers], warmth[old_numbers])
 
 
 class Layout:
@@ -68,40 +80,33 @@ class Layout:
     def __init__(self) -> None:
         self.sites: list[Site] = []
         self.site_of: Rows = np.zeros(0, np.intp)
-        """Each row's index in `sites`."""
+        """For each Node's row, the *number* of its Site, which is an index into `sites`."""
         self.cost_limit = SelectorCostLimit(())
-        self._numbers: dict[_SiteKey, int] = {}
-        self._reaching: dict[PoolId, list[int]] = {}
+        self._number_by_key: dict[_SiteKey, int] = {}
+        self._numbers_by_pool: dict[PoolId, list[int]] = {}
         """The numbers of the Sites that reach each pool."""
         self._results: dict[Shape, SiteResults] = {}
         """Ordered from the least recently used shape to the most recently used one."""
 
     def rebuild(self, pools: Collection[DevicePool], view: View) -> None:
         """Compute the Site of each of the view's Nodes. A Site that has not changed keeps its cached results."""
-        reached: list[list[tuple[DevicePool, int]]] = [[] for _ in range(len(view.columns))]
-        skips = [False] * len(reached)
-        for pool in pools:
-            for part, (reach, devices) in enumerate(pool.parts):
-                for row in _rows(reach, view):
-                    reached[row].append((pool, part))
-                    # A device with `skipNodeOperations` needs a kubelet that supports that, so such Nodes get another
-                    # Site.
-                    if devices and devices[0].skipped_operations:  # the devices of a part are of one slice
-                        skips[row] = bool(skipping_nodes(view)[row])
+        number_by_key: dict[_SiteKey, int] = {}
+        number_of_row = []
+        for key in _site_keys_of_nodes(pools, view):
+            number = number_by_key.setdefault(key, len(number_by_key))  # a new key gets the next number
+            number_of_row.append(number)
 
-        # Nodes with equal keys get the same Site number.
-        numbers: dict[_SiteKey, int] = {}
-        keys = zip(map(tuple, reached), skips, strict=True)
-        self.site_of = np.array([numbers.setdefault(key, len(numbers)) for key in keys], np.intp)
-        old_numbers = [self._numbers.get(key, UNKNOWN) for key in numbers]
-        self.sites = [
-            _site(key) if old == UNKNOWN else self.sites[old] for key, old in zip(numbers, old_numbers, strict=True)
-        ]
-        self._numbers = numbers
-        self._reaching = {}
-        for number, site in enumerate(self.sites):
-            for pool in site.pools:
-                self._reaching.setdefault(pool.id, []).append(number)
+        sites = []
+        old_numbers = []
+        for key in number_by_key:
+            old_number = self._number_by_key.get(key, _NEW_SITE)
+            old_numbers.append(old_number)
+            sites.append(_build_site(key) if old_number == _NEW_SITE else self.sites[old_number])
+
+        self.sites = sites
+        self.site_of = np.array(number_of_row, np.intp)
+        self._number_by_key = number_by_key
+        self._numbers_by_pool = _site_numbers_by_pool(sites)
         self._results = {shape: results.renumbered(old_numbers) for shape, results in self._results.items()}
         self.cost_limit = SelectorCostLimit(tuple(pools))
 
@@ -116,17 +121,21 @@ class Layout:
         if cached is None:
             cached = SiteResults.unknown(len(self.sites))
             if len(self._results) >= _MAX_SHAPES:
-                del self._results[next(iter(self._results))]  # the least recently used shape
+                least_recently_used = next(iter(self._results))
+                del self._results[least_recently_used]
         self._results[shape] = cached
         return cached
 
     def outdate(self, pool: PoolId) -> None:
         """Forget the results of the Sites that reach a pool, because one of its devices was allocated or freed."""
-        if numbers := self._reaching.get(pool):
-            for results in self._results.values():
-                results.codes[numbers] = UNKNOWN
-                # This bit mask keeps ALL_DEVICES, and turns FIRST_FREE into COLD: other devices are the first free now.
-                results.warmth[numbers] &= ALL_DEVICES
+        numbers = self._numbers_by_pool.get(pool)
+        if not numbers:
+            return
+        for results in self._results.values():
+            results.codes[numbers] = UNKNOWN
+            # Other devices may be the first free ones now. This bit mask turns FIRST_FREE (1) into COLD (0), and leaves
+            # ALL_DEVICES (2) as it is.
+            results.warmth[numbers] &= ALL_DEVICES
 
     def outdate_all(self) -> None:
         """Forget all results."""
@@ -141,7 +150,8 @@ def selected(selector: Any, view: View) -> NDArray[np.bool_]:
     if selector is None:
         return np.ones(len(view.columns), np.bool_)
     # The parser's complaints are discarded. Without any term, no Node is selected.
-    return any_term(view, compile_node_selector(selector, "nodeSelector", Faults()) or ())
+    terms = compile_node_selector(selector, "nodeSelector", Faults())
+    return any_term(view, terms or ())
 
 
 def skipping_nodes(view: View) -> NDArray[np.bool_]:
@@ -155,7 +165,24 @@ def skipping_nodes(view: View) -> NDArray[np.bool_]:
     )
 
 
-def _rows(reach: Reach, view: View) -> Iterable[int]:
+def _site_keys_of_nodes(pools: Collection[DevicePool], view: View) -> Iterable[_SiteKey]:
+    """Return the key of each Node's Site, in the order of the rows."""
+    node_count = len(view.columns)
+    parts_of_row: list[list[_PartRef]] = [[] for _ in range(node_count)]
+    skips_operations = [False] * node_count
+    for pool in pools:
+        for part_index, part in enumerate(pool.parts):
+            # A device with `skipNodeOperations` needs a kubelet that supports that, so Nodes with and without that
+            # support need different Sites. All devices of a part have the same value, which comes from their slice.
+            needs_support = part.devices and part.devices[0].skipped_operations
+            for row in _rows_that_reach(part.reach, view):
+                parts_of_row[row].append((pool, part_index))
+                if needs_support:
+                    skips_operations[row] = bool(skipping_nodes(view)[row])
+    return zip(map(tuple, parts_of_row), skips_operations, strict=True)
+
+
+def _rows_that_reach(reach: Reach, view: View) -> Iterable[int]:
     """Return the rows of the Nodes that can use a slice or a device."""
     if reach.node_name:
         row = view.columns.row_of_name.get(reach.node_name)
@@ -166,12 +193,27 @@ def _rows(reach: Reach, view: View) -> Iterable[int]:
     return rows
 
 
-def _site(key: _SiteKey) -> Site:
+def _build_site(key: _SiteKey) -> Site:
     """Build a Site, with its devices in kube-scheduler's order: by pool, and pools with binding conditions last."""
     parts, skips_operations = key
-    devices: dict[DevicePool, list[Device]] = {pool: [] for pool, _ in parts}
-    for pool, part in parts:
-        _, part_devices = pool.parts[part]
-        devices[pool] += part_devices
-    pools = sorted(devices, key=lambda pool: (any(device.spec.binding_conditions for device in devices[pool]), pool.id))
-    return Site(tuple(pools), tuple(device for pool in pools for device in devices[pool]), skips_operations)
+    devices_by_pool: dict[DevicePool, list[Device]] = {}
+    for pool, part_index in parts:
+        devices_by_pool.setdefault(pool, []).extend(pool.parts[part_index].devices)
+
+    def search_order(pool: DevicePool) -> tuple[bool, PoolId]:
+        has_binding_conditions = any(device.spec.binding_conditions for device in devices_by_pool[pool])
+        return has_binding_conditions, pool.id
+
+    pools = sorted(devices_by_pool, key=search_order)
+    devices: list[Device] = []
+    for pool in pools:
+        devices += devices_by_pool[pool]
+    return Site(tuple(pools), tuple(devices), skips_operations)
+
+
+def _site_numbers_by_pool(sites: Iterable[Site]) -> dict[PoolId, list[int]]:
+    numbers: dict[PoolId, list[int]] = {}
+    for number, site in enumerate(sites):
+        for pool in site.pools:
+            numbers.setdefault(pool.id, []).append(number)
+    return numbers

@@ -7,11 +7,12 @@ owner would get there. Otherwise another Pod could take the GPU that a preemptor
 
 from berth_server.kinds.pod.devices import extended
 from berth_server.kinds.pod.devices.caveats import unevaluable
-from berth_server.kinds.pod.devices.demand import Demand, DeviceSolution
+from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.pod_claims import freed_by, pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
 from berth_server.kinds.pod.devices.resources import unlisted
+from berth_server.kinds.pod.devices.site_search import DeviceSolution
 from berth_server.kinds.pod.holds import Assumed, with_held_claims
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of

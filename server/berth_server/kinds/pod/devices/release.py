@@ -7,7 +7,8 @@ now out of CPU, the Pod fits nowhere until the claim is deallocated. kube-schedu
 from collections.abc import Callable, Sequence
 
 from berth_server.kinds.pod.devices import extended
-from berth_server.kinds.pod.devices.claim_writes import deallocated, deleted, is_idle
+from berth_server.kinds.pod.devices.claim_patches import deallocated, deleted
+from berth_server.kinds.pod.devices.claim_writes import is_idle
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.resources import unwritable
 from berth_server.kinds.pod.model.pod import routing_of

@@ -14,10 +14,11 @@ from typing import Final
 import numpy as np
 
 from berth_server.kinds.pod.devices import extended
-from berth_server.kinds.pod.devices.allocator import DeviceSearch, Site
+from berth_server.kinds.pod.devices.allocator import DeviceSearch
 from berth_server.kinds.pod.devices.claims import Claim, Option, Requests
 from berth_server.kinds.pod.devices.cost_limit import is_oversized, selectors_of
 from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.kinds.pod.devices.inventory import Site
 from berth_server.kinds.pod.devices.layout import ALL_DEVICES, COLD, FIRST_FREE
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal

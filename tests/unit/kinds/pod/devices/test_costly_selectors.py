@@ -107,7 +107,7 @@ def test_an_ordinary_expression_is_within_the_share_of_one_device(expression):
 @pytest.fixture
 def evaluations(monkeypatch):
     """Count the evaluations. Each takes 20 ms of `clock`, once the test has set that."""
-    seen, variable = SimpleNamespace(count=0, clock=None), cel._variable
+    seen, variable = SimpleNamespace(count=0, clock=None), cel._device_variable
 
     def counted(*arguments):
         seen.count += 1
@@ -115,8 +115,8 @@ def evaluations(monkeypatch):
             seen.clock.advance(0.02)
         return variable(*arguments)
 
-    inventory._properties.cache_clear()  # the verdicts of earlier tests
-    monkeypatch.setattr(cel, "_variable", counted)
+    inventory.shared_properties.cache_clear()  # the verdicts of earlier tests
+    monkeypatch.setattr(cel, "_device_variable", counted)
     return seen
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from berth_server.kinds.pod.devices import allocator
 from berth_server.kinds.pod.devices.allocator import AllocationError, DeviceSearch, SearchLimitError
-from berth_server.kinds.pod.devices.demand import NODE_STEPS
+from berth_server.kinds.pod.devices.site_search import NODE_STEPS
 from testkit.device_index import device_object, index_of, site_of, slice_of
 from testkit.devices import selectors
 
@@ -123,7 +123,7 @@ def random_problem(rng):
 @pytest.mark.costly
 def test_counting_changes_no_pick_and_hides_no_error(monkeypatch):
     def outcome(problem, counts_after):
-        monkeypatch.setattr(allocator, "_PLAIN_STEPS", counts_after)
+        monkeypatch.setattr(allocator, "_STEPS_BEFORE_COUNTING", counts_after)
         try:
             return search(*problem, steps=10**6)
         except AllocationError as error:

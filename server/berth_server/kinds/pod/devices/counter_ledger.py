@@ -1,0 +1,91 @@
+"""Tracks what is left, during one search for devices, of the counters that the devices of a pool share.
+
+For example, each partition of a GPU consumes some of a counter for the GPU's memory. Once the whole GPU is allocated,
+that counter is used up, and no partition of the GPU can be allocated.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from berth_server.kinds.pod.devices.inventory import Counters, Device, DevicePool, PoolId
+from berth_server.kinds.pod.devices.uses import Uses
+
+_SHORT_OF_COUNTERS: Final = "short of shared counters"
+
+
+class CounterLedger:
+    """The counters of each pool, minus what allocated devices and the search's own picks consume.
+
+    A device is charged once, even if it is shared by several claims. A pool's balance is computed on first use.
+    """
+
+    def __init__(self, pools: Sequence[DevicePool], uses: Uses) -> None:
+        """`uses` has the devices that were allocated before the search."""
+        self._pools = pools
+        self._uses = uses
+        self._balances: dict[PoolId, Counters] = {}
+        self._pool_obstacles: dict[PoolId, str] = {}
+        """For a blocked pool, why none of its devices can get counters."""
+        self._times_picked: dict[Device, int] = {}
+
+    def balance(self, device: Device) -> Counters:
+        """Return what is left of the counters of the device's pool."""
+        pool_id = device.pool_id
+        if pool_id not in self._balances:
+            pool = next(pool for pool in self._pools if pool.id == pool_id)
+            self._compute_balance(pool)
+        return self._balances[pool_id]
+
+    def obstacle(self, device: Device) -> str:
+        """Return why the counters do not suffice for the device, or "" if they do."""
+        if self._is_charged(device):
+            return ""
+        balance = self.balance(device)
+        for counter, amount in device.counters.items():
+            if balance[counter] < amount:
+                return _SHORT_OF_COUNTERS
+        return self._pool_obstacles.get(device.pool_id, "")
+
+    def take(self, device: Device) -> None:
+        """Subtract the counters of a device that the search has picked."""
+        if not self._is_charged(device):
+            _subtract(self.balance(device), device.counters)
+        self._times_picked[device] = self._times_picked.get(device, 0) + 1
+
+    def put_back(self, device: Device) -> None:
+        """Undo `take`."""
+        self._times_picked[device] -= 1
+        if not self._is_charged(device):
+            _add(self.balance(device), device.counters)
+
+    def _is_charged(self, device: Device) -> bool:
+        return device.id in self._uses or self._times_picked.get(device, 0) > 0
+
+    def _compute_balance(self, pool: DevicePool) -> None:
+        """Subtract the pool's allocated devices from its counters, and note whether the pool is blocked."""
+        balance = dict(pool.counters)
+        self._balances[pool.id] = balance
+
+        for device_id in sorted(self._uses.in_pool(pool.id)):
+            consumed = pool.consumption.get(device_id)
+            if consumed is not None and consumed.keys() <= balance.keys():
+                _subtract(balance, consumed)
+            else:
+                # The driver has removed this device or its counters, and Berth does not remember what the device
+                # consumes. So the device may overlap with any other.
+                _, _, name = device_id
+                self._pool_obstacles[pool.id] = f"in a pool that no longer has the counters of its allocated {name}"
+
+        # As in kube-scheduler, an overcommitted counter also blocks the devices that use other counters.
+        if min(balance.values()) < 0:
+            self._pool_obstacles[pool.id] = _SHORT_OF_COUNTERS
+
+
+def _subtract(balance: Counters, consumed: Counters) -> None:
+    for counter, amount in consumed.items():
+        balance[counter] -= amount
+
+
+def _add(balance: Counters, consumed: Counters) -> None:
+    for counter, amount in consumed.items():
+        balance[counter] += amount
