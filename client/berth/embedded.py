@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 from berth.extras import missing
 
 if TYPE_CHECKING:
-    from berth.application.helm import HelmRelease, TriedObject
+    from berth.application.helm import HelmRelease
+    from berth.application.helm_objects import TriedObject
 
 MISSING: Final = missing(what="this", extra="server")
 """The error if the server's package is not installed: "this needs the extra [server]: ..."."""

@@ -11,7 +11,8 @@ from unittest.mock import patch
 
 import msgspec
 
-from berth.application.helm import HelmRelease, ReleaseHook, TriedObject
+from berth.application.helm import HelmRelease, ReleaseHook
+from berth.application.helm_objects import TriedObject
 from berth_server.app.embedded import helm
 from berth_server.kube.client.exchange import Response
 

@@ -9,8 +9,7 @@ import pathlib
 from collections.abc import Collection, Iterable, Iterator
 from difflib import get_close_matches
 from functools import cache, lru_cache
-from operator import itemgetter
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -18,8 +17,10 @@ from berth.application.values import dotted, get, mapping, text
 from berth.manifests.places import Path
 
 STORED: Final = pathlib.Path(__file__).with_suffix(".json")
-"""For each type, its fields with their types. A type is "" if it has no fields. `make rules-docs` writes it."""
+"""For each type, its fields with their types. `make rules-docs` writes it."""
 POD_TEMPLATE: Final = "core.v1.PodTemplateSpec"
+_SCALAR: Final = ""
+"""The type of a value that has no fields to check."""
 _PLACEMENT_RULES: Final = ("nodeSelector", "affinity", "tolerations", "topologySpreadConstraints")
 _VERY_SIMILAR: Final = 0.85
 _LOOSELY_SIMILAR: Final = 0.7
@@ -29,82 +30,114 @@ Findings = Iterator[tuple[Path, str]]
 """The path of each unknown field, and a message."""
 
 
+class _TypedPath(NamedTuple):
+    """Where an object is in a manifest, and its built-in type, such as `core.v1.Container`."""
+
+    path: Path
+    type_name: str
+
+
+_Trail = tuple[_TypedPath, ...]
+"""An object, followed by each object around it, from the inside out."""
+
+
 @cache
-def _types() -> dict[str, dict[str, str]]:
+def _fields_by_type() -> dict[str, dict[str, str]]:
     return msgspec.json.decode(STORED.read_bytes(), type=dict[str, dict[str, str]])
 
 
 def pod_fields() -> set[str]:
     """Return the fields of a Pod's spec."""
-    return set(_types()["core.v1.PodSpec"])
+    return set(_fields_by_type()["core.v1.PodSpec"])
 
 
 def inert_fields() -> set[str]:
     """Return the fields of a container that do not affect placement, once its resources are counted."""
-    return set(_types()["core.v1.Container"]) - {"ports"}
+    return set(_fields_by_type()["core.v1.Container"]) - {"ports"}
 
 
 def type_of(manifest: Any) -> str:
     """Return the type of a built-in object, or "" if its kind or version is not known."""
     version = text(manifest, "apiVersion")
     kind = text(manifest, "kind")
-    # Without an apiVersion, try the core group, apps and batch.
-    names = [f"{version}/{kind}"] if version else [f"{group}v1/{kind}" for group in ("", "apps/", "batch/")]
-    return next((name for name in names if name in _types()), "")
+    possible_versions = [version] if version else ["v1", "apps/v1", "batch/v1"]
+    for possible_version in possible_versions:
+        type_name = f"{possible_version}/{kind}"
+        if type_name in _fields_by_type():
+            return type_name
+    return ""
 
 
 def unknown_fields(value: Any, path: Path, of_type: str) -> Findings:
     """Yield the unknown fields at any depth of a value, which is at `path` and has the built-in type `of_type`."""
-    return _unknown(value, ((path, of_type),)) if of_type else iter(())
+    if of_type:
+        yield from _unknown_fields_below(value, (_TypedPath(path, of_type),))
 
 
-def _unknown(value: Any, trail: tuple[tuple[Path, str], ...]) -> Findings:
-    """Yield the unknown fields in `value`. `trail` has (path, type) of the value, then of each object around it."""
-    path, of_type = trail[0]
-    known = _types()[of_type]  # the type of each field, which is "" if there are no fields inside to check
+def _unknown_fields_below(value: Any, trail: _Trail) -> Findings:
+    """Yield the unknown fields in `value`, which is the first object of `trail`."""
+    path, type_name = trail[0]
+    field_types = _fields_by_type()[type_name]
     for key, field in mapping(value).items():
-        if key not in known:
-            yield _finding(path, key, _hint(key, known, trail))
-        elif known[key] and isinstance(field, list):
-            for index, element in enumerate(field):
-                yield from _unknown(element, (((*path, key, index), known[key]), *trail))
-        elif known[key]:
-            yield from _unknown(field, (((*path, key), known[key]), *trail))
+        if key not in field_types:
+            yield _unknown_field_finding(path, key, _guess_intention(key, field_types, trail))
+            continue
+        field_type = field_types[key]
+        if field_type == _SCALAR:
+            continue
+        for child_path, child in _objects_in_field(field, (*path, key)):
+            yield from _unknown_fields_below(child, (_TypedPath(child_path, field_type), *trail))
 
 
-def _hint(key: str, known: Collection[str], trail: tuple[tuple[Path, str], ...]) -> str:
+def _objects_in_field(field: Any, path: Path) -> list[tuple[Path, Any]]:
+    """Return each element of a list with its path, or else the field itself."""
+    if isinstance(field, list):
+        return [((*path, index), element) for index, element in enumerate(field)]
+    return [(path, field)]
+
+
+def _guess_intention(key: str, known_fields: Collection[str], trail: _Trail) -> str:
     """Return a guess at what an unknown key was meant to be, or "".
 
     A very similar name in the same object is the best guess. Next is the nearest other object that has a field of
     exactly this name, and last a loosely similar name.
     """
-    # (distance, path) of each object that has such a field. The distance counts the steps up and then down.
-    homes = [
-        (steps_up + len(below), dotted((*path, *below)))
-        for steps_up, (path, of_type) in enumerate(trail)
-        if (below := _homes(of_type).get(key)) is not None
-    ]
-    if meant := _similar(key, known, _VERY_SIMILAR if homes else _LOOSELY_SIMILAR):
-        return f'did you mean "{meant}"?'
-    if not homes:
+    right_place = _nearest_object_with_field(key, trail)
+    min_similarity = _LOOSELY_SIMILAR if right_place is None else _VERY_SIMILAR
+    similar_field = _most_similar_name(key, known_fields, min_similarity)
+    if similar_field:
+        return f'did you mean "{similar_field}"?'
+    if right_place is None:
         return ""
-    _distance, nearest_home = min(homes, key=itemgetter(0))
-    return f"it belongs in {nearest_home or 'the top level'}"
+    return f"it belongs in {dotted(right_place) or 'the top level'}"
+
+
+def _nearest_object_with_field(key: str, trail: _Trail) -> Path | None:
+    """Return the path of the object that may have the field `key`, and is the fewest steps up and then down away."""
+    path_by_distance: dict[int, Path] = {}
+    for steps_up, ancestor in enumerate(trail):
+        path_down = _shortest_paths_to_fields(ancestor.type_name).get(key)
+        if path_down is not None:
+            distance = steps_up + len(path_down)
+            path_by_distance.setdefault(distance, (*ancestor.path, *path_down))
+    if not path_by_distance:
+        return None
+    return path_by_distance[min(path_by_distance)]
 
 
 @lru_cache(maxsize=64)
-def _homes(root: str) -> dict[str, Path]:
+def _shortest_paths_to_fields(root_type: str) -> dict[str, Path]:
     """Return for each field name in or below a type the path of the nearest object that has it."""
-    homes: dict[str, Path] = {}
-    queue: list[tuple[str, Path]] = [(root, ())]
-    seen = {"", root}  # "" is the type without fields
-    for of_type, path in queue:  # breadth first: the queue grows during the loop
-        for key, inner in _types()[of_type].items():
-            homes.setdefault(key, path)
-            if inner not in seen:
-                seen.add(inner)
-                queue.append((inner, (*path, key)))
-    return homes
+    path_by_field: dict[str, Path] = {}
+    queue = [_TypedPath((), root_type)]
+    seen_types = {_SCALAR, root_type}
+    for path, type_name in queue:  # breadth first: the queue grows during the loop
+        for key, field_type in _fields_by_type()[type_name].items():
+            path_by_field.setdefault(key, path)
+            if field_type not in seen_types:
+                seen_types.add(field_type)
+                queue.append(_TypedPath((*path, key), field_type))
+    return path_by_field
 
 
 def near_misses(value: Any, paths: Iterable[str]) -> Findings:
@@ -112,32 +145,49 @@ def near_misses(value: Any, paths: Iterable[str]) -> Findings:
 
     Any other field may be valid. So a key is reported only if it closely resembles a known field that is absent.
     """
-    known: dict[Path, set[str]] = {}  # by the path of an object: the names of its known fields
-    for steps in (path.split(".") for path in paths if path):
-        for depth, step in enumerate(steps):
-            known.setdefault(tuple(steps[:depth]), set()).add(step)
-    for path, names in known.items():
-        given = mapping(value, *path)
-        absent = [name for name in names if name not in given]
-        for key in given:
-            if key not in names and (meant := _similar(key, absent, _VERY_SIMILAR)):
-                yield _finding(path, key, f'did you mean "{meant}"?')
+    for path, known_fields in _known_fields_by_object(paths).items():
+        given_fields = mapping(value, *path)
+        absent_fields = [name for name in known_fields if name not in given_fields]
+        for key in given_fields:
+            if key in known_fields:
+                continue
+            similar_field = _most_similar_name(key, absent_fields, _VERY_SIMILAR)
+            if similar_field:
+                yield _unknown_field_finding(path, key, f'did you mean "{similar_field}"?')
+
+
+def _known_fields_by_object(dotted_paths: Iterable[str]) -> dict[Path, set[str]]:
+    """Return the fields of each object on the paths: `spec.size` gives `{(): {"spec"}, ("spec",): {"size"}}`."""
+    known_fields: dict[Path, set[str]] = {}
+    for dotted_path in dotted_paths:
+        if not dotted_path:
+            continue
+        parent: Path = ()
+        for key in dotted_path.split("."):
+            known_fields.setdefault(parent, set()).add(key)
+            parent = (*parent, key)
+    return known_fields
 
 
 def beside_template(value: Any, template: Path) -> Findings:
     """Yield the placement rules, such as `nodeSelector`, that a custom object has above its Pod template."""
     for depth in range(len(template)):
+        ancestor = template[:depth]
+        way_to_pod_spec = (*template[depth:], "spec")
         for key in _PLACEMENT_RULES:
-            if get(value, *template[:depth], key):
-                yield _finding(template[:depth], key, f"it belongs in {dotted((*template[depth:], 'spec'))}")
+            if get(value, *ancestor, key):
+                yield _unknown_field_finding(ancestor, key, f"it belongs in {dotted(way_to_pod_spec)}")
 
 
-def _similar(key: str, names: Iterable[str], cutoff: float) -> str:
+def _most_similar_name(key: str, names: Iterable[str], cutoff: float) -> str:
     """Return the name most like `key`, ignoring case, or "" if none reaches the similarity `cutoff` (0 to 1)."""
     by_lowercase = {name.lower(): name for name in names}
     matches = get_close_matches(str(key).lower(), by_lowercase, n=1, cutoff=cutoff)
     return by_lowercase[matches[0]] if matches else ""
 
 
-def _finding(path: Path, key: str, hint: str) -> tuple[Path, str]:
-    return (*path, key), f'unknown field "{key}" is ignored{f"; {hint}" if hint else ""}'
+def _unknown_field_finding(path: Path, key: str, hint: str) -> tuple[Path, str]:
+    message = f'unknown field "{key}" is ignored'
+    if hint:
+        message += f"; {hint}"
+    return (*path, key), message

@@ -3,14 +3,16 @@
 For example, a LeaderWorkerSet with `startupPolicy: LeaderReady` creates its workers only after the leader is ready. If
 leader and workers are one gang, the leader waits for the workers, and nothing ever starts. A simulation would still say
 that the gang fits.
+
+The *members* of a gang are here its Pod sets: the Pods of one template, such as the workers.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
-from berth.application.model import Entry
+from berth.application.model import Entry, Origin
 from berth.application.pod_sets import PodSet
-from berth.application.values import JSON, gang_of, get, mapping, pod_count, sequence, template_of, text
+from berth.application.values import JSON, gang_of, get, mapping, parse_count, pod_count, sequence, template_of, text
 from berth.manifests.gangs import (
     ALL_PODS,
     JOBS_IN_ORDER,
@@ -28,8 +30,12 @@ _LAUNCHER_LAST: Final = (
 )
 
 
-_MOST_DIGITS: Final = 9
-"""Only this many digits of a minimum are read, because `int` refuses very long text."""
+class _StagedStart(NamedTuple):
+    """A setting with which an operator holds back some Pods until the first Pods run."""
+
+    initial_pods: int
+    problem: str
+    """What to tell the user if the initial Pods are fewer than the gang's minimum."""
 
 
 def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int, operator_minimum: int) -> Iterator[str]:
@@ -38,94 +44,142 @@ def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int, operator_m
     `copies` is the number of copies of all Pod sets, such as the replicas of a LeaderWorkerSet. `operator_minimum` is
     the minimum of the gang that the operator creates, or 0 if the workload's spec asks for none.
     """
-    gangs: dict[str, list[PodSet]] = {}
-    for pod_set in sets:
-        if name := _gang_name(pod_set.template):
-            gangs.setdefault(name, []).append(pod_set)
-    gang_members = [pod_set for members in gangs.values() for pod_set in members]
-    # `min-count: all` counts the Pods of one Job, so it is misleading if the gang has several replicas or copies.
-    if ALL_PODS in map(_min_count, gang_members) and sum(pod_set.replicas for pod_set in gang_members) * copies > 1:
+    declared_gangs = _gangs_named_in_templates(sets)
+    if _is_min_count_all_misleading(declared_gangs, copies):
         yield f"{MIN_COUNT}: all makes each Job a gang of its own, and works only for Jobs; all are placed as one gang"
+
     problems: list[str] = []
-    for members in gangs.values():
-        problems += _problems_of_gang(workload, members, copies)
-    # Without a gang in the templates, the operator itself may create one.
-    if not gangs and text(workload, "kind") == "LeaderWorkerSet":
-        problems += _of_operators_groups(workload, sets)
-    elif not gangs:
-        problems += (problem for at_first, problem in _orders(workload, sets) if at_first < operator_minimum)
+    for members in declared_gangs:
+        problems += _problems_of_declared_gang(workload, members, copies)
+    if not declared_gangs:
+        problems += _problems_of_operators_gang(workload, sets, operator_minimum)
+
     for problem in dict.fromkeys(problems):
         yield f"the order of its Pods: {problem}"
 
 
-def _problems_of_gang(workload: JSON, members: Sequence[PodSet], copies: int) -> list[str]:
-    """Return the problem of each setting that holds back so many members that the gang cannot reach its minimum."""
-    minimums = set(map(_min_count, members))
-    total = copies * _count(members)
-    # A minimum that is no number, such as `all` or none, counts as all Pods.
-    needed = max(int(minimum[:_MOST_DIGITS]) if minimum.isdecimal() else total for minimum in minimums)
-    return [problem for at_first, problem in _orders(workload, members) if copies * at_first < needed]
+def _gangs_named_in_templates(pod_sets: Sequence[PodSet]) -> list[list[PodSet]]:
+    """Return the members of each gang that a template names."""
+    members_by_gang: dict[str, list[PodSet]] = {}
+    for pod_set in pod_sets:
+        gang_name = _gang_name(pod_set.template)
+        if gang_name:
+            members_by_gang.setdefault(gang_name, []).append(pod_set)
+    return list(members_by_gang.values())
 
 
-def _orders(workload: JSON, members: Sequence[PodSet]) -> Iterator[tuple[int, str]]:
-    """For each setting that holds back members until others run, yield (Pods that exist at first, the problem)."""
-    spec = mapping(workload, "spec")
-    annotations = mapping(workload, "metadata", "annotations")
+def _is_min_count_all_misleading(gangs: Sequence[Sequence[PodSet]], copies: int) -> bool:
+    """Whether `min-count: all` is used for several replicas, although it counts only the Pods of one Job."""
+    all_members = [pod_set for members in gangs for pod_set in members]
+    replicas = copies * sum(pod_set.replicas for pod_set in all_members)
+    return _has_min_count_all(all_members) and replicas > 1
+
+
+def _problems_of_declared_gang(workload: JSON, members: Sequence[PodSet], copies: int) -> Iterator[str]:
+    """Yield the problem of each setting that holds back so many Pods that the gang cannot reach its minimum."""
+    minimum = _minimum_of_gang(members, copies)
+    for start in _staged_starts(workload, members):
+        if copies * start.initial_pods < minimum:
+            yield start.problem
+
+
+def _minimum_of_gang(members: Sequence[PodSet], copies: int) -> int:
+    """Return the largest minimum of any member. One that is no number, such as `all` or none, means all Pods."""
+    all_pods = copies * _count_pods(members)
+    stated_minimums = [parse_count(_min_count_annotation(pod_set)) for pod_set in members]
+    return max(all_pods if minimum is None else minimum for minimum in stated_minimums)
+
+
+def _problems_of_operators_gang(workload: JSON, pod_sets: Sequence[PodSet], minimum: int) -> Iterator[str]:
+    """Yield the problems of the gang that the operator itself may create, if the templates name none."""
     if text(workload, "kind") == "LeaderWorkerSet":
-        yield from _orders_of_leader(workload, members)
+        yield from _problems_of_leader_worker_groups(workload, pod_sets)
         return
-    if exclusive := [pods for pods in members if binds_leader_first(annotations | _of_job(pods))]:
-        # With an exclusive topology, only the first Pod of each Job exists until that Pod is bound.
-        followers = sum(pods.replicas * (pods.size - 1) for pods in exclusive)
-        yield _count(members) - followers, LEADER_BOUND_FIRST
-    is_in_order = get(spec, "startupPolicy", "startupPolicyOrder") == "InOrder"
-    later = members[1:] if is_in_order else _dependants(spec, members)
-    # With `min-count: all`, each Job is a gang of its own, so no gang waits for a later Job.
-    if later and ALL_PODS not in map(_min_count, members):
-        yield _count(members) - _count(later), JOBS_IN_ORDER
-    if spec.get("launcherCreationPolicy") == "WaitForWorkersReady" and len(members) > 1:
-        yield _count([pods for pods in members if pods.name != "launcher"]), _LAUNCHER_LAST
+    for start in _staged_starts(workload, pod_sets):
+        if start.initial_pods < minimum:
+            yield start.problem
 
 
-def _orders_of_leader(workload: JSON, members: Sequence[PodSet]) -> Iterator[tuple[int, str]]:
-    """Like `_orders`, for one group of a LeaderWorkerSet. A gang without the leader is not held back."""
-    if not any(pods.name == "leader" for pods in members):
-        return
-    if binds_leader_first(mapping(workload, "metadata", "annotations")):
-        yield 1, LEADER_BOUND_FIRST
-    if get(workload, "spec", "startupPolicy") == "LeaderReady":
-        yield 1, LEADER_READY_FIRST
-
-
-def _dependants(spec: JSON, members: Sequence[PodSet]) -> list[PodSet]:
-    """Return the members whose Job waits for another member by `dependsOn`, directly or through other Jobs.
-
-    One pass is enough, because a JobSet lists each Job after the Jobs that it depends on.
-    """
-    names = {pods.name for pods in members}
-    waiting: set[str] = set()
-    for job in sequence(spec.get("replicatedJobs")):
-        awaited = {text(other, "name") for other in sequence(get(job, "dependsOn"))}
-        if awaited & names or awaited & waiting:
-            waiting.add(text(job, "name"))
-    return [pods for pods in members if pods.name in waiting]
-
-
-def _of_operators_groups(workload: JSON, sets: Sequence[PodSet]) -> Iterator[str]:
+def _problems_of_leader_worker_groups(workload: JSON, pod_sets: Sequence[PodSet]) -> Iterator[str]:
     """Yield the problems of the PodGroups that the operator of a LeaderWorkerSet may create.
 
     Only the operator's configuration says whether it creates them. A scheduler other than the default one suggests so.
     """
-    schedulers = {text(pods.template, "spec", "schedulerName") for pods in sets}
+    schedulers = {text(pod_set.template, "spec", "schedulerName") for pod_set in pod_sets}
     uses_default_scheduler = schedulers <= {"", "default-scheduler"}
-    is_leader_alone = _count(sets) <= 1
+    is_leader_alone = _count_pods(pod_sets) <= 1
     if is_leader_alone or uses_default_scheduler:
         return
     # With LeaderReady the operator lowers the minimum to 1. The leader is then bound, so exclusive-topology works.
     if get(workload, "spec", "startupPolicy") == "LeaderReady":
         yield LEADER_READY_SPLITS
-    elif binds_leader_first(mapping(workload, "metadata", "annotations")):
+    elif binds_leader_first(_annotations_of(workload)):
         yield f"if the operator creates PodGroups, then {LEADER_BOUND_FIRST}"
+
+
+def _staged_starts(workload: JSON, members: Sequence[PodSet]) -> Iterator[_StagedStart]:
+    """Yield each setting of the workload that holds back some of the members' Pods."""
+    if text(workload, "kind") == "LeaderWorkerSet":
+        yield from _starts_with_leader_alone(workload, members)
+        return
+    yield from _start_with_first_pod_of_each_job(workload, members)
+    yield from _start_with_first_jobs(workload, members)
+    yield from _start_without_launcher(workload, members)
+
+
+def _starts_with_leader_alone(workload: JSON, members: Sequence[PodSet]) -> Iterator[_StagedStart]:
+    """The workers of a LeaderWorkerSet can wait for their leader. A gang without the leader is not held back."""
+    if not any(pod_set.name == "leader" for pod_set in members):
+        return
+    if binds_leader_first(_annotations_of(workload)):
+        yield _StagedStart(initial_pods=1, problem=LEADER_BOUND_FIRST)
+    if get(workload, "spec", "startupPolicy") == "LeaderReady":
+        yield _StagedStart(initial_pods=1, problem=LEADER_READY_FIRST)
+
+
+def _start_with_first_pod_of_each_job(workload: JSON, members: Sequence[PodSet]) -> Iterator[_StagedStart]:
+    """With an exclusive topology, only the first Pod of each Job exists until that Pod is bound."""
+    exclusive_members = []
+    for pod_set in members:
+        # The parent is the object around the template, such as a Job of a JobSet.
+        annotations = _annotations_of(workload) | _annotations_of(pod_set.parent)
+        if binds_leader_first(annotations):
+            exclusive_members.append(pod_set)
+    if exclusive_members:
+        held_back_pods = sum(pod_set.replicas * (pod_set.size - 1) for pod_set in exclusive_members)
+        yield _StagedStart(_count_pods(members) - held_back_pods, LEADER_BOUND_FIRST)
+
+
+def _start_with_first_jobs(workload: JSON, members: Sequence[PodSet]) -> Iterator[_StagedStart]:
+    """A JobSet can start its Jobs in the order of their list, or in the order of `dependsOn`."""
+    if _has_min_count_all(members):  # each Job is then a gang of its own, so no gang waits for a later Job
+        return
+    is_in_order = get(workload, "spec", "startupPolicy", "startupPolicyOrder") == "InOrder"
+    later_members = members[1:] if is_in_order else _members_depending_on_others(workload, members)
+    if later_members:
+        yield _StagedStart(_count_pods(members) - _count_pods(later_members), JOBS_IN_ORDER)
+
+
+def _members_depending_on_others(job_set: JSON, members: Sequence[PodSet]) -> list[PodSet]:
+    """Return the members whose Job waits for another member by `dependsOn`, directly or through other Jobs.
+
+    One pass is enough, because a JobSet lists each Job after the Jobs that it depends on.
+    """
+    member_names = {pod_set.name for pod_set in members}
+    waiting_jobs: set[str] = set()
+    for job in sequence(job_set, "spec", "replicatedJobs"):
+        for dependency in sequence(job, "dependsOn"):
+            awaited_job = text(dependency, "name")
+            if awaited_job in member_names or awaited_job in waiting_jobs:
+                waiting_jobs.add(text(job, "name"))
+    return [pod_set for pod_set in members if pod_set.name in waiting_jobs]
+
+
+def _start_without_launcher(workload: JSON, members: Sequence[PodSet]) -> Iterator[_StagedStart]:
+    """An MPIJob can create its launcher only after its workers are ready."""
+    if get(workload, "spec", "launcherCreationPolicy") == "WaitForWorkersReady" and len(members) > 1:
+        workers = [pod_set for pod_set in members if pod_set.name != "launcher"]
+        yield _StagedStart(_count_pods(workers), _LAUNCHER_LAST)
 
 
 def note_separate_runs(entries: Sequence[Entry], pod_groups: Mapping[tuple[str, str], Entry]) -> None:
@@ -134,52 +188,63 @@ def note_separate_runs(entries: Sequence[Entry], pod_groups: Mapping[tuple[str, 
     For example, two Jobs of four Pods both name the gang `train` with a minimum of 4. A cluster starts each Job alone,
     but the simulation places both in one step. `pod_groups` has other projects' PodGroups by (namespace, name).
     """
-    # An entry's `origin` is the object in the user's file that the entry stands for, such as a JobSet.
-    by_workload_and_gang: dict[tuple[int, str], list[Entry]] = {}
+    complete_gangs: set[tuple[str, str, str]] = set()
+    for (origin, gang_name), workload_entries in _entries_by_workload_and_gang(entries).items():
+        if not _reaches_minimum_alone(workload_entries, pod_groups.get((origin.namespace, gang_name))):
+            continue
+        # A Job and another workload always join, as a launcher and its workers do. So they are counted separately.
+        noun = "Job" if _is_users_job(workload_entries[0]) else "workload"
+        gang = origin.namespace, gang_name, noun
+        if gang in complete_gangs:
+            origin.caveats.append(
+                f"that each {noun} with the minimum of {gang_name} is a gang of its own: give each its own gang name"
+            )
+        complete_gangs.add(gang)
+
+
+def _entries_by_workload_and_gang(entries: Sequence[Entry]) -> dict[tuple[Origin, str], list[Entry]]:
+    """Group the entries by their `origin`, the workload in the user's file, and by the gang that they name."""
+    grouped: dict[tuple[Origin, str], list[Entry]] = {}
     for entry in entries:
         link = gang_of(entry.manifest)
         if link is not None and entry.manifest["kind"] != "Pod":
-            by_workload_and_gang.setdefault((id(entry.origin), link.name), []).append(entry)
-
-    complete_gangs: set[tuple[str, str, str]] = set()  # (namespace, gang name, "Job" or "workload")
-    for (_, name), of_workload in by_workload_and_gang.items():
-        origin = of_workload[0].origin
-        if not _has_own_minimum(of_workload, pod_groups.get((origin.namespace, name))):
-            continue
-        # A Job and another workload always join, as a launcher and its workers do. The Jobs of a `translated` object
-        # only stand in for a custom kind, so they count as another workload.
-        is_job = of_workload[0].manifest["kind"] in ("Job", "CronJob") and not origin.translated
-        noun = "Job" if is_job else "workload"
-        if (origin.namespace, name, noun) in complete_gangs:
-            origin.caveats.append(
-                f"that each {noun} with the minimum of {name} is a gang of its own: give each its own gang name"
-            )
-        complete_gangs.add((origin.namespace, name, noun))
+            grouped.setdefault((entry.origin, link.name), []).append(entry)
+    return grouped
 
 
-def _has_own_minimum(of_workload: Sequence[Entry], pod_group: Entry | None) -> bool:
+def _is_users_job(entry: Entry) -> bool:
+    """Whether the user wrote a Job or a CronJob, as opposed to a custom object for which a Job stands in."""
+    return entry.manifest["kind"] in ("Job", "CronJob") and not entry.origin.translated
+
+
+def _reaches_minimum_alone(workload_entries: Sequence[Entry], pod_group: Entry | None) -> bool:
     """Whether one workload names a gang, and has enough Pods to reach that gang's minimum alone."""
-    stated = text(template_of(of_workload[0].manifest), "metadata", "annotations", MIN_COUNT)
-    of_group = str(get(pod_group.manifest, "spec", "minMember")) if pod_group else ""
-    minimum = max((int(count[:_MOST_DIGITS]) for count in (stated, of_group) if count.isdecimal()), default=0)
-    is_gang = stated == ALL_PODS or minimum > 1
-    return is_gang and minimum <= sum(pod_count(entry.manifest) for entry in of_workload)
+    annotation = text(template_of(workload_entries[0].manifest), "metadata", "annotations", MIN_COUNT)
+    minimum = parse_count(annotation) or 0
+    if pod_group is not None:
+        min_member = parse_count(str(get(pod_group.manifest, "spec", "minMember"))) or 0
+        minimum = max(minimum, min_member)
+
+    is_gang = annotation == ALL_PODS or minimum > 1
+    return is_gang and minimum <= sum(pod_count(entry.manifest) for entry in workload_entries)
 
 
-def _count(sets: Sequence[PodSet]) -> int:
-    """Return the number of Pods in the Pod sets."""
-    return sum(pods.replicas * pods.size for pods in sets)
+def _count_pods(pod_sets: Sequence[PodSet]) -> int:
+    return sum(pod_set.pod_count for pod_set in pod_sets)
 
 
-def _min_count(pods: PodSet) -> str:
-    return text(pods.template, "metadata", "annotations", MIN_COUNT)
+def _has_min_count_all(members: Sequence[PodSet]) -> bool:
+    return any(_min_count_annotation(pod_set) == ALL_PODS for pod_set in members)
+
+
+def _min_count_annotation(pod_set: PodSet) -> str:
+    return text(pod_set.template, "metadata", "annotations", MIN_COUNT)
 
 
 def _gang_name(template: JSON) -> str:
-    link = link_of(mapping(template, "metadata", "labels"), mapping(template, "metadata", "annotations"))
+    link = link_of(mapping(template, "metadata", "labels"), _annotations_of(template))
     return link.name if link else text(template, "spec", "schedulingGroup", "podGroupName")
 
 
-def _of_job(pods: PodSet) -> JSON:
-    """Return the annotations of the object around a Pod set's template, such as a Job of a JobSet."""
-    return mapping(pods.parent, "metadata", "annotations")
+def _annotations_of(manifest: JSON) -> JSON:
+    return mapping(manifest, "metadata", "annotations")

@@ -9,28 +9,28 @@
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import BinaryIO, Final
 
 import msgspec
 
 from berth.application import trainer
-from berth.application.helm_needs import CONFIGURATION, missing_keys, needs
+from berth.application.helm_objects import HOOK, TriedObject
+from berth.application.helm_warnings import warn_of_unmet_needs
 from berth.application.kinds import Rules, load
 from berth.application.model import Application, InputError
 from berth.application.reader import APPLIED, BUILT_IN_GROUPS, of_manifests
-from berth.application.values import JSON, TEMPLATES, api_group, gang_of, get, pod_count, put, template_of, text
+from berth.application.values import JSON, TEMPLATES, api_group, gang_of, get, put, template_of, text
 from berth.manifests import files, limits
 from berth.manifests.documents import Document, documents
 from berth.manifests.faults import Fault, UnreadableError, shown
-from berth.manifests.objects import objects
+from berth.manifests.objects import Object, objects
 from berth.manifests.yaml_values import yaml_value
 
-HOOK: Final = "helm.sh/hook"
 _FIX: Final = "--helm needs the output of helm upgrade --dry-run=server -o json"
-_SUPPRESSED: Final = "# HIDDEN: The Secret output has been suppressed"
+_SUPPRESSED_LINE: Final = "# HIDDEN: The Secret output has been suppressed"
 """What Helm prints in place of a Secret under --hide-secret."""
-_IN_THE_WAY: Final = (*TEMPLATES, "ResourceQuota", "LimitRange")
+_OBSTACLE_KINDS: Final = (*TEMPLATES, "ResourceQuota", "LimitRange")
 """The kinds that use capacity or limit it, so that deleting such an object may let other Pods fit."""
 
 
@@ -63,7 +63,7 @@ class HelmRelease(msgspec.Struct, frozen=True):
     @property
     def hidden_secrets(self) -> int:
         """The number of Secrets that --hide-secret has removed from the manifest."""
-        return self.manifest.splitlines().count(_SUPPRESSED)
+        return self.manifest.splitlines().count(_SUPPRESSED_LINE)
 
     @property
     def is_server_side(self) -> bool:
@@ -72,41 +72,59 @@ class HelmRelease(msgspec.Struct, frozen=True):
 
     def resources(self) -> Iterator[JSON]:
         """Yield the objects that are not hooks, with Helm's label and annotations, which a policy may require."""
-        for body in self._parsed(self.manifest):
+        for body in self._parse_objects(self.manifest):
             marked = put(body, ("metadata", "labels", "app.kubernetes.io/managed-by"), "Helm")
             marked = put(marked, ("metadata", "annotations", "meta.helm.sh/release-name"), self.name)
             yield put(marked, ("metadata", "annotations", "meta.helm.sh/release-namespace"), self.namespace)
 
     def in_order(self) -> list[JSON]:
-        """Return all objects in the order that Helm applies them: the first hooks, the resources, the last hooks.
-
-        The hooks of a first install are annotated like those of an upgrade, so later code knows only those two events.
-        """
-        action = "install" if self.version == 1 else "upgrade"
-        before: list[JSON] = []
-        after: list[JSON] = []
+        """Return all objects in the order that Helm applies them: the first hooks, the resources, the last hooks."""
+        first_hooks: list[JSON] = []
+        last_hooks: list[JSON] = []
         # Helm prints its hooks by kind, but runs them in this order. Follows `hookByWeight`.
         for hook in sorted(self.hooks, key=lambda hook: (hook.weight, hook.name)):
-            if events := [f"{when}-upgrade" for when in ("pre", "post") if f"{when}-{action}" in hook.events]:
-                phase = before if "pre-upgrade" in events else after
-                for body in self._parsed(hook.manifest):
-                    phase.append(put(body, ("metadata", "annotations", HOOK), ",".join(events)))
-        return [*before, *self.resources(), *after]
+            events = self._upgrade_events(hook)
+            if "pre-upgrade" in events:
+                first_hooks += self._objects_of_hook(hook, events)
+            elif "post-upgrade" in events:
+                last_hooks += self._objects_of_hook(hook, events)
+        return [*first_hooks, *self.resources(), *last_hooks]
 
-    def _parsed(self, manifest: str) -> Iterator[JSON]:
+    def _upgrade_events(self, hook: ReleaseHook) -> list[str]:
+        """Return when a hook runs for this revision: at `pre-upgrade`, at `post-upgrade`, at both or not at all.
+
+        A first install is treated like an upgrade, so that later code needs to know only these two events.
+        """
+        action = "install" if self.version == 1 else "upgrade"
+        events = []
+        if f"pre-{action}" in hook.events:
+            events.append("pre-upgrade")
+        if f"post-{action}" in hook.events:
+            events.append("post-upgrade")
+        return events
+
+    def _objects_of_hook(self, hook: ReleaseHook, events: Sequence[str]) -> Iterator[JSON]:
+        for body in self._parse_objects(hook.manifest):
+            yield put(body, ("metadata", "annotations", HOOK), ",".join(events))
+
+    def _parse_objects(self, manifest: str) -> Iterator[JSON]:
         for parsed in documents(shown(f"release {self.name}"), manifest):
-            document = _with_repeated_keys(parsed) if isinstance(parsed, Fault) else parsed
+            document = _parse_with_repeated_keys(parsed) if isinstance(parsed, Fault) else parsed
             for found in objects(document):
-                if found.kind.endswith("List") and found.body.get("items", ()) is None:  # a `range` over nothing
+                if _is_list_with_null_items(found):
                     continue
                 if not (found.kind and found.name and text(found.body, "apiVersion")):
-                    raise InputError(
-                        f"{document.source}: line {document.line}: needs apiVersion, kind and metadata.name"
-                    )
+                    where = f"{document.source}: line {document.line}"
+                    raise InputError(f"{where}: needs apiVersion, kind and metadata.name")
                 yield found.body
 
 
-def _with_repeated_keys(fault: Fault) -> Document:
+def _is_list_with_null_items(found: Object) -> bool:
+    """Whether the object is a List with `items: null`, which a chart prints if its `range` loops over nothing."""
+    return found.kind.endswith("List") and "items" in found.body and found.body["items"] is None
+
+
+def _parse_with_repeated_keys(fault: Fault) -> Document:
     """Parse a rejected document again, and allow duplicate keys. Raises InputError if it has another fault.
 
     Many charts repeat a label, and Helm takes the last one.
@@ -118,102 +136,14 @@ def _with_repeated_keys(fault: Fault) -> Document:
         raise InputError(str(fault)) from None
 
 
-@dataclass(frozen=True, slots=True)
-class TriedObject:
-    """An object of a release after a dry run. `body` is what the API server would store, or else the manifest."""
-
-    body: JSON
-    is_unchanged: bool = False
-    refusal: str = ""
-    """Why the upgrade would certainly fail at this object, or empty."""
-    doubt: str = ""
-    """A failure that is not certain, as when Helm first changes the object's CRD or deletes its namesake."""
-    note: str = ""
-    """Why a dry run could not validate the object. Harmless upgrades have such objects too, so this is no warning."""
-    is_new: bool = False
-    is_dropped: bool = False
-    """Whether Helm deletes the object, because only the previous revision has it. `body` is then the live object."""
-    live: JSON = field(default_factory=dict)
-    """The object as the cluster has it now; empty if it is new."""
-    remarks: tuple[str, ...] = ()
-    """The API server's warnings that stop no upgrade, such as one about a deprecated field."""
-    notes: tuple[str, ...] = ()
-    """What the answer must say about the object, although nothing in the cluster suggests that the upgrade fails."""
-
-    def noting(self, note: str) -> "TriedObject":
-        """Return a copy with one more entry in `notes`."""
-        return replace(self, notes=(*self.notes, note))
-
-    def doubting(self, doubt: str) -> "TriedObject":
-        """Return a copy with one more doubt."""
-        return replace(self, doubt=f"{self.doubt}; {doubt}" if self.doubt else doubt)
-
-    @property
-    def namespace(self) -> str:
-        """The object's namespace. Empty for a cluster-scoped object, and for a manifest that leaves it to Helm."""
-        return text(self.body, "metadata", "namespace")
-
-    @property
-    def creates_pods(self) -> bool:
-        """Whether the object is a built-in workload that gets new Pods in this upgrade."""
-        kind = self.body["kind"]
-        is_workload = api_group(self.body) in ("", "apps", "batch") and kind != "PodTemplate"
-        if self.refusal or self.is_dropped:
-            return False
-        if not (is_workload and get(template_of(self.body), "spec")):
-            return False
-        if not pod_count(self.body) or get(self.body, "spec", "suspend") is True:
-            return False
-        if self.events or not self.live:  # a hook, or a new workload
-            return True
-        if get(self.live, "spec", "suspend") is True:  # the upgrade resumes it
-            return True
-        if kind in ("Pod", "Job"):  # these are never replaced
-            return False
-        return _pod_template(self.body) != _pod_template(self.live) or self._lacks_pods()
-
-    def _lacks_pods(self) -> bool:
-        """Whether the workload is scaled up, or an earlier rollout of this template has not created all its Pods."""
-        status = self.live.get("status")
-        match self.body["kind"]:
-            case "CronJob":
-                return False
-            case "DaemonSet":
-                return (get(status, "updatedNumberScheduled") or 0) < (get(status, "desiredNumberScheduled") or 0)
-            case "Deployment" | "StatefulSet":
-                return (get(status, "updatedReplicas") or 0) < pod_count(self.body)
-        return (get(status, "replicas") or 0) < pod_count(self.body)
-
-    @property
-    def events(self) -> list[str]:
-        """The events for which the object is a hook, such as `pre-upgrade`. Empty for an ordinary resource."""
-        annotation = text(self.body, "metadata", "annotations", HOOK)
-        return annotation.split(",") if annotation else []
-
-    @property
-    def title(self) -> str:
-        """The object's kind and name, for messages."""
-        name = text(self.body, "metadata", "name") or text(self.body, "metadata", "generateName")
-        return shown(f"{self.body['kind']} {name}")
-
-
-def _pod_template(workload: JSON) -> JSON:
-    """Return a workload's Pod template for comparison, with the annotation of `kubectl rollout restart` blanked.
-
-    The result of a dry run has lost that annotation, so the template would otherwise seem to have changed.
-    """
-    return dict(put(template_of(workload), ("metadata", "annotations", "kubectl.kubernetes.io/restartedAt"), ""))
-
-
 def read_release(source: str, stdin: BinaryIO | None) -> HelmRelease:
     """Read a file, or `stdin` for `-`. Raises InputError."""
     name = "stdin" if source == "-" else shown(source)
-    found = list(files.read(source, stdin, limit=limits.MANIFEST_LIMIT))
-    if found and isinstance(found[0], Fault):
-        # For a chart from an OCI registry, Helm 4 first prints lines such as "Pulled: ...".
-        _, opening, rest = found[0].text.partition("\n{")
-        found = list(documents(name, opening + rest)) or found  # without a JSON object, the first fault stays
-    match found:
+    parsed = list(files.read(source, stdin, limit=limits.MANIFEST_LIMIT))
+    if parsed and isinstance(parsed[0], Fault):
+        parsed = _parse_after_leading_text(parsed[0], name)
+
+    match parsed:
         case [Fault() as fault, *_]:
             raise InputError(f"{fault}; {_FIX}")
         case [Document(value=value)]:
@@ -224,40 +154,45 @@ def read_release(source: str, stdin: BinaryIO | None) -> HelmRelease:
     raise InputError(f"{name}: {_FIX}")
 
 
+def _parse_after_leading_text(fault: Fault, source_name: str) -> list[Document | Fault]:
+    """Parse rejected text again, from the line that opens a JSON object. Without such a line, the fault stays.
+
+    For a chart from an OCI registry, Helm 4 first prints lines such as "Pulled: ...".
+    """
+    _leading_text, opening_brace, rest = fault.text.partition("\n{")
+    parsed = list(documents(source_name, opening_brace + rest))
+    return parsed or [fault]
+
+
 def of_upgrade(tried: Sequence[TriedObject], namespace: str, kinds: str) -> Application:
     """Return the objects of an upgrade that there are to simulate. Raises InputError.
 
     Refused and deleted objects are left out. So are unchanged objects, unless others may refer to them or their
     rollout may be unfinished. An unchanged object adds no caveat. `kinds` is a file that describes more kinds, or "".
     """
-    rules = load(kinds)
-    accepted = [result for result in tried if not (result.refusal or result.is_dropped)]
-    accepted = [
-        replace(result, is_unchanged=True) if _keeps_placement(result, rules) else result for result in accepted
-    ]
-    # A changed TrainJob is built from its runtime, so runtimes are kept even if they are unchanged.
-    runtimes: set[str] = set()
-    if any(result.body["kind"] == "TrainJob" and not result.is_unchanged for result in accepted):
-        runtimes.update(trainer.RUNTIMES)
-    kept = [
-        result
-        for result in accepted
-        if not result.is_unchanged or result.body["kind"] in runtimes or _always_counts(result.body)
-    ]
-    application = of_manifests([result.body for result in kept], namespace=namespace, kinds=kinds)
-    for entry in application.entries:
-        # `of_manifests` has numbered the documents from 1, in the order of `kept`.
-        if kept[entry.origin.source.document.number - 1].is_unchanged:
-            entry.origin.caveats.clear()
-    doubts = [shown(f"{result.title}: {result.doubt}") for result in accepted if result.doubt]
-    doubts += _unmet_needs(tried, namespace)
-    skipped = application.skipped + Counter(unchanged=len(accepted) - len(kept))
-    return replace(application, skipped=skipped, warnings=[*application.warnings, *doubts])
+    accepted = _accepted_objects(tried, load(kinds))
+    simulated = _objects_to_simulate(accepted)
+    application = of_manifests([each.body for each in simulated], namespace=namespace, kinds=kinds)
+    _clear_caveats_of_unchanged(application, simulated)
+
+    warnings = list(application.warnings)
+    warnings += [shown(f"{each.title}: {each.doubt}") for each in accepted if each.doubt]
+    warnings += warn_of_unmet_needs(tried, namespace)
+    skipped = application.skipped + Counter(unchanged=len(accepted) - len(simulated))
+    return replace(application, skipped=skipped, warnings=warnings)
 
 
-def dropped_obstacles(tried: Sequence[TriedObject]) -> list[str]:
-    """Name the workloads and limits that the upgrade deletes. A forecast still counts them."""
-    return [result.title for result in tried if result.is_dropped and result.body["kind"] in _IN_THE_WAY]
+def _accepted_objects(tried: Sequence[TriedObject], rules: Rules) -> list[TriedObject]:
+    """Return the objects that exist after the upgrade. A change that cannot affect placement counts as none."""
+    accepted = []
+    for each in tried:
+        if each.refusal or each.is_dropped:
+            continue
+        if _keeps_placement(each, rules):
+            accepted.append(replace(each, is_unchanged=True))
+        else:
+            accepted.append(each)
+    return accepted
 
 
 def _keeps_placement(tried: TriedObject, rules: Rules) -> bool:
@@ -265,60 +200,46 @@ def _keeps_placement(tried: TriedObject, rules: Rules) -> bool:
     rule = rules.get((api_group(tried.body), tried.body["kind"]))
     if rule is None or not rule.placement_fields:  # nothing says which of its fields affect placement
         return False
-    if not tried.live or tried.events:  # a new object or a hook is created afresh
+    if not tried.live or tried.is_hook:  # a new object or a hook is created afresh
         return False
     paths = [dotted.split(".") for dotted in rule.placement_fields]
     return all(get(tried.body, *path) == get(tried.live, *path) for path in paths)
 
 
-def _unmet_needs(tried: Sequence[TriedObject], namespace: str) -> Iterator[str]:
-    """Warn of what a forecast does not see: the objects that Helm deletes or creates too late, and missing keys."""
-    workloads = [
-        (index, result) for index, result in enumerate(tried) if template_of(result.body) and not result.is_dropped
-    ]
-    for position, needed in enumerate(tried):
-        for workload_position, workload in workloads:
-            if not needs(workload.body, needed.body, namespace):
-                continue
-            if problem := _why_unmet(workload, needed, comes_later=position > workload_position):
-                yield f"{workload.title}: its Pods need {needed.title}, {problem}"
+def _objects_to_simulate(accepted: Sequence[TriedObject]) -> list[TriedObject]:
+    """Return the changed objects, and those unchanged ones that still matter."""
+    changed_kinds = {each.body["kind"] for each in accepted if not each.is_unchanged}
+    simulated = []
+    for each in accepted:
+        # A changed TrainJob is built from its runtime.
+        is_needed_runtime = "TrainJob" in changed_kinds and each.body["kind"] in trainer.RUNTIMES
+        is_changed = not each.is_unchanged
+        if is_changed or is_needed_runtime or _others_may_refer_to(each.body) or _has_rollout_model(each.body):
+            simulated.append(each)
+    return simulated
 
 
-def _why_unmet(workload: TriedObject, needed: TriedObject, *, comes_later: bool) -> str:
-    """Return why the Pods of `workload` will not find the object `needed`, or "" if they will.
-
-    `comes_later` is true if Helm applies `needed` after the workload. An object with `events` is a hook.
-    """
-    if needed.is_dropped:  # Helm deletes it after the pre-upgrade hooks have run
-        return "" if workload.events == ["pre-upgrade"] else "which the upgrade deletes; keep it in the chart"
-    kind = needed.body["kind"]
-    # A forecast runs the first hooks without the release's ordinary claims and classes, so it finds that problem
-    # itself. It does have all claims and classes that are hooks.
-    is_foreseen = not needed.events and kind not in ("ServiceAccount", *CONFIGURATION)
-    if workload.events and comes_later and needed.is_new and not is_foreseen:
-        return "which Helm creates after this hook; make it a hook too, with a lower weight"
-    if needed.is_new and needed.events == ["post-upgrade"] and not workload.events:
-        return "which is a post-upgrade hook, so that --wait would hang; make it a pre-upgrade hook"
-    is_temporary = "hook-succeeded" in text(needed.body, "metadata", "annotations", "helm.sh/hook-delete-policy")
-    is_hook_of_same_events = bool(workload.events) and set(workload.events) <= set(needed.events)
-    if needed.events and is_temporary and not is_hook_of_same_events:
-        return "which Helm deletes after its hooks; remove hook-succeeded from its helm.sh/hook-delete-policy"
-    # A hook that runs earlier still sees the old content.
-    content = needed.live if workload.events and comes_later and needed.live else needed.body
-    # The keys of a ServiceAccount's token are filled in later.
-    is_filled = text(content, "type") == "kubernetes.io/service-account-token"
-    if not is_filled and (keys := missing_keys(workload.body, content)):
-        return shown(f"which has no key {', '.join(keys)}; add it, or correct the reference")
-    return ""
+def _others_may_refer_to(body: JSON) -> bool:
+    """Whether the object creates no Pods but affects those of others, as a claim, a class or an autoscaler does."""
+    return api_group(body) in BUILT_IN_GROUPS and body["kind"] in (*APPLIED, "HorizontalPodAutoscaler")
 
 
-def _always_counts(body: JSON) -> bool:
-    """Whether an object is simulated even if unchanged: others refer to it, or its last rollout may be unfinished."""
-    # APPLIED has the kinds that create no Pods but affect placement, such as claims and classes.
-    is_looked_up = api_group(body) in BUILT_IN_GROUPS and body["kind"] in (*APPLIED, "HorizontalPodAutoscaler")
-    return is_looked_up or _rolls_out(body)
+def _has_rollout_model(body: JSON) -> bool:
+    """Whether Berth can play the object's last rollout, which may be unfinished. It cannot for a gang."""
+    if api_group(body) != "apps":
+        return False
+    is_in_group = gang_of(body) or get(template_of(body), "spec", "schedulingGroup")
+    return not is_in_group
 
 
-def _rolls_out(body: JSON) -> bool:
-    """Whether Berth has a model of the object's rollout. It has one for the kinds of `apps`, except for gangs."""
-    return api_group(body) == "apps" and not (gang_of(body) or get(template_of(body), "spec", "schedulingGroup"))
+def _clear_caveats_of_unchanged(application: Application, simulated: Sequence[TriedObject]) -> None:
+    for entry in application.entries:
+        # `of_manifests` has numbered the documents from 1, in the order of `simulated`.
+        index = entry.origin.source.document.number - 1
+        if simulated[index].is_unchanged:
+            entry.origin.caveats.clear()
+
+
+def dropped_obstacles(tried: Sequence[TriedObject]) -> list[str]:
+    """Name the workloads and limits that the upgrade deletes. A forecast still counts them."""
+    return [each.title for each in tried if each.is_dropped and each.body["kind"] in _OBSTACLE_KINDS]

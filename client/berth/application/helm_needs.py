@@ -1,7 +1,7 @@
 """Finds the objects without which the Pods of a workload cannot be created, placed or started.
 
-`helm` uses this to warn of an upgrade that deletes such an object or creates it too late. For example, a pre-upgrade
-Job reads a ConfigMap that Helm creates only after its hooks.
+`helm_warnings` uses this to warn of an upgrade that deletes such an object or creates it too late. For example, a
+pre-upgrade Job reads a ConfigMap that Helm creates only after its hooks.
 """
 
 from collections.abc import Iterator
@@ -42,35 +42,54 @@ def required_configuration(workload: JSON) -> dict[tuple[str, str], set[str]]:
     """
     spec = mapping(template_of(workload), "spec")
     required: dict[tuple[str, str], set[str]] = {}
-    for kind, field in CONFIGURATION.items():
-        for reference in _references(spec, field):
+    for kind, field_prefix in CONFIGURATION.items():
+        for reference in _references(spec, field_prefix):
             name = text(reference, "name") or text(reference, "secretName")
             if name and not reference.get("optional"):
-                # A variable names its key itself, and a volume lists its keys in `items`.
-                keys = {text(entry, "key") for entry in (reference, *sequence(reference, "items"))}
-                required.setdefault((kind, name), set()).update(keys - {""})
+                keys = required.setdefault((kind, name), set())
+                keys.update(_keys_named_by(reference))
     return required
+
+
+def _references(spec: JSON, field_prefix: str) -> Iterator[JSON]:
+    """Yield the references in a Pod's spec to ConfigMaps or to Secrets. `field_prefix` is `configMap` or `secret`.
+
+    A variable or a volume without such a reference yields an empty object.
+    """
+    containers = [*sequence(spec, "initContainers"), *sequence(spec, "containers")]
+    for container in containers:
+        for variable in sequence(container, "env"):
+            yield mapping(variable, "valueFrom", f"{field_prefix}KeyRef")
+        for source in sequence(container, "envFrom"):
+            yield mapping(source, f"{field_prefix}Ref")
+
+    for volume in _mounted_volumes(spec, containers):
+        yield mapping(volume, field_prefix)
+        for source in sequence(volume, "projected", "sources"):
+            yield mapping(source, field_prefix)
+
+
+def _mounted_volumes(spec: JSON, containers: list[JSON]) -> list[JSON]:
+    """Return the volumes that a container mounts. The kubelet ignores the others."""
+    mounted_names: set[str] = set()
+    for container in containers:
+        mounted_names.update(text(mount, "name") for mount in sequence(container, "volumeMounts"))
+    return [volume for volume in sequence(spec, "volumes") if text(volume, "name") in mounted_names]
+
+
+def _keys_named_by(reference: JSON) -> set[str]:
+    """Return the `key` of a variable's reference, or the keys in the `items` of a volume's."""
+    keys = {text(item, "key") for item in sequence(reference, "items")}
+    keys.add(text(reference, "key"))
+    keys.discard("")
+    return keys
 
 
 def missing_keys(workload: JSON, configuration: JSON) -> list[str]:
     """Return the keys that the Pods of a workload need, and a ConfigMap or Secret lacks."""
-    wanted = required_configuration(workload).get(
-        (configuration["kind"], text(configuration, "metadata", "name")), set()
-    )
-    present = {key for field in ("data", "stringData", "binaryData") for key in mapping(configuration, field)}
-    return sorted(wanted - present)
-
-
-def _references(spec: JSON, field: str) -> Iterator[JSON]:
-    """Yield the references in a Pod's spec to ConfigMaps or to Secrets. `field` is `configMap` or `secret`.
-
-    A place without such a reference yields an empty object. Like the kubelet, this skips volumes that nothing mounts.
-    """
-    mounted: set[str] = set()
-    for container in (*sequence(spec, "initContainers"), *sequence(spec, "containers")):
-        yield from (mapping(variable, "valueFrom", f"{field}KeyRef") for variable in sequence(container, "env"))
-        yield from (mapping(source, f"{field}Ref") for source in sequence(container, "envFrom"))
-        mounted.update(text(mount, "name") for mount in sequence(container, "volumeMounts"))
-    for volume in sequence(spec, "volumes"):
-        if text(volume, "name") in mounted:
-            yield from (mapping(source, field) for source in (volume, *sequence(volume, "projected", "sources")))
+    kind_and_name = configuration["kind"], text(configuration, "metadata", "name")
+    required_keys = required_configuration(workload).get(kind_and_name, set())
+    present_keys: set[str] = set()
+    for field in ("data", "stringData", "binaryData"):
+        present_keys.update(mapping(configuration, field))
+    return sorted(required_keys - present_keys)

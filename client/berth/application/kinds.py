@@ -61,8 +61,8 @@ class PodSetRule(_Strict, frozen=True, kw_only=True):
     @property
     def paths(self) -> list[str]:
         """The paths of the fields that this rule reads in one element. Unused paths are empty."""
-        least = self.min_replicas if isinstance(self.min_replicas, str) else ""
-        counts = (self.replicas, least, self.max_replicas, self.size, self.max_size)
+        min_replicas = self.min_replicas if isinstance(self.min_replicas, str) else ""
+        counts = (self.replicas, min_replicas, self.max_replicas, self.size, self.max_size)
         return [*counts, self.name_from, self.unless, *self.template, *self.resources, *self.when, *self.caveats]
 
 
@@ -107,10 +107,17 @@ class KindRule(_Strict, frozen=True, kw_only=True):
 
     @property
     def paths(self) -> list[str]:
-        """The paths of all fields that this description reads, except those inside lists and maps."""
-        of_sets = (path for rule in self.pod_sets for path in ([rule.each] if rule.each else rule.paths))
-        embedded = (self.embeds.each or self.embeds.path) if self.embeds else ""
-        return [self.copies, self.minimum, embedded, *self.caveats, *of_sets]
+        """The paths of all fields that this description reads, except those inside lists and maps. Some are empty."""
+        paths = [self.copies, self.minimum]
+        if self.embeds:
+            paths.append(self.embeds.each or self.embeds.path)
+        paths += self.caveats.keys()
+        for rule in self.pod_sets:
+            if rule.each:
+                paths.append(rule.each)
+            else:
+                paths += rule.paths
+        return paths
 
 
 class _File(_Strict, frozen=True, kw_only=True):
@@ -123,21 +130,26 @@ Rules = dict[tuple[str, str], KindRule]
 
 def load(filename: str = "") -> Rules:
     """Return the built-in descriptions, with those of a file added or replacing them. Raises InputError."""
-    return {**_built_in(), **(_read(filename) if filename else {})}
+    rules = dict(_built_in_rules())
+    if filename:
+        rules.update(_read_rules(filename))
+    return rules
 
 
 @cache
-def _built_in() -> Rules:
-    return _read(str(Path(__file__).with_name("kinds.yaml")))
+def _built_in_rules() -> Rules:
+    return _read_rules(str(Path(__file__).with_name("kinds.yaml")))
 
 
-def _read(filename: str) -> Rules:
-    merged: Rules = {}
+def _read_rules(filename: str) -> Rules:
+    rules: Rules = {}
     for document in files.read(filename, None, limit=limits.MANIFEST_LIMIT):
         if isinstance(document, Fault):
             raise InputError(str(document))
         try:
-            merged |= {(kind.group, kind.kind): kind for kind in msgspec.convert(document.value, _File).kinds}
+            content = msgspec.convert(document.value, _File)
         except msgspec.ValidationError as error:
             raise InputError(shown(f"{document.source}: {error}")) from None
-    return merged
+        for rule in content.kinds:
+            rules[rule.group, rule.kind] = rule
+    return rules

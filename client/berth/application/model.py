@@ -1,30 +1,32 @@
 """The result of reading manifests: workloads, the steps that place them, and where each came from.
 
-A *step* is one entry of a Simulate request: one manifest, or a tree of groups with its members. For example, a JobSet
-in a file is one `Origin`. Each Job and PodGroup that stands in for it is an `Entry`. The entries form one or more
-steps, which together are one `Workload`. The `Application` has all workloads, and maps the server's errors back to
-files and lines.
+A *step* is one entry of a Simulate request: one manifest, or a tree of groups with its members. From small to large:
+
+- An `Origin` is an object in the user's file, such as a JobSet.
+- An `Entry` is a manifest for the server, such as one of the Jobs and PodGroups that stand in for that JobSet.
+- A `Workload` has the steps that place the JobSet.
+- The `Application` has all workloads, and maps the server's errors back to files and lines.
 """
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Literal
+from typing import Final, Literal
 
 from berth import items, whatif
-from berth.amounts import is_extended
+from berth.application.tolerations import tolerate_extended_resources
+from berth.application.trees import group_into_steps, key_of_group, parent_group
 from berth.application.values import (
     GROUPS,
     JSON,
     TEMPLATES,
     dotted,
-    gang_of,
     get,
     has_berth_gang,
     mapping,
     put,
-    sequence,
+    template_path_of,
     text,
 )
 from berth.manifests.faults import shown
@@ -33,16 +35,18 @@ from berth.manifests.places import Path
 from berth.v1.resources_pb2 import Verdict
 from berth.v1.simulation_pb2 import SimulationStep
 
-_FIELD: Final = re.compile(
-    r"(?:(?:steps\[(?P<step>\d+)\]\.)?(?:item(?=\.manifest)|inline_group)(?:\.objects(?:\[(?P<member>\d+)\])?)?"
-    r"|objects\[(?P<object>\d+)\])(?:\.manifest)?\.?(?P<path>.*)"
+_FIELD_OF_STEP: Final = re.compile(
+    r"(?:steps\[(?P<step>\d+)\]\.)?"
+    r"(?:item(?=\.manifest)|inline_group)"
+    r"(?:\.objects(?:\[(?P<member>\d+)\])?)?"
+    r"(?:\.manifest)?\.?(?P<path>.*)"
 )
-"""Matches the path of a request's field that is, or is inside, a manifest: `steps[2].item.manifest.spec.replicas`."""
+"""Matches a request's field in the manifest of a step, such as `steps[2].item.manifest.spec.replicas`."""
+_FIELD_OF_APPLIED_OBJECT: Final = re.compile(r"objects\[(?P<object>\d+)\](?:\.manifest)?\.?(?P<path>.*)")
+"""Matches a request's field in one of its `objects`, such as `objects[0].spec.storageClassName`."""
 _NO_GANGS: Final = "its gang and topology, because the server does not watch PodGroups"
-_CREATES: Final = {"TrainJob": "JobSet"}
-"""The kind that a Pod names as its owner, if the object creates one of that kind under its own name."""
-_Key = tuple[str, str, str]
-"""The kind, namespace and name of a group."""
+_OWNER_KIND_OF_PODS: Final = {"TrainJob": "JobSet"}
+"""A TrainJob creates a JobSet of the same name, so its Pods name a JobSet as their owner."""
 
 
 class InputError(ValueError):
@@ -70,8 +74,12 @@ class Origin:
     def say(self, path: Path, problem: str) -> str:
         """Format a message about a field of the object, as `FILE: line N: Kind/name: FIELD: PROBLEM`."""
         source = self.source
-        where = f"{source.document.source}: line {source.line_of(path)}: " if source.document.text else ""
-        return shown(f"{where}{source.label}: {f'{dotted(path)}: ' if path else ''}{problem}")
+        message = f"{source.label}: "
+        if source.document.text:  # manifests that a program passes have no file
+            message = f"{source.document.source}: line {source.line_of(path)}: {message}"
+        if path:
+            message += f"{dotted(path)}: "
+        return shown(message + problem)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,17 +94,21 @@ class Entry:
 
     def locate(self, path: Path) -> Path:
         """Translate a path in the manifest, or in one of its Pods, to a path in the original object."""
-        template_path = TEMPLATES.get(self.manifest["kind"], ())
-        if template_path and path[: len(template_path)] == template_path:
-            return (*self.template, *path[len(template_path) :])
-        # If only the template has the first two keys, such as `spec.containers`, the path is one in a Pod.
-        if (
-            template_path
-            and get(self.manifest, *path[:2]) is None
-            and get(self.manifest, *template_path, *path[:2]) is not None
-        ):
+        template_path = template_path_of(self.manifest)
+        if not template_path:
+            return path
+        if path[: len(template_path)] == template_path:
+            path_in_template = path[len(template_path) :]
+            return (*self.template, *path_in_template)
+        if self._is_path_in_pod(path):
             return (*self.template, *path)
         return path
+
+    def _is_path_in_pod(self, path: Path) -> bool:
+        """Whether the path starts with a field, such as `spec.containers`, that only the Pod template has."""
+        first_keys = path[:2]
+        template = get(self.manifest, *template_path_of(self.manifest))
+        return get(self.manifest, *first_keys) is None and get(template, *first_keys) is not None
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,12 +130,19 @@ class Workload:
     @property
     def title(self) -> str:
         """`Kind namespace/name`, or an empty string without an `owner`."""
-        return "" if self.name is None else "{} {}/{}".format(*self.name)
+        if self.name is None:
+            return ""
+        kind, namespace, name = self.name
+        return f"{kind} {namespace}/{name}"
 
     @property
     def has_mixed_gang(self) -> bool:
         """Whether one step has several Pod sets, such as a head and its workers."""
-        return any(len({entry.pod_set for entry in part} - {""}) > 1 for part in self.parts)
+        for step_entries in self.parts:
+            pod_sets = {entry.pod_set for entry in step_entries if entry.pod_set}
+            if len(pod_sets) > 1:
+                return True
+        return False
 
     @property
     def caveats(self) -> list[str]:
@@ -154,46 +173,39 @@ class Application:
     @property
     def workloads(self) -> list[Workload]:
         """The workloads in the order of the input."""
-        by_origin: dict[Origin | int, Workload] = {}  # a step without an owner is filed under its number
-        for number, part in enumerate(_parts(self.entries)):
-            owners = {entry.origin for entry in part if entry.manifest["kind"] not in GROUPS}
-            translated = any(entry.origin.translated for entry in part)
-            owner = owners.pop() if len(owners) == 1 else None
-            # The steps of one object form one workload under its name. A bare Pod or Run, and a tree that the input
-            # itself has, are named by the server.
-            if owner is not None and (translated or (len(part) == 1 and owner.source.kind not in ("Pod", "Run"))):
-                by_origin.setdefault(owner, Workload([], owner, translated)).parts.append(part)
+        workloads: list[Workload] = []
+        workload_by_owner: dict[Origin, Workload] = {}
+        for step_entries in _split_into_steps(self.entries):
+            owner = _owner_of_step(step_entries)
+            if owner is None:
+                workloads.append(Workload([step_entries]))
+            elif owner in workload_by_owner:
+                workload_by_owner[owner].parts.append(step_entries)
             else:
-                by_origin[number] = Workload([part])
-        return list(by_origin.values())
+                workload = Workload([step_entries], owner, _has_stand_ins(step_entries))
+                workload_by_owner[owner] = workload
+                workloads.append(workload)
+        return workloads
 
     def steps(self, count: int | Literal["max"] | None = None) -> list[SimulationStep]:
         """Return the steps of all workloads, in order. `count` is that of `whatif.step`."""
         steps = []
         for workload in self.workloads:
-            for part in workload.parts:
-                manifests = [entry.manifest for entry in part]
-                step = whatif.step(items.inline_group(*manifests) if is_tree(manifests) else manifests[0], count)
-                if workload.translated and workload.owner is not None:
-                    source = workload.owner.source
-                    step.owner = f"{_CREATES.get(source.kind, source.kind)}/{source.name}"
-                step.autoscaled = part[0].origin.autoscaled
-                steps.append(step)
+            steps += [_build_step(workload, step_entries, count) for step_entries in workload.parts]
         return steps
 
     def without_gangs(self, *, with_caveat: bool = True) -> "Application":
         """Drop the PodGroups that stand in for other kinds of gangs, for a cluster without the PodGroup API."""
-        # `_group_key` is None for the entries that are no groups.
-        stand_in_groups = {_group_key(entry.manifest) for entry in self.entries if entry.origin.translated} - {None}
+        stand_in_groups = {key_of_group(entry.manifest) for entry in self.entries if entry.origin.translated}
+        stand_in_groups.discard(None)  # the key of the entries that are no groups
+
         entries = []
         for entry in self.entries:
-            if _parent(entry.manifest) in stand_in_groups:
-                path = (*TEMPLATES[entry.manifest["kind"]], "spec")
-                spec = {key: value for key, value in mapping(entry.manifest, *path).items() if key != "schedulingGroup"}
+            if parent_group(entry.manifest) in stand_in_groups:
+                entries.append(_without_scheduling_group(entry))
                 if with_caveat:
                     entry.origin.caveats.append(_NO_GANGS)
-                entries.append(replace(entry, manifest=put(entry.manifest, path, spec)))
-            elif _group_key(entry.manifest) not in stand_in_groups:
+            elif key_of_group(entry.manifest) not in stand_in_groups:
                 entries.append(entry)
         return replace(self, entries=entries)
 
@@ -202,67 +214,84 @@ class Application:
 
         The admission plugin ExtendedResourceToleration does that in many managed clusters.
         """
-        return replace(self, entries=[replace(entry, manifest=_tolerating(entry.manifest)) for entry in self.entries])
+        entries = [replace(entry, manifest=tolerate_extended_resources(entry.manifest)) for entry in self.entries]
+        return replace(self, entries=entries)
 
     def located(self, request_field: str, problem: str, first_step: int = 0) -> str:
         """Describe a problem of a request's field by file, line and object, or return "" if no manifest has that field.
 
         `first_step` is the index, in the request, of this application's first step.
         """
-        parts = [part for workload in self.workloads for part in workload.parts]
-        place = _FIELD.fullmatch(request_field)
-        if place is None:
+        if match := _FIELD_OF_APPLIED_OBJECT.fullmatch(request_field):
+            entry = self.applied[int(match["object"])]
+            return _describe_problem(entry, _parse_path(match["path"]), problem)
+
+        match = _FIELD_OF_STEP.fullmatch(request_field)
+        if match is None:
             return ""
-        if place["object"]:
-            entry = self.applied[int(place["object"])]
-        else:
-            step = int(place["step"] or 0) - first_step
-            if not 0 <= step < len(parts):  # a step of the request that is not this application's
-                return ""
-            entry = parts[step][int(place["member"] or 0)]
-        return entry.origin.say(entry.locate(_path(place["path"])), problem)
+        entries_by_step = self._entries_by_step()
+        step = int(match["step"] or 0) - first_step
+        if not 0 <= step < len(entries_by_step):  # a step of the request that is not this application's
+            return ""
+        entry = entries_by_step[step][int(match["member"] or 0)]
+        return _describe_problem(entry, _parse_path(match["path"]), problem)
 
     def invalid_fields(self, verdicts: Sequence[Verdict]) -> list[str]:
         """Return the file, line and problem of each field that the verdict on a step calls invalid."""
-        parts = [part for workload in self.workloads for part in workload.parts]
         lines = []
-        for part, verdict in zip(parts, verdicts, strict=False):
+        for step_entries, verdict in zip(self._entries_by_step(), verdicts, strict=False):
             for invalid in verdict.invalid_fields:
-                entry = _creator_of(invalid.item, part)
-                template = TEMPLATES.get(entry.manifest["kind"], ())
-                lines.append(entry.origin.say(entry.locate((*template, *_path(invalid.field))), invalid.problem))
+                entry = _creator_of(invalid.item, step_entries)
+                path = (*template_path_of(entry.manifest), *_parse_path(invalid.field))
+                lines.append(_describe_problem(entry, path, invalid.problem))
         return list(dict.fromkeys(lines))
 
-
-def _tolerating(manifest: JSON) -> Any:
-    """Return the manifest with a toleration for the NoSchedule taint named like each of its extended resources."""
-    # The controller of a DaemonSet chooses the Nodes before admission adds anything.
-    if manifest["kind"] not in TEMPLATES or manifest["kind"] == "DaemonSet":
-        return manifest
-    path = (*TEMPLATES[manifest["kind"]], "spec")
-    spec = mapping(manifest, *path)
-    containers = [*sequence(spec, "containers"), *sequence(spec, "initContainers")]
-    # An extended resource must have a limit.
-    names = {name for container in containers for name in mapping(container, "resources", "limits")}
-    added = [{"key": name, "operator": "Exists", "effect": "NoSchedule"} for name in sorted(filter(is_extended, names))]
-    added = [toleration for toleration in added if toleration not in sequence(spec, "tolerations")]
-    # `tolerations` that are no list are left for the server to report.
-    if not added or not isinstance(spec.get("tolerations"), list | None):
-        return manifest
-    return put(manifest, (*path, "tolerations"), [*sequence(spec, "tolerations"), *added])
+    def _entries_by_step(self) -> list[list[Entry]]:
+        """Return the entries of each step, in the order of `steps`."""
+        return [step_entries for workload in self.workloads for step_entries in workload.parts]
 
 
-def _creator_of(item_name: str, part: Sequence[Entry]) -> Entry:
-    """Return the manifest of a step that an item comes from. The name of an item starts with that of its controller."""
-    members = [entry for entry in part if entry.manifest["kind"] not in GROUPS] or part
-    named = {text(entry.manifest, "metadata", "name"): entry for entry in members}
-    longest = max(filter(item_name.startswith, named), key=len, default=None)
-    return members[0] if longest is None else named[longest]
+def _split_into_steps(entries: Sequence[Entry]) -> list[list[Entry]]:
+    indexes_by_step = group_into_steps([entry.manifest for entry in entries])
+    return [[entries[index] for index in indexes] for indexes in indexes_by_step]
 
 
-def _path(dotted_path: str) -> Path:
-    """Split a path such as `spec.containers[0].name` into keys and indexes."""
-    return tuple(int(segment) if segment.isdigit() else segment for segment in re.findall(r"[^.\[\]]+", dotted_path))
+def _owner_of_step(step_entries: Sequence[Entry]) -> Origin | None:
+    """Return the object after which a step is named, or None if the server names the step.
+
+    The server names a bare Pod or Run, and a tree of groups that the user wrote.
+    """
+    origins = {entry.origin for entry in _members_of(step_entries)}
+    if len(origins) != 1:
+        return None
+    origin = origins.pop()
+    is_single_controller = len(step_entries) == 1 and origin.source.kind not in ("Pod", "Run")
+    if is_single_controller or _has_stand_ins(step_entries):
+        return origin
+    return None
+
+
+def _has_stand_ins(step_entries: Sequence[Entry]) -> bool:
+    return any(entry.origin.translated for entry in step_entries)
+
+
+def _members_of(step_entries: Sequence[Entry]) -> list[Entry]:
+    """Return the entries that are no groups."""
+    return [entry for entry in step_entries if entry.manifest["kind"] not in GROUPS]
+
+
+def _build_step(
+    workload: Workload, step_entries: Sequence[Entry], count: int | Literal["max"] | None
+) -> SimulationStep:
+    manifests = [entry.manifest for entry in step_entries]
+    to_place = items.inline_group(*manifests) if is_tree(manifests) else manifests[0]
+    step = whatif.step(to_place, count)
+    if workload.translated and workload.owner is not None:
+        source = workload.owner.source
+        owner_kind = _OWNER_KIND_OF_PODS.get(source.kind, source.kind)
+        step.owner = f"{owner_kind}/{source.name}"
+    step.autoscaled = step_entries[0].origin.autoscaled
+    return step
 
 
 def is_tree(manifests: Sequence[JSON]) -> bool:
@@ -270,49 +299,29 @@ def is_tree(manifests: Sequence[JSON]) -> bool:
     return len(manifests) > 1 or manifests[0]["kind"] in GROUPS or has_berth_gang(manifests[0])
 
 
-def _parts(entries: Sequence[Entry]) -> Iterator[list[Entry]]:
-    """Yield the manifests of each step. A tree of groups is one step, ordered by its first manifest."""
-    parents = {key: _parent(entry.manifest) for entry in entries if (key := _group_key(entry.manifest))}
-    steps: dict[_Key | int, list[Entry]] = {}  # by the root of a tree, or by the number of an entry without a group
-    for number, entry in enumerate(entries):
-        group = _group_key(entry.manifest) or _parent(entry.manifest) or _declared(entry.manifest, parents)
-        steps.setdefault(number if group is None else _root(group, parents), []).append(entry)
-    yield from steps.values()
+def _without_scheduling_group(entry: Entry) -> Entry:
+    spec_path = (*TEMPLATES[entry.manifest["kind"]], "spec")
+    pod_spec = dict(mapping(entry.manifest, *spec_path))
+    pod_spec.pop("schedulingGroup", None)
+    return replace(entry, manifest=put(entry.manifest, spec_path, pod_spec))
 
 
-def _root(group: _Key, parents: dict[_Key, _Key | None]) -> _Key:
-    """Return the root of a group's tree. It ends also if the parents form a cycle.
-
-    `parents` is changed: each group on the way is linked to the root, so that a long chain is walked only once.
-    """
-    below = set()
-    while group not in below and (parent := parents.get(group)) is not None:
-        below.add(group)
-        group = parent
-    parents.update(dict.fromkeys(below, group))
-    return group
+def _creator_of(item_name: str, step_entries: Sequence[Entry]) -> Entry:
+    """Return the entry of a step that an item comes from. The name of an item starts with that of its controller."""
+    members = _members_of(step_entries) or step_entries
+    members_by_name = {text(entry.manifest, "metadata", "name"): entry for entry in members}
+    matching_names = [name for name in members_by_name if item_name.startswith(name)]
+    if not matching_names:
+        return members[0]
+    return members_by_name[max(matching_names, key=len)]
 
 
-def _group_key(manifest: JSON) -> _Key | None:
-    """Return the key of a manifest that is itself a group, or None."""
-    name = text(manifest, "metadata", "name")
-    return (manifest["kind"], text(manifest, "metadata", "namespace"), name) if manifest["kind"] in GROUPS else None
+def _describe_problem(entry: Entry, path: Path, problem: str) -> str:
+    """Word a problem at a path of the entry's manifest, with the file, line and field of the user's object."""
+    return entry.origin.say(entry.locate(path), problem)
 
 
-def _declared(manifest: JSON, groups: Collection[_Key]) -> _Key | None:
-    """Return the gang that a manifest names by a label or an annotation, if it is Berth's or in `groups`."""
-    link = gang_of(manifest)
-    key = None if link is None else ("PodGroup", text(manifest, "metadata", "namespace"), link.name)
-    return key if key in groups or has_berth_gang(manifest) else None
-
-
-def _parent(manifest: JSON) -> _Key | None:
-    """Return the group that a manifest belongs to, or None."""
-    namespace = text(manifest, "metadata", "namespace")
-    if name := text(manifest, "spec", "parentCompositePodGroupName"):
-        return "CompositePodGroup", namespace, name
-    if manifest["kind"] == "Run":
-        name = text(manifest, "metadata", "annotations", "berth.dev/pod-group-name")
-    else:
-        name = text(manifest, *TEMPLATES.get(manifest["kind"], ()), "spec", "schedulingGroup", "podGroupName")
-    return ("PodGroup", namespace, name) if name else None
+def _parse_path(dotted_path: str) -> Path:
+    """Split a path such as `spec.containers[0].name` into keys and indexes."""
+    segments = re.findall(r"[^.\[\]]+", dotted_path)
+    return tuple(int(segment) if segment.isdigit() else segment for segment in segments)

@@ -10,7 +10,9 @@ from typing import Any, Final
 
 from berth.application.values import JSON, api_group, get, mapping, put, sequence, text
 
-_HEAD: Final = ("headGroupSpec", "template")
+_HEAD_TEMPLATE: Final = ("headGroupSpec", "template")
+_WORKER_TEMPLATE: Final = ("template",)
+"""The paths of the Pod templates: in the spec of a RayCluster, and in one of its worker groups."""
 _JOB_SET: Final = "alpha.jobset.sigs.k8s.io/"
 _RAY_LABELS: Final = {
     "ray.io/is-ray-node": "yes",
@@ -20,71 +22,97 @@ _RAY_LABELS: Final = {
 """The labels that KubeRay gives each Pod. A template can override them."""
 
 
-def _container(name: str, requests: tuple[str, str], limits: tuple[str, str]) -> JSON:
-    """Return a container. `requests` and `limits` are each (cpu, memory)."""
-    amounts = {"requests": requests, "limits": limits}
-    resources = {field: {"cpu": cpu, "memory": memory} for field, (cpu, memory) in amounts.items()}
-    return {"name": name, "resources": resources}
+def _container(name: str, *, requests: JSON, limits: JSON) -> JSON:
+    return {"name": name, "resources": {"requests": requests, "limits": limits}}
 
 
-_AUTOSCALER: Final = _container("autoscaler", ("500m", "512Mi"), ("500m", "512Mi"))
-_COLLECTOR: Final = _container("collector", ("50m", "64Mi"), ("200m", "256Mi"))
-_SUBMITTER: Final = _container("ray-job-submitter", ("500m", "200Mi"), ("1", "1Gi"))
-_WAIT_FOR_HEAD: Final = _container("wait-gcs-ready", ("200m", "256Mi"), ("200m", "256Mi"))
-_WAIT_FOR_MASTER: Final = _container("init-pytorch", ("50m", "10Mi"), ("100m", "20Mi"))
+_AUTOSCALER: Final = _container(
+    "autoscaler", requests={"cpu": "500m", "memory": "512Mi"}, limits={"cpu": "500m", "memory": "512Mi"}
+)
+_COLLECTOR: Final = _container(
+    "collector", requests={"cpu": "50m", "memory": "64Mi"}, limits={"cpu": "200m", "memory": "256Mi"}
+)
+_SUBMITTER: Final = _container(
+    "ray-job-submitter", requests={"cpu": "500m", "memory": "200Mi"}, limits={"cpu": "1", "memory": "1Gi"}
+)
+_WAIT_FOR_HEAD: Final = _container(
+    "wait-gcs-ready", requests={"cpu": "200m", "memory": "256Mi"}, limits={"cpu": "200m", "memory": "256Mi"}
+)
+_WAIT_FOR_MASTER: Final = _container(
+    "init-pytorch", requests={"cpu": "50m", "memory": "10Mi"}, limits={"cpu": "100m", "memory": "20Mi"}
+)
 
 
 def completed(body: JSON) -> Any:
     """Return the object with the additions of its operator. An invalid part is left for the caller to report."""
     match api_group(body), text(body, "kind"):
         case "ray.io", "RayCluster":
-            return put(body, ("spec",), _ray_cluster(mapping(body, "spec")))
+            return put(body, ("spec",), _complete_ray_cluster(mapping(body, "spec")))
         case "ray.io", "RayJob" if text(body, "spec", "submissionMode") == "SidecarMode":
-            return _appended(body, ("spec", "rayClusterSpec", *_HEAD), "containers", _SUBMITTER)
+            head = ("spec", "rayClusterSpec", *_HEAD_TEMPLATE)
+            return _append_to_pod_spec(body, head, "containers", _SUBMITTER)
         case "kubeflow.org", "PyTorchJob" if get(body, "spec", "pytorchReplicaSpecs", "Master"):
             worker = ("spec", "pytorchReplicaSpecs", "Worker", "template")
-            return _appended(body, worker, "initContainers", _WAIT_FOR_MASTER)
+            return _append_to_pod_spec(body, worker, "initContainers", _WAIT_FOR_MASTER)
     return body  # the operators of other objects add nothing that Berth knows of
 
 
-def _ray_cluster(spec: JSON) -> JSON:
+def _complete_ray_cluster(spec: JSON) -> JSON:
     """Return the spec of a RayCluster with KubeRay's containers and labels in the head and in each worker group."""
+    sidecars = []
     collector_options = get(spec, "historyServerOptions", "collectorOptions")
-    of_all_pods = [] if collector_options is None else [_configured(_COLLECTOR, collector_options)]
-    of_head = [_configured(_AUTOSCALER, spec.get("autoscalerOptions"))] if spec.get("enableInTreeAutoscaling") else []
-    spec = _of_type(_appended(spec, _HEAD, "containers", *of_head, *of_all_pods), _HEAD, "head")
-    workers = []
-    for group in sequence(spec, "workerGroupSpecs"):
-        with_init_container = _appended(group, ("template",), "initContainers", _WAIT_FOR_HEAD)
-        with_sidecars = _appended(with_init_container, ("template",), "containers", *of_all_pods)
-        workers.append(_of_type(with_sidecars, ("template",), "worker"))
-    return spec | {"workerGroupSpecs": workers} if workers else spec
+    if collector_options is not None:
+        sidecars.append(_with_users_resources(_COLLECTOR, collector_options))
+
+    completed_spec: JSON = _complete_ray_head(spec, sidecars)
+    worker_groups = [_complete_ray_workers(group, sidecars) for group in sequence(spec, "workerGroupSpecs")]
+    if not worker_groups:
+        return completed_spec
+    return completed_spec | {"workerGroupSpecs": worker_groups}
 
 
-def _configured(container: JSON, options: Any) -> JSON:
+def _complete_ray_head(cluster_spec: JSON, sidecars: list[JSON]) -> Any:
+    containers = []
+    if cluster_spec.get("enableInTreeAutoscaling"):
+        containers.append(_with_users_resources(_AUTOSCALER, cluster_spec.get("autoscalerOptions")))
+    containers += sidecars
+    with_containers = _append_to_pod_spec(cluster_spec, _HEAD_TEMPLATE, "containers", *containers)
+    return _with_ray_labels(with_containers, _HEAD_TEMPLATE, node_type="head")
+
+
+def _complete_ray_workers(group: Any, sidecars: list[JSON]) -> Any:
+    with_init_container = _append_to_pod_spec(group, _WORKER_TEMPLATE, "initContainers", _WAIT_FOR_HEAD)
+    with_sidecars = _append_to_pod_spec(with_init_container, _WORKER_TEMPLATE, "containers", *sidecars)
+    return _with_ray_labels(with_sidecars, _WORKER_TEMPLATE, node_type="worker")
+
+
+def _with_users_resources(container: JSON, options: Any) -> JSON:
     """Return the container with the `resources` of the user's options, if any. They replace the defaults as a whole."""
     resources = get(options, "resources")
     return container if resources is None else container | {"resources": resources}
 
 
-def _appended(parent: Any, template: tuple[str, ...], field: str, *containers: JSON) -> Any:
-    """Return `parent` with entries appended to the list `field` in the spec of the Pod template at `template`.
+def _append_to_pod_spec(parent: Any, template_path: tuple[str, ...], field: str, *entries: JSON) -> Any:
+    """Return `parent` with entries appended to the list `field` in the spec of its Pod template.
 
     If that spec is missing or the field is no list, `parent` is returned unchanged.
     """
-    spec = mapping(parent, *template, "spec")
+    spec = mapping(parent, *template_path, "spec")
     if not spec or not isinstance(spec.get(field), list | None):
         return parent
-    return put(parent, (*template, "spec", field), [*sequence(spec, field), *containers])
+    return put(parent, (*template_path, "spec", field), [*sequence(spec, field), *entries])
 
 
-def _of_type(parent: Any, template: tuple[str, ...], node_type: str) -> Any:
-    """Return `parent` with KubeRay's labels in the Pod template at `template`. `node_type` is `head` or `worker`."""
-    if not mapping(parent, *template):
+def _with_ray_labels(parent: Any, template_path: tuple[str, ...], node_type: str) -> Any:
+    """Return `parent` with KubeRay's labels in its Pod template."""
+    if not mapping(parent, *template_path):
         return parent
-    path = (*template, "metadata", "labels")
-    of_group = mapping(parent, *template[:-1], "labels")  # the head or worker group has `labels` beside its template
-    return put(parent, path, _RAY_LABELS | mapping(parent, *path) | of_group | {"ray.io/node-type": node_type})
+    labels_path = (*template_path, "metadata", "labels")
+    group_path = template_path[:-1]
+    template_labels = mapping(parent, *labels_path)
+    group_labels = mapping(parent, *group_path, "labels")
+    labels = _RAY_LABELS | template_labels | group_labels | {"ray.io/node-type": node_type}
+    return put(parent, labels_path, labels)
 
 
 def selects_own_nodes(owner: Any) -> bool:
@@ -96,5 +124,5 @@ def selects_own_nodes(owner: Any) -> bool:
 def on_own_nodes(template: JSON, namespace: str, job: str) -> Any:
     """Add the selector and the toleration for the Nodes that were labelled for one Job. See `selects_own_nodes`."""
     toleration = {"key": f"{_JOB_SET}no-schedule", "operator": "Exists", "effect": "NoSchedule"}
-    selecting = put(template, ("spec", "nodeSelector", f"{_JOB_SET}namespaced-job"), f"{namespace}_{job}")
-    return _appended(selecting, (), "tolerations", toleration)
+    with_selector = put(template, ("spec", "nodeSelector", f"{_JOB_SET}namespaced-job"), f"{namespace}_{job}")
+    return _append_to_pod_spec(with_selector, (), "tolerations", toleration)

@@ -2,6 +2,8 @@
 
 For example, a Deployment is a workload, a claim affects placement, and a ConfigMap is skipped. A custom object such as
 a JobSet is translated into Jobs and PodGroups. `_Reader._add` makes that choice for each object.
+
+An `Origin` is an object in the user's file, and collects its caveats. An `Entry` is a manifest for the server.
 """
 
 import unicodedata
@@ -14,11 +16,15 @@ import msgspec
 
 from berth import items
 from berth.application import gangs, operators, pod_sets, queues, trainer
+from berth.application.autoscalers import InputAutoscalers
+from berth.application.embedded_objects import find_embedded_objects
+from berth.application.expansion import Expansion
 from berth.application.fields import POD_TEMPLATE, Findings, near_misses, type_of, unknown_fields
 from berth.application.kinds import KindRule, Rules, load
 from berth.application.model import Application, Entry, InputError, Origin
-from berth.application.pod_sets import PodSet, Scope
-from berth.application.values import GROUPS, JSON, TEMPLATES, api_group, get, mapping, put, text
+from berth.application.pod_sets import PodSet
+from berth.application.scope import Scope
+from berth.application.values import GROUPS, JSON, TEMPLATES, api_group, put, text
 from berth.manifests import files, limits
 from berth.manifests.documents import Document
 from berth.manifests.faults import Fault
@@ -33,13 +39,22 @@ APPLIED: Final = (
     *("ResourceSlice", "DeviceTaintRule"),
 )
 """Kinds that create no Pods but affect their placement."""
-_OWN_GROUPS: Final = (
+_PLACEABLE_KINDS: Final = (*TEMPLATES, *GROUPS, "Run")
+"""The kinds that the server can place as they are."""
+_NATIVE_API_GROUPS: Final = (
     *("", "apps", "batch", "extensions", "kruntimes.io"),
     *("scheduling.k8s.io", "storage.k8s.io", "node.k8s.io", "resource.k8s.io"),
 )
-"""The API groups in which the kinds above and the server's kinds have their usual meaning."""
+"""The API groups in which the kinds above have their usual meaning."""
 BUILT_IN_GROUPS: Final = (
-    *(*_OWN_GROUPS, "autoscaling", "policy", "rbac.authorization.k8s.io", "networking.k8s.io", "discovery.k8s.io"),
+    *(
+        *_NATIVE_API_GROUPS,
+        "autoscaling",
+        "policy",
+        "rbac.authorization.k8s.io",
+        "networking.k8s.io",
+        "discovery.k8s.io",
+    ),
     *("admissionregistration.k8s.io", "apiregistration.k8s.io", "certificates.k8s.io", "coordination.k8s.io"),
     *("events.k8s.io", "flowcontrol.apiserver.k8s.io"),
 )
@@ -47,7 +62,7 @@ BUILT_IN_GROUPS: Final = (
 _RELEASE_HOOKS: Final = frozenset(("pre-install", "post-install", "pre-upgrade", "post-upgrade"))
 _MAX_NESTING: Final = 8
 """How deeply objects may be embedded in each other, as a JobSet is in an AppWrapper."""
-_READ_PATHS: Final = {
+_PATHS_CHECKED_FOR_TYPOS: Final = {
     "TrainJob": (
         "spec.trainer.numNodes",
         "spec.trainer.resourcesPerNode.requests",
@@ -56,7 +71,7 @@ _READ_PATHS: Final = {
     "Run": ("spec.resources.requests", "spec.affinity"),
 }
 """For the kinds with neither a schema nor a description: the fields that decide the answer, to check for typos."""
-_OF_WHOLE_POD: Final = ("apiVersion", "kind", "status")
+_POD_ONLY_FIELDS: Final = ("apiVersion", "kind", "status")
 """The fields that a Pod has and a template lacks. They are no typos, because some operators take a whole Pod."""
 
 
@@ -83,84 +98,65 @@ def of_manifests(
     manifests: Iterable[Mapping[str, Any] | Model | None], *, namespace: str = "default", kinds: str = ""
 ) -> Application:
     """Like `read`, for manifests that are already parsed. It skips None, which PyYAML makes of an empty document."""
-    given = (
-        Document("manifests", number, line=0, value=as_json(manifest), text="")
-        for number, manifest in enumerate(manifests, 1)
-        if manifest is not None
-    )
-    return _Reader([source for document in given for source in objects(document)], namespace, load(kinds)).read()
+    objects_given: list[Object] = []
+    for number, manifest in enumerate(manifests, 1):
+        if manifest is not None:
+            document = Document("manifests", number, line=0, value=as_json(manifest), text="")
+            objects_given += objects(document)
+    return _Reader(objects_given, namespace, load(kinds)).read()
 
 
 class _Reader:
     """Builds one Application. Its fields collect those of the result, so call `read` only once."""
 
-    def __init__(self, found: Sequence[Object], namespace: str, rules: Rules) -> None:
-        for source in found:
-            if not isinstance(source.body, dict):
-                raise InputError(f"{source.document.where}: must be an object with kind, metadata and spec")
-        self._origins = [Origin(source, text(source.body, "metadata", "namespace") or namespace) for source in found]
-        self._runtimes = [source.body for source in found if source.kind in trainer.RUNTIMES]
-        self._autoscalers: dict[tuple[str, str, str], list[Origin]] = {}
-        """The HorizontalPodAutoscalers, by the namespace, kind and name of their target."""
-        for origin in self._origins:
-            if origin.source.kind == "HorizontalPodAutoscaler":
-                target = mapping(origin.source.body, "spec", "scaleTargetRef")
-                key = origin.namespace, text(target, "kind"), text(target, "name")
-                self._autoscalers.setdefault(key, []).append(origin)
+    def __init__(self, sources: Sequence[Object], default_namespace: str, rules: Rules) -> None:
+        self._origins = [_origin_of(source, default_namespace) for source in sources]
+        self._trainer_runtimes = [origin for origin in self._origins if origin.source.kind in trainer.RUNTIMES]
         self._rules = rules
+
         self._entries: list[Entry] = []
         self._applied: list[Entry] = []
-        self._foreign: list[Entry] = []
-        """The PodGroups of other projects. Only those that a workload names are sent."""
+        self._foreign_groups: list[Entry] = []
+        """The PodGroups of other projects, such as Volcano. Only those that a workload names are sent."""
         self._skipped = Counter[str]()
         self._warnings: list[str] = []
         self._left_out: list[Origin] = []
-        self._names = gangs.Names()
-        """Makes the names of stand-in Jobs and PodGroups unique."""
-        self._expansion = gangs.Expansion()
-        """Limits the stand-in Jobs to what one request can hold."""
-        self._job_sets = gangs.Expansion()
+
+        self._stand_in_names = gangs.Names()
+        self._limit_of_jobs = Expansion()
+        self._limit_of_job_sets = Expansion()
         """Limits the JobSets of TrainJobs. Each repeats all of its runtime, also the parts that become no Job."""
 
     def read(self) -> Application:
         """Sort and translate all objects, add the groups that they need, and collect warnings. Raises InputError."""
+        self._add_all_objects()
+        if not self._entries:  # without a workload, the user must be asking about the runtimes themselves
+            self._add_default_train_jobs()
+        self._note_queues()
+
+        autoscalers = InputAutoscalers(self._origins)
+        scaled_entries = [autoscalers.scale(entry) for entry in self._entries]
+        entries = gangs.linked(scaled_entries, self._foreign_groups, self._stand_in_names)
+        self._skip_unused_foreign_groups()
+
+        entries_to_send = [*entries, *self._applied]
+        _check_conversion_to_protobuf(entries_to_send)
+        self._warn_of_doubtful_quantities(entries_to_send)
+        return Application(
+            entries=entries,
+            applied=self._applied,
+            skipped=+self._skipped,  # unary plus drops the kinds whose count is 0
+            warnings=list(dict.fromkeys(self._warnings)),
+            left_out=list(dict.fromkeys(self._left_out)),
+        )
+
+    def _add_all_objects(self) -> None:
         for origin in self._origins:
-            if _is_idle_hook(origin.source.body):
+            source = origin.source
+            if _is_idle_hook(source.body):
                 self._skipped["Helm hook"] += 1
             else:
-                self._add(Scope(origin.source.body, (), origin), origin.source.name or "hypothetical", depth=0)
-        if not self._entries:  # The user asks about the runtimes themselves, so run each with its defaults.
-            for origin in (runtime for runtime in self._origins if runtime.source.kind in trainer.RUNTIMES):
-                source = origin.source
-                origin.caveats.append("a runtime creates no Pods; this is a TrainJob with the runtime's defaults")
-                reference = {"spec": {"runtimeRef": {"kind": source.kind, "name": source.name}}}
-                self._train_job(Scope(reference, (), origin), source.name, depth=0)
-                self._skipped[source.kind] -= 1  # the loop above has counted the runtime as skipped
-        self._note_queues()
-        # Insert the PodGroups that the entries name. That marks each PodGroup of `_foreign` in use as `translated`.
-        entries = gangs.linked([self._scaled(entry) for entry in self._entries], self._foreign, self._names)
-        self._skipped.update(entry.origin.source.kind for entry in self._foreign if not entry.origin.translated)
-        # Try the conversion to protobuf now, while an error can still name the file and the object.
-        for entry in (*entries, *self._applied):
-            try:
-                items.manifest(entry.manifest)
-            except ValueError as error:
-                raise InputError(entry.origin.say((), str(error))) from None
-        for origin in dict.fromkeys(entry.origin for entry in (*entries, *self._applied)):
-            if origin.source.kind != "Run":  # its resources have no units
-                self._warn(origin, doubtful_quantities(origin.source.body))
-        warnings = list(dict.fromkeys(self._warnings))
-        left_out = list(dict.fromkeys(self._left_out))
-        skipped = +self._skipped  # unary plus drops the kinds whose count is 0
-        return Application(entries, self._applied, skipped, warnings, left_out)
-
-    def _note_queues(self) -> None:
-        """Add a caveat for each queue that a workload names or, if it names none, for a default queue in the input."""
-        known = [origin.source.body for origin in self._origins if origin.source.kind in ("Queue", "LocalQueue")]
-        for origin in dict.fromkeys(entry.origin for entry in (*self._entries, *self._foreign)):
-            body = origin.source.body
-            of_defaults = (queues.default_queue_caveat(queue, body) for queue in known)
-            origin.caveats += list(queues.queue_caveats(body)) or filter(None, of_defaults)
+                self._add(Scope(source.body, (), origin), source.name or "hypothetical", depth=0)
 
     def _add(self, whole: Scope, name: str, depth: int) -> None:
         """Sort one object by its kind. `name` names its stand-in Jobs, and `depth` counts the objects around it."""
@@ -172,122 +168,154 @@ class _Reader:
             raise whole.error("must be an object with kind, metadata and spec")
         if depth > _MAX_NESTING:
             raise whole.error("is nested too deeply")
-        self._warn(origin, unknown_fields(body, whole.path, type_of(body)))
-        self._warn(origin, whole.located(near_misses(body, _READ_PATHS.get(kind, ()))))
-        if rule := self._rules.get((group, kind)):
-            self._described(replace(whole, value=operators.completed(body)), rule, name, depth)
-        elif (group, kind) == (trainer.GROUP, "TrainJob"):
-            self._train_job(whole, name, depth)
-        elif group in _OWN_GROUPS and kind in (*TEMPLATES, *GROUPS, "Run"):
-            path = (*whole.path, *TEMPLATES.get(kind, ()))
-            self._entries.append(Entry(_in_namespace(body, origin), origin, path))
-        elif group in _OWN_GROUPS and kind in APPLIED:
-            self._applied.append(Entry(_in_namespace(body, origin), origin))
-        elif group in API_GROUPS and kind == "PodGroup":  # of another project, such as Volcano
-            self._foreign.append(Entry(_in_namespace(body, origin), origin))
-        else:
-            self._add_unknown(whole, group, kind, name)
 
-    def _add_unknown(self, whole: Scope, group: str, kind: str, name: str) -> None:
+        self._warn(origin, unknown_fields(body, whole.path, type_of(body)))
+        self._warn(origin, whole.located(near_misses(body, _PATHS_CHECKED_FOR_TYPOS.get(kind, ()))))
+
+        rule = self._rules.get((group, kind))
+        if rule is not None:
+            with_operators_additions = replace(whole, value=operators.completed(body))
+            self._add_described_kind(with_operators_additions, rule, name, depth)
+        elif group == trainer.GROUP and kind == "TrainJob":
+            self._add_train_job(whole, name, depth)
+        elif group in _NATIVE_API_GROUPS and kind in _PLACEABLE_KINDS:
+            template_path = (*whole.path, *TEMPLATES.get(kind, ()))
+            self._entries.append(Entry(_with_namespace(body, origin), origin, template_path))
+        elif group in _NATIVE_API_GROUPS and kind in APPLIED:
+            self._applied.append(Entry(_with_namespace(body, origin), origin))
+        elif group in API_GROUPS and kind == "PodGroup":
+            self._foreign_groups.append(Entry(_with_namespace(body, origin), origin))
+        else:
+            self._add_unknown_kind(whole, group, kind, name)
+
+    def _add_described_kind(self, whole: Scope, rule: KindRule, name: str, depth: int) -> None:
+        """Add a custom object whose kind has a description: first the objects that it embeds, then its own Pod sets."""
+        entry_count_before = len(self._entries)
+        self._warn(whole.origin, pod_sets.typos(whole, rule))
+        if rule.embeds:
+            for inner_name, inner in find_embedded_objects(whole, rule.embeds, name):
+                self._add(inner, inner_name, depth + 1)
+        self._add_stand_ins(whole, rule, list(pod_sets.described(whole, rule)), name)
+
+        kind_creates_pods = rule.pod_sets or rule.embeds
+        if not kind_creates_pods:
+            self._skipped[rule.kind] += 1
+        elif len(self._entries) == entry_count_before:
+            # Its Pods may be in a field that is misspelled, or newer than the description.
+            self._leave_out(whole, "skipped, because it asks for no Pods")
+
+    def _add_train_job(self, train_job: Scope, name: str, depth: int) -> None:
+        """Add a TrainJob as the JobSet that Kubeflow Trainer would create for it."""
+        runtimes = [runtime.source.body for runtime in self._trainer_runtimes]
+        job_set, is_gang = trainer.job_set(train_job, runtimes)
+        self._limit_of_job_sets.add(train_job, job_set)
+        train_job.origin.caveats += queues.queue_caveats(job_set)
+
+        rule = msgspec.structs.replace(self._rules["jobset.x-k8s.io", "JobSet"], gang=is_gang)
+        self._add_described_kind(Scope(job_set, train_job.path, train_job.origin), rule, name, depth)
+
+    def _add_unknown_kind(self, whole: Scope, group: str, kind: str, name: str) -> None:
         """Handle a kind that no rule describes: guess its Pods if it has templates, or else skip it."""
-        body = whole.value
         origin = whole.origin
-        if meant := self._misspelled(group, kind):
-            raise InputError(origin.say((*whole.path, "kind"), f"must be written {meant}"))
+        intended_kind = _correct_spelling(group, kind, self._rules)
+        if intended_kind:
+            raise InputError(origin.say((*whole.path, "kind"), f"must be written {intended_kind}"))
         if group == trainer.GROUP and kind in trainer.RUNTIMES:
             self._skipped[kind] += 1
-        elif sets := list(pod_sets.guessed(body, whole.path)):
+            return
+
+        guessed_sets = list(pod_sets.guessed(whole.value, whole.path))
+        if guessed_sets:
             origin.caveats.append(f"the kind {kind} is unknown, so its Pod counts are guessed; describe it in --kinds")
-            self._expand(whole, KindRule(group=group, kind=kind), sets, name)
-        elif _may_create_pods(group, kind, body):
+            self._add_stand_ins(whole, KindRule(group=group, kind=kind), guessed_sets, name)
+        elif _may_create_pods(group, kind, whole.value):
             self._leave_out(whole, "skipped, but it may create Pods; describe it in --kinds")
         else:
             self._skipped[kind] += 1
+
+    def _add_stand_ins(self, whole: Scope, rule: KindRule, sets: Sequence[PodSet], name: str) -> None:
+        """Add the Jobs and PodGroups that stand in for the Pod sets, and warn of unknown fields in their templates."""
+        whole.origin.translated = True
+        unique_name = self._stand_in_names.unique(whole.origin.namespace, name)
+        self._entries += gangs.expanded(whole, rule, sets, unique_name, self._limit_of_jobs)
+        for pod_set in sets:
+            template = {key: value for key, value in pod_set.template.items() if key not in _POD_ONLY_FIELDS}
+            self._warn(whole.origin, unknown_fields(template, pod_set.path, POD_TEMPLATE))
+
+    def _add_default_train_jobs(self) -> None:
+        """Add a TrainJob for each runtime of Kubeflow Trainer, which overrides nothing of that runtime."""
+        for runtime in self._trainer_runtimes:
+            source = runtime.source
+            runtime.caveats.append("a runtime creates no Pods; this is a TrainJob with the runtime's defaults")
+            train_job = {"spec": {"runtimeRef": {"kind": source.kind, "name": source.name}}}
+            self._add_train_job(Scope(train_job, (), runtime), source.name, depth=0)
+            self._skipped[source.kind] -= 1  # `_add_all_objects` has counted the runtime as skipped
+
+    def _note_queues(self) -> None:
+        """Add a caveat for each queue of another project, such as Kueue, in which a workload will wait."""
+        input_queues = [origin.source.body for origin in self._origins if origin.source.kind in ("Queue", "LocalQueue")]
+        for origin in _distinct_origins([*self._entries, *self._foreign_groups]):
+            origin.caveats += queues.caveats_of_named_or_default_queues(origin.source.body, input_queues)
+
+    def _skip_unused_foreign_groups(self) -> None:
+        for group in self._foreign_groups:
+            is_used = group.origin.translated  # `gangs.linked` sets this if a workload names the group
+            if not is_used:
+                self._skipped[group.origin.source.kind] += 1
+
+    def _warn_of_doubtful_quantities(self, entries: Sequence[Entry]) -> None:
+        for origin in _distinct_origins(entries):
+            if origin.source.kind != "Run":  # its resources have no units
+                self._warn(origin, doubtful_quantities(origin.source.body))
 
     def _leave_out(self, whole: Scope, warning: str) -> None:
         self._warnings.append(whole.origin.say(whole.path, warning))
         self._left_out.append(whole.origin)
 
-    def _scaled(self, entry: Entry) -> Entry:
-        """Raise a workload's replicas to the minimum of its autoscaler. As in Kubernetes, 0 replicas stay 0."""
-        target = entry.origin.namespace, entry.origin.source.kind, entry.origin.source.name
-        for autoscaler in self._autoscalers.get(target, ()):
-            min_replicas = Scope(autoscaler.source.body, (), autoscaler).number("spec.minReplicas", 1)
-            replicas = get(entry.manifest, "spec", "replicas")
-            entry.origin.autoscaled = replicas != 0
-            if entry.origin.translated:  # a stand-in Job of a custom object has no replicas to raise
-                entry.origin.caveats.append("its HorizontalPodAutoscaler")
-                break
-            if replicas is None or (type(replicas) is int and 0 < replicas < min_replicas):
-                return replace(entry, manifest=put(entry.manifest, ("spec", "replicas"), max(min_replicas, 1)))
-        return entry
-
-    def _misspelled(self, group: str, kind: str) -> str:
-        """Return the known kind that differs from `kind` only in case, punctuation or the width of its letters."""
-        known = [name for its_group, name in self._rules if its_group == group]
-        known += (*TEMPLATES, *GROUPS, "Run", *APPLIED) if group in _OWN_GROUPS else ()
-        letters = "".join(filter(str.isalnum, unicodedata.normalize("NFKC", kind))).lower()
-        return next((name for name in known if name.lower() == letters), "")
-
-    def _described(self, whole: Scope, rule: KindRule, name: str, depth: int) -> None:
-        """Add a custom object whose kind has a description: first the objects that it embeds, then its own Pod sets."""
-        entries_before = len(self._entries)
-        self._warn(whole.origin, pod_sets.typos(whole, rule))
-        if embeds := rule.embeds:
-            for number, element in enumerate(whole.elements(embeds.each)):
-                inner = element.at(embeds.path)
-                if inner.value is None:
-                    continue
-                if embeds.kind:  # only a spec is embedded, so build a whole object around it
-                    head = {"apiVersion": f"{embeds.group}/v1", "kind": embeds.kind}
-                    body = {**head, "metadata": get(whole.value, "metadata"), "spec": inner.value}
-                    inner = _Spec(body, inner.path, whole.origin)
-                self._add(inner, text(inner.value, "metadata", "name") or f"{name}-{number}", depth + 1)
-        self._expand(whole, rule, list(pod_sets.described(whole, rule)), name)
-        if not (rule.pod_sets or embeds):
-            self._skipped[rule.kind] += 1
-        elif len(self._entries) == entries_before:
-            # Its Pods may be in a field that is misspelled, or newer than the description.
-            self._leave_out(whole, "skipped, because it asks for no Pods")
-
-    def _train_job(self, job: Scope, name: str, depth: int) -> None:
-        """Add a TrainJob as the JobSet that Kubeflow Trainer would create for it."""
-        job_set, is_gang = trainer.job_set(job, self._runtimes)
-        self._job_sets.add(job, job_set)
-        rule = msgspec.structs.replace(self._rules["jobset.x-k8s.io", "JobSet"], gang=is_gang)
-        job.origin.caveats += queues.queue_caveats(job_set)
-        self._described(Scope(job_set, job.path, job.origin), rule, name, depth)
-
-    def _expand(self, whole: Scope, rule: KindRule, sets: Sequence[PodSet], name: str) -> None:
-        """Add the Jobs and PodGroups that stand in for the Pod sets, and warn of unknown fields in their templates."""
-        whole.origin.translated = True
-        unique = self._names.unique(whole.origin.namespace, name)
-        self._entries += gangs.expanded(whole, rule, sets, unique, self._expansion)
-        for pod_set in sets:
-            template = {key: value for key, value in pod_set.template.items() if key not in _OF_WHOLE_POD}
-            self._warn(whole.origin, unknown_fields(template, pod_set.path, POD_TEMPLATE))
-
     def _warn(self, origin: Origin, findings: Findings) -> None:
-        for where, problem in findings:
-            self._warnings.append(origin.say(where, problem))
+        for path, problem in findings:
+            self._warnings.append(origin.say(path, problem))
 
 
-class _Spec(Scope):
-    """An object that was built around an embedded spec, as the RayCluster of a RayJob is.
+def _origin_of(source: Object, default_namespace: str) -> Origin:
+    if not isinstance(source.body, dict):
+        raise InputError(f"{source.document.where}: must be an object with kind, metadata and spec")
+    return Origin(source, text(source.body, "metadata", "namespace") or default_namespace)
 
-    `path` is that of the spec in the input, so `at` leaves the leading `spec` out of the paths for messages.
-    """
 
-    def at(self, dotted: str) -> Scope:
-        field = super().at(dotted)
-        return Scope(field.value, (*self.path, *dotted.split(".")[1:]), self.origin)
+def _distinct_origins(entries: Sequence[Entry]) -> list[Origin]:
+    return list(dict.fromkeys(entry.origin for entry in entries))
+
+
+def _check_conversion_to_protobuf(entries: Sequence[Entry]) -> None:
+    """Try the conversion now, while an error can still name the file and the object. Raises InputError."""
+    for entry in entries:
+        try:
+            items.manifest(entry.manifest)
+        except ValueError as error:
+            raise InputError(entry.origin.say((), str(error))) from None
+
+
+def _correct_spelling(group: str, kind: str, rules: Rules) -> str | None:
+    """Return the known kind that differs from `kind` only in case, punctuation or the width of its letters."""
+    known_kinds = [rule_kind for rule_group, rule_kind in rules if rule_group == group]
+    if group in _NATIVE_API_GROUPS:
+        known_kinds += (*_PLACEABLE_KINDS, *APPLIED)
+
+    in_normal_width = unicodedata.normalize("NFKC", kind)
+    letters = "".join(character for character in in_normal_width if character.isalnum())
+    for known_kind in known_kinds:
+        if known_kind.lower() == letters.lower():
+            return known_kind
+    return None
 
 
 def _may_create_pods(group: str, kind: str, body: JSON) -> bool:
     """Whether an object of an unknown kind, in which no template was found, may still create Pods."""
+    if group not in BUILT_IN_GROUPS:
+        return True
     # A kind named like a built-in workload may be one under a wrong apiVersion.
-    is_familiar = kind.lower() in map(str.lower, (*TEMPLATES, "Run"))
-    if is_familiar or group not in BUILT_IN_GROUPS:
+    if any(kind.lower() == workload_kind.lower() for workload_kind in (*TEMPLATES, "Run")):
         return True
     # Without a group, it may be a custom resource whose apiVersion is missing.
     return not group and pod_sets.suggests_pods(body.get("spec"))
@@ -295,13 +323,16 @@ def _may_create_pods(group: str, kind: str, body: JSON) -> bool:
 
 def _is_idle_hook(body: JSON) -> bool:
     """Whether `helm template` prints the object although neither an install nor an upgrade creates it."""
-    hooks = text(body, "metadata", "annotations", "helm.sh/hook")
-    return bool(hooks) and _RELEASE_HOOKS.isdisjoint(hook.strip().lower() for hook in hooks.split(","))
+    annotation = text(body, "metadata", "annotations", "helm.sh/hook")
+    if not annotation:
+        return False
+    events = {event.strip().lower() for event in annotation.split(",")}
+    return events.isdisjoint(_RELEASE_HOOKS)
 
 
-def _in_namespace(body: JSON, origin: Origin) -> Any:
+def _with_namespace(body: JSON, origin: Origin) -> Any:
     """Return the manifest with the namespace of its origin, unless it states one or its metadata is malformed."""
     metadata = body.get("metadata") or {}
-    if not isinstance(metadata, dict) or mapping(metadata).get("namespace"):
+    if not isinstance(metadata, dict) or metadata.get("namespace"):
         return body
     return put(body, ("metadata", "namespace"), origin.namespace)

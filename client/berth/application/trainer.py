@@ -7,21 +7,22 @@ overrides the number and the resources of the training Pods. Trainer calls each 
 from collections.abc import Sequence
 from typing import Any, Final
 
-from berth.application.pod_sets import Scope
+from berth.application.scope import Scope
 from berth.application.values import JSON, api_group, get, mapping, put, sequence, text
 
 GROUP: Final = "trainer.kubeflow.org"
 _CLUSTER_RUNTIME: Final = "ClusterTrainingRuntime"
 RUNTIMES: Final = (_CLUSTER_RUNTIME, "TrainingRuntime")
-_STEP: Final = f"{GROUP}/trainjob-ancestor-step"
+_ROLE_LABEL: Final = f"{GROUP}/trainjob-ancestor-step"
 """The label that gives a replicated Job its role. The value `trainer` marks the Job that trains."""
-_POD: Final = ("template", "spec", "template", "spec")
+_POD_SPEC: Final = ("template", "spec", "template", "spec")
 """The path of the Pod spec in a replicated Job."""
 _NODE: Final = "node"
+"""The name of the replicated Job, and of the container, that a TrainJob overrides."""
 _NUM_NODES: Final = "spec.trainer.numNodes"
-_BARE: Final[JSON] = put({"name": _NODE}, _POD, {"containers": [{"name": _NODE}]})
+_DEFAULT_REPLICATED_JOB: Final[JSON] = put({"name": _NODE}, _POD_SPEC, {"containers": [{"name": _NODE}]})
 """The replicated Job that is assumed if the runtime is not in the input."""
-_CAVEATS: Final = {
+_CAVEAT_BY_FIELD: Final = {
     "spec.podTemplateOverrides": "its Pod overrides",
     "spec.podSpecOverrides": "its Pod overrides",
     "spec.trainer.resourceClaimsPerNode": "its resourceClaimsPerNode",
@@ -29,81 +30,120 @@ _CAVEATS: Final = {
 
 
 def job_set(job: Scope, manifests: Sequence[Any]) -> tuple[JSON, bool]:
-    """Return the JobSet, and whether its Pods are a gang. The runtime is looked up in `manifests`."""
-    runtime = _runtime(job, manifests)
-    template = mapping(runtime, "spec", "template") or {"spec": {"replicatedJobs": [_BARE]}}
-    for patch in sequence(job.value, "spec", "runtimePatches"):
-        template = _merged(template, mapping(patch, "trainingRuntimeSpec", "template"))
-    # A `Scope` is a part of an input object. `note` adds the caveat of each of these fields that is set.
-    job.note(_CAVEATS)
+    """Return the JobSet of the TrainJob `job`, and whether its Pods are a gang. `manifests` has the runtimes."""
+    runtime = _find_runtime(job, manifests)
+    template = _patched_template(runtime, job)
+
+    # `note` adds the caveat of each of these fields that is set.
+    job.note(_CAVEAT_BY_FIELD)
     Scope(runtime, (), job.origin).note({"spec.scheduling": "the scheduling policy of its runtime"})
-    policy = Scope(get(runtime, "spec", "mlPolicy"), (), job.origin)
-    jobs = sequence(template, "spec", "replicatedJobs")
-    # The trainer is the replicated Job with that role's label or, if none has it, the one named `node`.
-    named = next((each for each in jobs if text(each, "name") == _NODE), None)
-    labelled = next((each for each in jobs if text(each, "template", "metadata", "labels", _STEP) == "trainer"), None)
-    jobs = [
-        _for_job(replicated, job, policy, is_trainer=replicated is (labelled or named))
-        if isinstance(replicated, dict)
-        else replicated
-        for replicated in jobs
+
+    ml_policy = Scope(get(runtime, "spec", "mlPolicy"), (), job.origin)
+    replicated_jobs = sequence(template, "spec", "replicatedJobs")
+    trainer = _find_trainer(replicated_jobs)
+    overridden_jobs = [
+        _apply_overrides(replicated_job, job, ml_policy, is_trainer=replicated_job is trainer)
+        for replicated_job in replicated_jobs
     ]
-    return put(template, ("spec", "replicatedJobs"), jobs), bool(get(runtime, "spec", "podGroupPolicy"))
+    is_gang = bool(get(runtime, "spec", "podGroupPolicy"))
+    return put(template, ("spec", "replicatedJobs"), overridden_jobs), is_gang
 
 
-def _runtime(job: Scope, manifests: Sequence[Any]) -> Any:
+def _find_runtime(train_job: Scope, runtimes: Sequence[Any]) -> Any:
     """Return the runtime that a TrainJob names. If the input lacks it, add a caveat and return None."""
-    kind = text(job.value, "spec", "runtimeRef", "kind") or _CLUSTER_RUNTIME
-    name = text(job.value, "spec", "runtimeRef", "name")
-    wanted = GROUP, kind, name
-    for runtime in manifests:
-        is_visible = kind == _CLUSTER_RUNTIME or text(runtime, "metadata", "namespace") in ("", job.origin.namespace)
-        if is_visible and (api_group(runtime), runtime["kind"], text(runtime, "metadata", "name")) == wanted:
+    kind = text(train_job.value, "spec", "runtimeRef", "kind") or _CLUSTER_RUNTIME
+    name = text(train_job.value, "spec", "runtimeRef", "name")
+    for runtime in runtimes:
+        if api_group(runtime) != GROUP or runtime["kind"] != kind or text(runtime, "metadata", "name") != name:
+            continue
+        if kind == _CLUSTER_RUNTIME or text(runtime, "metadata", "namespace") in ("", train_job.origin.namespace):
             return runtime
-    job.origin.caveats.append(f"its {kind} {name}, which is not in the input; add it with -f")
+    train_job.origin.caveats.append(f"its {kind} {name}, which is not in the input; add it with -f")
     return None
 
 
-def _for_job(replicated: JSON, job: Scope, policy: Scope, *, is_trainer: bool) -> Any:
+def _patched_template(runtime: Any, train_job: Scope) -> Any:
+    """Return the runtime's template of a JobSet, with the `runtimePatches` of the TrainJob."""
+    template = mapping(runtime, "spec", "template") or {"spec": {"replicatedJobs": [_DEFAULT_REPLICATED_JOB]}}
+    for patch in sequence(train_job.value, "spec", "runtimePatches"):
+        template = _merge(template, mapping(patch, "trainingRuntimeSpec", "template"))
+    return template
+
+
+def _find_trainer(replicated_jobs: Sequence[Any]) -> Any:
+    """Return the replicated Job with the role `trainer`, or else the one named `node`, or None."""
+    for replicated_job in replicated_jobs:
+        if text(replicated_job, "template", "metadata", "labels", _ROLE_LABEL) == "trainer":
+            return replicated_job
+    for replicated_job in replicated_jobs:
+        if text(replicated_job, "name") == _NODE:
+            return replicated_job
+    return None
+
+
+def _apply_overrides(replicated_job: Any, train_job: Scope, ml_policy: Scope, *, is_trainer: bool) -> Any:
     """Give one replicated Job of the runtime the count and the resources that the TrainJob asks for.
 
-    `policy` is the runtime's `mlPolicy`. With `runLauncherAsNode`, the launcher of MPI counts as one of the training
-    Pods.
+    With MPI, the trainer is the launcher, and the Job named `node` has the nodes. With `runLauncherAsNode`, the
+    launcher counts as one of the nodes.
     """
-    is_mpi = policy.at("mpi").value is not None
-    launcher_works = bool(policy.at("mpi.runLauncherAsNode").value)
-    # With MPI the launcher is the trainer, and the Job named `node` has the other training Pods.
-    has_nodes = text(replicated, "name") == _NODE if is_mpi else is_trainer
-    if has_nodes and job.at(_NUM_NODES).value is not None:
-        nodes = job.number(_NUM_NODES, 1)
-        replicated = _with_count(replicated, max(nodes - 1, 1) if launcher_works else nodes, job)
-    elif is_trainer and policy.value is not None:
-        replicated = _with_count(replicated, policy.number("numNodes", 1), job)
-    resources = mapping(job.value, "spec", "trainer", "resourcesPerNode")
-    has_training_pods = has_nodes or (is_trainer and launcher_works)
-    if not resources or not has_training_pods:
-        return replicated
-    containers = [
-        _merged(container, {"resources": resources}) if text(container, "name") == _NODE else container
-        for container in sequence(replicated, *_POD, "containers")
-    ]
-    return put(replicated, (*_POD, "containers"), containers)
+    if not isinstance(replicated_job, dict):
+        return replicated_job
+    is_mpi = ml_policy.at("mpi").value is not None
+    launcher_is_node = bool(ml_policy.at("mpi.runLauncherAsNode").value)
+    is_job_of_nodes = text(replicated_job, "name") == _NODE if is_mpi else is_trainer
+
+    result = replicated_job
+    if is_job_of_nodes and train_job.at(_NUM_NODES).value is not None:
+        node_count = train_job.number(_NUM_NODES, default=1)
+        pod_count = max(node_count - 1, 1) if launcher_is_node else node_count
+        result = _with_pod_count(result, pod_count, train_job)
+    elif is_trainer and ml_policy.value is not None:
+        result = _with_pod_count(result, ml_policy.number("numNodes", default=1), train_job)
+
+    if is_job_of_nodes or (is_trainer and launcher_is_node):
+        result = _with_resources_per_node(result, train_job)
+    return result
 
 
-def _with_count(replicated: JSON, pods: int, job: Scope) -> Any:
-    """Return the replicated Job with `pods` Pods in all, divided evenly among its replicas. Raises InputError."""
-    replicas = Scope(replicated, (), job.origin).number("replicas", default=1) or 1  # 0 replicas count as 1
-    if pods % replicas:
-        raise job.at(_NUM_NODES).error(f"must be a multiple of the {replicas} replicas in the runtime")
-    return _merged(replicated, {"template": {"spec": dict.fromkeys(("parallelism", "completions"), pods // replicas)}})
+def _with_pod_count(replicated_job: JSON, pod_count: int, train_job: Scope) -> Any:
+    """Return the replicated Job with `pod_count` Pods in all, divided evenly among its replicas. Raises InputError."""
+    stated_replicas = Scope(replicated_job, (), train_job.origin).number("replicas", default=1)
+    replicas = max(stated_replicas, 1)
+    if pod_count % replicas != 0:
+        raise train_job.at(_NUM_NODES).error(f"must be a multiple of the {replicas} replicas in the runtime")
+    pods_per_replica = pod_count // replicas
+    job_spec = {"parallelism": pods_per_replica, "completions": pods_per_replica}
+    return _merge(replicated_job, {"template": {"spec": job_spec}})
 
 
-def _merged(base: Any, patch: Any) -> Any:
+def _with_resources_per_node(replicated_job: JSON, train_job: Scope) -> Any:
+    """Return the replicated Job with the TrainJob's resources, if it states any, in the container named `node`."""
+    resources = mapping(train_job.value, "spec", "trainer", "resourcesPerNode")
+    if not resources:
+        return replicated_job
+    containers = []
+    for container in sequence(replicated_job, *_POD_SPEC, "containers"):
+        if text(container, "name") == _NODE:
+            containers.append(_merge(container, {"resources": resources}))
+        else:
+            containers.append(container)
+    return put(replicated_job, (*_POD_SPEC, "containers"), containers)
+
+
+def _merge(base: Any, patch: Any) -> Any:
     """Merge objects by key, and lists of named objects by name. Any other value is replaced."""
     if isinstance(base, dict) and isinstance(patch, dict):
-        return {**base, **{key: _merged(base.get(key), value) for key, value in patch.items()}}
-    if isinstance(base, list) and isinstance(patch, list) and all(text(entry, "name") for entry in (*base, *patch)):
+        merged = dict(base)
+        for key, value in patch.items():
+            merged[key] = _merge(base.get(key), value)
+        return merged
+    if _is_list_of_named_objects(base) and _is_list_of_named_objects(patch):
         base_by_name = {entry["name"]: entry for entry in base}
         patch_by_name = {entry["name"]: entry for entry in patch}
-        return list(_merged(base_by_name, patch_by_name).values())
+        return list(_merge(base_by_name, patch_by_name).values())
     return patch
+
+
+def _is_list_of_named_objects(value: Any) -> bool:
+    return isinstance(value, list) and all(text(entry, "name") for entry in value)

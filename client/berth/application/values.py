@@ -4,6 +4,7 @@ A user's file may have anything anywhere, such as a string for `spec`. These fun
 `text(manifest, "spec", "nodeName")` is "" unless the whole path exists and ends in a string.
 """
 
+from collections.abc import Iterator
 from typing import Any, Final
 
 from berth.manifests.gangs import LABEL, GangLink, link_of
@@ -20,6 +21,7 @@ TEMPLATES: Final[dict[str, Path]] = {
 }
 """The path of the Pod template in each kind that the server can place."""
 GROUPS: Final = ("PodGroup", "CompositePodGroup")
+_MAX_COUNT_DIGITS: Final = 9
 
 
 get: Final = value_at
@@ -28,24 +30,59 @@ get: Final = value_at
 
 def mapping(value: Any, *path: str | int) -> JSON:
     """Return the object at a path, or an empty one."""
-    return field if isinstance(field := get(value, *path), dict) else {}
+    field = get(value, *path)
+    return field if isinstance(field, dict) else {}
 
 
 def text(value: Any, *path: str | int) -> str:
     """Return the string at a path, or an empty one."""
-    return field if isinstance(field := get(value, *path), str) else ""
+    field = get(value, *path)
+    return field if isinstance(field, str) else ""
 
 
 def sequence(value: Any, *path: str | int) -> list[Any]:
     """Return the list at a path, or an empty one."""
-    return field if isinstance(field := get(value, *path), list) else []
+    field = get(value, *path)
+    return field if isinstance(field, list) else []
+
+
+def keys_or_indexes(value: Any) -> list[str | int]:
+    """Return the keys of an object or the indexes of a list. Any other value has none."""
+    if isinstance(value, list):
+        return list(range(len(value)))
+    return list(mapping(value))
+
+
+def values_in(value: Any) -> list[Any]:
+    """Return the values of an object or the elements of a list. Any other value has none."""
+    if isinstance(value, dict):
+        return list(value.values())
+    return sequence(value)
+
+
+def keys_and_values_below(root: Any) -> Iterator[Any]:
+    """Yield `root`, and each key and value in it at any depth. It does not recurse, so any depth is safe."""
+    queue = [root]
+    for value in queue:  # the queue grows during the loop
+        yield value
+        queue += mapping(value).keys()
+        queue += values_in(value)
+
+
+def parse_count(digits: str) -> int | None:
+    """Return the number in an annotation, or None if it is no number."""
+    if not digits.isdecimal():
+        return None
+    return int(digits[:_MAX_COUNT_DIGITS])  # `int` refuses very long text
 
 
 def put(value: Any, path: Path, new: Any) -> Any:
     """Return a copy with `new` at a path of keys. The original is not changed, because YAML aliases share values."""
     if not path:
         return new
-    return {**mapping(value), path[0]: put(get(value, path[0]), path[1:], new)}
+    key = path[0]
+    changed_child = put(get(value, key), path[1:], new)
+    return {**mapping(value), key: changed_child}
 
 
 def dotted(path: Path) -> str:
@@ -55,7 +92,13 @@ def dotted(path: Path) -> str:
 
 def api_group(manifest: Any) -> str:
     """Return the API group, which is empty for the core group."""
-    return text(manifest, "apiVersion").rpartition("/")[0]
+    group, _, _version = text(manifest, "apiVersion").rpartition("/")
+    return group
+
+
+def template_path_of(manifest: JSON) -> Path:
+    """Return the path of the Pod template. It is empty for a Pod, and for a kind that has no template."""
+    return TEMPLATES.get(manifest["kind"], ())
 
 
 def template_of(manifest: Any) -> JSON:
@@ -64,11 +107,16 @@ def template_of(manifest: Any) -> JSON:
     return {} if path is None else mapping(manifest, *path)
 
 
+def uses_workload_api(manifest: Any) -> bool:
+    """Whether the manifest asks for a group through Kubernetes' own fields."""
+    return bool(get(template_of(manifest), "spec", "schedulingGroup") or get(manifest, "spec", "scheduling"))
+
+
 def gang_of(manifest: Any) -> GangLink | None:
     """Return the gang that the Pods of a manifest name by a label or an annotation. The Workload API overrides it."""
-    template = template_of(manifest)
-    if get(template, "spec", "schedulingGroup") or get(manifest, "spec", "scheduling"):
+    if uses_workload_api(manifest):
         return None
+    template = template_of(manifest)
     return link_of(mapping(template, "metadata", "labels"), mapping(template, "metadata", "annotations"))
 
 
@@ -83,9 +131,13 @@ def has_berth_gang(manifest: Any) -> bool:
 
 def pod_count(manifest: JSON) -> int:
     """Return how many Pods of a built-in kind run at once. An invalid count is left for the server to report."""
-    template_path = TEMPLATES.get(manifest["kind"], ())
-    spec = mapping(manifest, *template_path[:-1])  # the counts are beside the template
-    keys = ("parallelism", "completions") if manifest["kind"] in ("Job", "CronJob") else ("replicas",)
-    # A Job runs the smaller of its parallelism and its completions. Only the first of the keys defaults to 1.
-    first, *others = (spec.get(key) for key in keys)
-    return min([first if type(first) is int else 1, *(count for count in others if type(count) is int)])
+    spec = mapping(manifest, *template_path_of(manifest)[:-1])  # the counts are beside the template
+    if manifest["kind"] not in ("Job", "CronJob"):
+        return _integer_or_default(spec.get("replicas"), default=1)
+    parallelism = _integer_or_default(spec.get("parallelism"), default=1)
+    completions = _integer_or_default(spec.get("completions"), default=parallelism)
+    return min(parallelism, completions)
+
+
+def _integer_or_default(value: Any, default: int) -> int:
+    return value if type(value) is int else default

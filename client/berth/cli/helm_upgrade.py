@@ -13,6 +13,7 @@ from dataclasses import dataclass
 import click
 
 from berth.application import Application, InputError, helm
+from berth.application.helm_objects import TriedObject
 from berth.application.values import text
 from berth.cli import inputs
 from berth.cli.failures import CliError
@@ -88,21 +89,21 @@ def read(session: Session, files: Sequence[str], kinds_file: str, *, force: bool
     )
 
 
-def _print_unvalidated(tried: Sequence[helm.TriedObject]) -> None:
+def _print_unvalidated(tried: Sequence[TriedObject]) -> None:
     """Print why a dry run could not validate an object (its `note`). Objects with the same reason share a line."""
     for reason in dict.fromkeys(resource.note for resource in tried if resource.note):
         titles = ", ".join(resource.title for resource in tried if resource.note == reason)
         click.echo(printable(f"note: could not validate {titles}: {reason}"), err=True)
 
 
-def _print_api_warnings(tried: Sequence[helm.TriedObject]) -> None:
+def _print_api_warnings(tried: Sequence[TriedObject]) -> None:
     """Print the API server's warnings about each object (its `remarks`), such as one about a deprecated field."""
     for resource in tried:
         for warning in resource.remarks:
             click.echo(printable(f"note: {resource.title}: the API server warns: {warning}"), err=True)
 
 
-def _print_caveats(tried: Sequence[helm.TriedObject]) -> None:
+def _print_caveats(tried: Sequence[TriedObject]) -> None:
     """Print what else the user should know about an object (its `notes`), although it predicts no failure.
 
     Objects with the same caveat share a line.
@@ -112,7 +113,7 @@ def _print_caveats(tried: Sequence[helm.TriedObject]) -> None:
         click.echo(printable(f"note: {titles}: {caveat}"), err=True)
 
 
-def _refused(tried: helm.TriedObject) -> SimulationResult:
+def _refused(tried: TriedObject) -> SimulationResult:
     kind = tried.body["kind"]
     name = text(tried.body, "metadata", "name")
     verdict = Verdict(code=VERDICT_CODE_REFUSED, reason="UpdateRefused", message=tried.refusal)

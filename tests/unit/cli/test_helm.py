@@ -7,7 +7,8 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from berth.application import InputError
-from berth.application.helm import HelmRelease, ReleaseHook, TriedObject, of_upgrade, read_release
+from berth.application.helm import HelmRelease, ReleaseHook, of_upgrade, read_release
+from berth.application.helm_objects import TriedObject
 from berth.cli import helm_upgrade
 from testkit.cli import Cluster, berth
 from testkit.cluster.forecasts.charts import WIDGET

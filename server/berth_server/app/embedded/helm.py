@@ -21,7 +21,8 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import Final
 
-from berth.application.helm import HOOK, HelmRelease, TriedObject
+from berth.application.helm import HelmRelease
+from berth.application.helm_objects import HOOK, TriedObject
 from berth.application.values import JSON, api_group, get, mapping, put, sequence, text
 from berth_server.api.ports import KubeError
 from berth_server.app.embedded.helm_history import last_revision

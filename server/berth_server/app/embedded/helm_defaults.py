@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from copy import deepcopy
 from typing import Final
 
-from berth.application.helm import TriedObject
+from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, get, mapping, sequence, text
 from berth_server.kinds.pod.model.limit_ranger import LIMIT_RANGER, defaulted_resources
 

@@ -24,8 +24,8 @@ from http import HTTPStatus
 from typing import Final
 from urllib.parse import quote
 
-from berth.application.helm import TriedObject
 from berth.application.helm_needs import NAMED_BY, needs, required_configuration
+from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, get, mapping, pod_count, put, sequence, template_of, text
 from berth_server.app.embedded.helm_daemons import selects
 from berth_server.app.embedded.helm_defaults import without_old_defaults

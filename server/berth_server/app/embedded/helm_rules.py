@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 from enum import IntEnum
 from typing import Final
 
-from berth.application.helm import TriedObject
+from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, api_group, get, mapping, sequence, text
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects.faults import Faults

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from itertools import product
 from typing import Final, NamedTuple
 
-from berth.application.helm import TriedObject
+from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, mapping, sequence, text
 from berth_server.app.embedded.helm_rules import AdmissionStage, ClusterRules, Rule, Write
 from berth_server.kube.dry_run import DryRunClient
