@@ -33,6 +33,7 @@ Making the calls:
 - `explanation`: for `why`.
 - `previews`: for previews of preemption.
 - `scenario`: for simulations.
+- `access_checks`: for `doctor`, which tests the user's rights.
 - `verdicts`: reads from a response whether the subject would be placed.
 
 Wording the responses:
@@ -45,7 +46,7 @@ Wording the responses:
 - `matrices`: the plugin results of `explain`.
 - `columns`, `changes`: the tables of `get`, and the rows of `get --watch`.
 - `dashboard`: the screen of `top`.
-- `findings`: the checks of `doctor`.
+- `findings`, `health_checks`: the result of a check of `doctor`, and the checks of what a server reports.
 
 Printing:
 

@@ -40,32 +40,59 @@ def remedies(
         verb: What the Pods would do: "fit" or "start".
     """
     for number, remedy in enumerate(proven):
-        pod_count = remedy.items
-        pods = subject or {1: "It", 2: "Both Pods"}.get(pod_count, f"All {pod_count} Pods")
-        if names_workload and remedy.workload and pod_count > 1:
-            kind, _, name = remedy.workload.partition("/")
-            pods = f"The {pod_count} Pods of {kind.lower()}/{name}"
-        # `nodes` are the Nodes that the remedy changes. The message names those already.
-        names_candidate = remedy.candidate and remedy.candidate not in remedy.nodes
-        place = f" on {remedy.candidate}" if names_candidate else ""
-        lead = f"{pods} would {verb}{place}" if number == 0 else f"Or{place}"
-        # `awaited` are Pods that must go first. It is empty if the caller may list none; the message then counts them.
-        if remedy.awaited:
-            yield Line(f"{lead} once {_awaited(remedy, namespace)} gone.", "remedy")
-        elif remedy.snippet:
-            yield Line(f"{lead} with {remedy.message}:", "remedy")
-            yield from indented([Line(remedy.snippet, "snippet")])
+        if number == 0:
+            pods = _name_helped_pods(remedy, subject, names_workload=names_workload)
+            lead = f"{pods} would {verb}{_on_candidate(remedy)}"
         else:
-            yield Line(f"{lead} with {remedy.message}.", "remedy")
+            lead = f"Or{_on_candidate(remedy)}"
+        yield from _sentence_of_remedy(lead, remedy, namespace)
         yield from indented(remedy.steps)
 
 
-def _awaited(remedy: "pb.Remedy", namespace: str) -> str:
-    """Name the Pods that must go first, with the verb: `pod/a, pod/b (in shop) are`."""
-    names = [
-        f"pod/{key.name}" + ("" if key.namespace == namespace else f" (in {key.namespace})") for key in remedy.awaited
-    ]
+def _name_helped_pods(remedy: "pb.Remedy", subject: str, *, names_workload: bool) -> str:
+    """Return the subject of the first sentence, such as "Both Pods"."""
+    pod_count = remedy.items
+    if names_workload and remedy.workload and pod_count > 1:
+        kind, _, name = remedy.workload.partition("/")
+        return f"The {pod_count} Pods of {kind.lower()}/{name}"
+    if subject:
+        return subject
+    if pod_count == 1:
+        return "It"
+    if pod_count == 2:
+        return "Both Pods"
+    return f"All {pod_count} Pods"
+
+
+def _on_candidate(remedy: "pb.Remedy") -> str:
+    """Return " on worker-1", or "" if the remedy changes that Node, because its message then names the Node already."""
+    if not remedy.candidate or remedy.candidate in remedy.nodes:
+        return ""
+    return f" on {remedy.candidate}"
+
+
+def _sentence_of_remedy(lead: str, remedy: "pb.Remedy", namespace: str) -> Iterator[str]:
+    # `awaited` are Pods that must go first. It is empty if the caller may list none; the message then counts them.
+    if remedy.awaited:
+        is_or_are = "is" if remedy.count == 1 else "are"
+        yield Line(f"{lead} once {_name_awaited_pods(remedy, namespace)} {is_or_are} gone.", "remedy")
+    elif remedy.snippet:
+        yield Line(f"{lead} with {remedy.message}:", "remedy")
+        yield from indented([Line(remedy.snippet, "snippet")])
+    else:
+        yield Line(f"{lead} with {remedy.message}.", "remedy")
+
+
+def _name_awaited_pods(remedy: "pb.Remedy", namespace: str) -> str:
+    """Name the Pods that must go first, as in `pod/a, pod/b (in shop)`."""
+    names = []
+    for key in remedy.awaited:
+        where = "" if key.namespace == namespace else f" (in {key.namespace})"
+        names.append(f"pod/{key.name}{where}")
+    listed_names = abridged_list(names, _NAMES_WIDTH)
+
     # `count` includes the Pods of namespaces that the caller may not list.
-    hidden = remedy.count - len(names)
-    others = f", and {hidden} in other namespaces," if hidden else ""
-    return f"{abridged_list(names, _NAMES_WIDTH)}{others} {'is' if remedy.count == 1 else 'are'}"
+    hidden_count = remedy.count - len(names)
+    if hidden_count:
+        return f"{listed_names}, and {hidden_count} in other namespaces,"
+    return listed_names

@@ -16,6 +16,7 @@ def all_clear(answer: "ExplainPendingResponse", namespace: str, selector: str) -
     where = f" in namespace {namespace}" if namespace else ""
     kinds = answer.kinds or ("Pod", "Run")  # an older server does not say
     if answer.selected == 0:  # the namespace and the labels match no item, in any phase
-        return f"There are no {' or '.join(f'{kind}s' for kind in kinds)}{labels}{where}."
+        plurals = " or ".join(f"{kind}s" for kind in kinds)
+        return f"There are no {plurals}{labels}{where}."
     subject = "Nothing" if "Pod" in kinds else "No Run"
     return f"{subject}{labels} is Pending{where}."

@@ -21,15 +21,14 @@ _SPEC: Final = re.compile(
     r"(?:=(?P<count>[1-9][0-9]{0,8}|auto))?"  # `=2`
     r"(?::(?P<capacity>[^=,]+=[^=,]+(?:,[^=,]+=[^=,]+)*))?"  # `:cpu=8,memory=64Gi`
 )
+_AUTO_COUNT: Final = 0
+"""Stands for `=auto`: as many as it takes for everything to fit."""
 _ONE_CANDIDATE: Final = "node/NAME or candidate/NAME"
 
 
 @dataclass(frozen=True, slots=True)
 class CandidateSpec:
-    """A Node or a Runtime Pod. If the name is empty, the server picks one that has the most common capacity.
-
-    A count of 0 stands for `auto`: as many as it takes for everything to fit.
-    """
+    """A Node or a Runtime Pod. If the name is empty, the server picks one that has the most common capacity."""
 
     is_node: bool
     name: str
@@ -39,39 +38,28 @@ class CandidateSpec:
     @property
     def is_auto(self) -> bool:
         """Whether the simulation must search for the count."""
-        return self.count == 0
-
-
-def _parsed(value: str, syntax: str, *, needs: tuple[str, ...] = (), refuses: tuple[str, ...] = ()) -> CandidateSpec:
-    """Parse an argument. `needs` and `refuses` name groups of `_SPEC`, and `syntax` is the advice in the error."""
-    match = _SPEC.fullmatch(value)
-    if match is None or not all(map(match.group, needs)) or any(map(match.group, refuses)):
-        raise click.BadParameter(f"{value!r}: write {syntax}")
-    capacity = dict(pair.split("=") for pair in match["capacity"].split(",")) if match["capacity"] else {}
-    count = 0 if match["count"] == "auto" else int(match["count"] or 1)
-    kind = match["pool"] or match["kind"] or "node"
-    return CandidateSpec(is_node=kind == "node", name=match["name"] or "", count=count, capacity=capacity)
+        return self.count == _AUTO_COUNT
 
 
 def added(value: str) -> CandidateSpec:
     """Parse a value of --add."""
     syntax = "pods=N, nodes=N, node/NAME=N or candidate/NAME=N; a capacity may follow, as in :gpu=8"
-    spec = _parsed(value, syntax)
+    spec = _parse_spec(value, syntax)
     # `--add 2` and `--add node=2` are slips for `nodes=2`, and not the names of Nodes.
     if re.match(r"([0-9]+|auto|pod|candidate|node)([=:]|$)", value):
-        raise click.BadParameter(f"{value!r}: write {syntax}")
+        raise _syntax_error(value, syntax)
     return spec
 
 
 def resized(value: str) -> CandidateSpec:
     """Parse a value of --resize."""
     syntax = f"{_ONE_CANDIDATE} and its capacity, as in node/n1:cpu=8,memory=64Gi"
-    return _parsed(value, syntax, needs=("name", "capacity"), refuses=("count",))
+    return _parse_spec(value, syntax, required=("name", "capacity"), forbidden=("count",))
 
 
 def candidate(value: str) -> CandidateSpec:
     """Parse a value of --cordon or --drain."""
-    return _parsed(value, _ONE_CANDIDATE, needs=("name",), refuses=("count", "capacity"))
+    return _parse_spec(value, _ONE_CANDIDATE, required=("name",), forbidden=("count", "capacity"))
 
 
 def removed(value: str) -> CandidateSpec | tuple[str, str]:
@@ -82,3 +70,41 @@ def removed(value: str) -> CandidateSpec | tuple[str, str]:
     if re.match(r"(node|candidate)s?/", value):
         return candidate(value)
     return options.group_name(value) or options.any_item(value)
+
+
+def _parse_spec(
+    value: str, syntax: str, *, required: tuple[str, ...] = (), forbidden: tuple[str, ...] = ()
+) -> CandidateSpec:
+    """Parse an argument. `required` and `forbidden` name groups of `_SPEC`, and `syntax` is the advice in the error."""
+    match = _SPEC.fullmatch(value)
+    if match is None:
+        raise _syntax_error(value, syntax)
+    has_required_parts = all(match[part] for part in required)
+    has_forbidden_part = any(match[part] for part in forbidden)
+    if not has_required_parts or has_forbidden_part:
+        raise _syntax_error(value, syntax)
+
+    kind = match["pool"] or match["kind"] or "node"
+    return CandidateSpec(
+        is_node=kind == "node",
+        name=match["name"] or "",
+        count=_parse_count(match["count"]),
+        capacity=_parse_capacity(match["capacity"]),
+    )
+
+
+def _parse_count(count: str | None) -> int:
+    if count is None:
+        return 1
+    return _AUTO_COUNT if count == "auto" else int(count)
+
+
+def _parse_capacity(capacity: str | None) -> dict[str, str]:
+    """Parse `cpu=8,memory=64Gi`."""
+    if capacity is None:
+        return {}
+    return dict(pair.split("=") for pair in capacity.split(","))
+
+
+def _syntax_error(value: str, syntax: str) -> click.BadParameter:
+    return click.BadParameter(f"{value!r}: write {syntax}")

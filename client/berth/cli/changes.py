@@ -5,13 +5,27 @@ The API has no watch on lists, so a state that lasts less than the interval betw
 
 from collections.abc import Callable, Sequence
 from datetime import datetime
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from berth.cli.columns import Column, table_of
 from berth.cli.printing import print_lines, print_record, to_json_dict
 from berth.cli.table import RollingTable, Table
 
 INTERVAL_SECONDS: Final = 2.0
+
+
+class _ListedRow(NamedTuple):
+    """A row of a list, with the text of the cells that are compared, by column header."""
+
+    row: Any
+    cells: dict[str, str]
+
+
+class _RowEvent(NamedTuple):
+    """A row that has changed. `type` is ADDED, MODIFIED or DELETED."""
+
+    type: str
+    row: Any
 
 
 class Changes:
@@ -34,46 +48,51 @@ class Changes:
         headers: bool,
     ) -> None:
         self._columns = columns
-        self._name = name
+        self._name_of = name
         self._output_format = output_format
-        self._namespaces = namespaces
+        self._shows_namespaces = namespaces
         # This prints the header once, and keeps the widths of the columns from one list to the next.
-        self._rolling = RollingTable(headers=headers)
-        # The previous list: for each namespace and name, the cells by column header, and the row itself.
-        self._known: dict[tuple[str, str], tuple[dict[str, str], Any]] = {}
+        self._rolling_table = RollingTable(headers=headers)
+        self._previous_rows: dict[tuple[str, str], _ListedRow] = {}
+        """The previous list, by namespace and name."""
 
     def show(self, rows: Sequence[Any], now: datetime) -> None:
         """Print how `rows` differ from the previous ones."""
         events = self._compare(rows, now)
         if self._output_format in ("json", "yaml"):
-            for event, row in events:
-                print_record({"type": event, "object": to_json_dict(row)}, self._output_format)
+            for event in events:
+                print_record({"type": event.type, "object": to_json_dict(event.row)}, self._output_format)
         elif self._output_format == "name":
-            print_lines(self._name(row) for _, row in events)
+            print_lines(self._name_of(event.row) for event in events)
         elif events:
-            changed = [row for _, row in events]
-            table = table_of(
-                self._columns, changed, now, wide=self._output_format == "wide", namespaces=self._namespaces
-            )
-            cells = [[event, *cells_of_row] for (event, _), cells_of_row in zip(events, table.rows, strict=True)]
-            # The column is as wide as the longest event from the start, so that later rows stay aligned.
-            event_header = "EVENT".ljust(len("MODIFIED"))
-            print_lines(self._rolling.lines(Table([event_header, *table.head], cells)))
+            print_lines(self._rolling_table.lines(self._table_of_events(events, now)))
 
-    def _compare(self, rows: Sequence[Any], now: datetime) -> list[tuple[str, Any]]:
-        """Return each changed row with its event (ADDED, MODIFIED or DELETED), and remember `rows`."""
-        before = self._known
-        self._known = {}
+    def _compare(self, rows: Sequence[Any], now: datetime) -> list[_RowEvent]:
+        """Return an event for each changed row, and remember `rows` for the next comparison."""
+        unmatched_rows = self._previous_rows
+        current_rows = {}
         events = []
         for row in rows:
             cells = {column.head: column.cell(row, now) for column in self._columns if not column.ticks}
-            key = cells.get("NAMESPACE", ""), self._name(row)
-            self._known[key] = cells, row
-            if key not in before:
-                events.append(("ADDED", row))
-                continue
-            earlier_cells, _ = before.pop(key)
-            if earlier_cells != cells:
-                events.append(("MODIFIED", row))
-        # What remains of the previous list is missing from the new list.
-        return [*events, *(("DELETED", row) for _, row in before.values())]
+            key = cells.get("NAMESPACE", ""), self._name_of(row)
+            current_rows[key] = _ListedRow(row, cells)
+            previous = unmatched_rows.pop(key, None)
+            if previous is None:
+                events.append(_RowEvent("ADDED", row))
+            elif previous.cells != cells:
+                events.append(_RowEvent("MODIFIED", row))
+
+        events += [_RowEvent("DELETED", previous.row) for previous in unmatched_rows.values()]
+        self._previous_rows = current_rows
+        return events
+
+    def _table_of_events(self, events: Sequence[_RowEvent], now: datetime) -> Table:
+        """Return the usual table of the changed rows, with the column EVENT in front."""
+        changed_rows = [event.row for event in events]
+        is_wide = self._output_format == "wide"
+        table = table_of(self._columns, changed_rows, now, wide=is_wide, namespaces=self._shows_namespaces)
+
+        # The column is as wide as the longest event from the start, so that later rows stay aligned.
+        event_header = "EVENT".ljust(len("MODIFIED"))
+        rows = [[event.type, *cells] for event, cells in zip(events, table.rows, strict=True)]
+        return Table([event_header, *table.head], rows)

@@ -57,17 +57,25 @@ def enum_name(enum: Any, value: int) -> str:
 
     For example, PENDING_STATE_BACKOFF of the enum PendingState becomes `BACKOFF`.
     """
-    prefix = "".join(f"_{char}" if char.isupper() else char for char in enum.DESCRIPTOR.name).strip("_").upper()
-    return enum.Name(value).removeprefix(f"{prefix}_") if value in enum.values() else str(value)
+    if value not in enum.values():
+        return str(value)
+    prefix = _upper_snake_case(enum.DESCRIPTOR.name)
+    name: str = enum.Name(value)
+    return name.removeprefix(f"{prefix}_")
 
 
-def _state(row: "inspection_pb.PendingItem", _now: datetime) -> str:
+def _upper_snake_case(camel_case: str) -> str:
+    with_underscores = "".join(f"_{char}" if char.isupper() else char for char in camel_case)
+    return with_underscores.strip("_").upper()
+
+
+def _pending_state_cell(row: "inspection_pb.PendingItem", _now: datetime) -> str:
     from berth.v1 import inspection_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
     return enum_name(messages.PendingState, row.state)
 
 
-def _wait(row: "inspection_pb.PendingItem", now: datetime) -> str:
+def _wait_cell(row: "inspection_pb.PendingItem", now: datetime) -> str:
     """Format the rest of the backoff, or else the time until the wait ends. Empty if the entry has neither."""
     if row.HasField("not_before"):  # set only during a backoff or a retry delay
         return span(row.backoff_left.seconds)
@@ -76,7 +84,7 @@ def _wait(row: "inspection_pb.PendingItem", now: datetime) -> str:
     return ""
 
 
-def _reservation_state(row: "pb.Reservation", _now: datetime) -> str:
+def _reservation_state_cell(row: "pb.Reservation", _now: datetime) -> str:
     from berth.v1 import resources_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
     return enum_name(messages.ReservationState, row.state)
@@ -91,23 +99,29 @@ def group_state(row: "inspection_pb.GroupSummary") -> str:
 
 def use(row: "inspection_pb.CandidateSummary") -> str:
     """Format the use and capacity of every resource: `gpu 3/4, memory 24Gi/64Gi`."""
-    return ", ".join(
-        f"{name} {rounded(row.kind, name, use_of.used)}/{rounded(row.kind, name, use_of.capacity)}"
-        for name, use_of in sorted(row.resources.items())
-    )
+    parts = []
+    for resource, amounts in sorted(row.resources.items()):
+        used = rounded(row.kind, resource, amounts.used)
+        capacity = rounded(row.kind, resource, amounts.capacity)
+        parts.append(f"{resource} {used}/{capacity}")
+    return ", ".join(parts)
 
 
-def _available(row: "inspection_pb.CandidateSummary", _now: datetime) -> str:
+def _availability_cell(row: "inspection_pb.CandidateSummary", _now: datetime) -> str:
     """Format why the candidate takes no item, or else a state that Pods must tolerate, such as Cordoned."""
-    return row.reason or row.restriction or ("Overcommitted" if row.overcommitted else "Available")
+    if row.reason:
+        return row.reason
+    if row.restriction:
+        return row.restriction
+    return "Overcommitted" if row.overcommitted else "Available"
 
 
-def _message(row: Any, _now: datetime) -> str:
+def _message_cell(row: Any, _now: datetime) -> str:
     """Return the item's message, or else the reason why its spec is invalid or unsupported."""
     return row.message or str(row.fault)
 
 
-def _item(row: Any, _now: datetime) -> str:
+def _item_cell(row: Any, _now: datetime) -> str:
     return _item_name(row)
 
 
@@ -115,21 +129,24 @@ def _item_name(row: Any) -> str:
     return f"{row.kind.lower()}/{row.item.name}"
 
 
-def _since(row: "inspection_pb.GroupSummary", _now: datetime) -> str:
+def _state_age_cell(row: "inspection_pb.GroupSummary", _now: datetime) -> str:
     return span(row.state_age.seconds) if row.HasField("state_age") else ""
 
 
-def _minimum(row: "inspection_pb.GroupSummary", _now: datetime) -> str:
+def _minimum_cell(row: "inspection_pb.GroupSummary", _now: datetime) -> str:
     return str(row.minimum) if row.gang else ""
 
 
-def _position(row: "inspection_pb.PendingItem", _now: datetime) -> str:
-    return str(row.position or "")  # positions start at 1, so 0 means that the item is not in the queue
+def _position_cell(row: "inspection_pb.PendingItem", _now: datetime) -> str:
+    return str(row.position) if _is_queued(row) else ""
 
 
-def _attempts(row: "inspection_pb.PendingItem", _now: datetime) -> str:
-    is_queued = row.position > 0
-    return str(row.attempts) if is_queued else ""
+def _attempts_cell(row: "inspection_pb.PendingItem", _now: datetime) -> str:
+    return str(row.attempts) if _is_queued(row) else ""
+
+
+def _is_queued(row: "inspection_pb.PendingItem") -> bool:
+    return row.position > 0  # positions start at 1
 
 
 _AGE: Final = Column("AGE", lambda row, now: age(row.created_at, now), ticks=True)
@@ -146,7 +163,7 @@ RUNS: Final = (
     Column.of("ATTEMPT", "attempt", wide=True),
     Column("REQUESTS", lambda row, _: listed(row.requests), wide=True),
     _UID,
-    Column("MESSAGE", _message),
+    Column("MESSAGE", _message_cell),
 )
 PODS: Final = (
     Column.of("NAMESPACE", "key.namespace"),
@@ -157,15 +174,15 @@ PODS: Final = (
     Column.of("PRIORITY", "priority", wide=True),
     Column("REQUESTS", lambda row, _: listed(row.requests, "Pod"), wide=True),
     _UID,
-    Column("MESSAGE", _message),
+    Column("MESSAGE", _message_cell),
 )
 GROUPS: Final = (
     Column.of("NAMESPACE", "key.namespace"),
     Column.of("NAME", "key.name"),
     Column.of("KIND", "kind"),
     Column("STATE", lambda row, _: group_state(row)),
-    Column("SINCE", _since, ticks=True),
-    Column("MIN", _minimum),
+    Column("SINCE", _state_age_cell, ticks=True),
+    Column("MIN", _minimum_cell),
     Column("ASSIGNED", lambda row, _: f"{row.assigned}/{row.assigned + row.reserved + row.pending}"),
     Column.of("PARENT", "parent"),
     _AGE,
@@ -178,23 +195,23 @@ CANDIDATES: Final = (
     Column.of("NAMESPACE", "namespace"),
     Column.of("NAME", "candidate.name"),
     Column.of("RUNTIME", "runtime"),
-    Column("STATUS", _available),
+    Column("STATUS", _availability_cell),
     Column.of("NODE", "node", wide=True),
     Column.of("UID", "candidate.uid", wide=True),
     Column("USE", lambda row, _: use(row)),
 )
 NODES: Final = (
     Column.of("NAME", "candidate.name"),
-    Column("STATUS", _available),
+    Column("STATUS", _availability_cell),
     Column.of("UID", "candidate.uid", wide=True),
     Column("USE", lambda row, _: use(row)),
     Column("TAINTS", lambda row, _: ", ".join(row.taints)),
 )
 RESERVATIONS: Final = (
     Column.of("NAMESPACE", "item.namespace"),
-    Column("ITEM", _item),
+    Column("ITEM", _item_cell),
     Column.of("CANDIDATE", "candidate.name"),
-    Column("STATE", _reservation_state),
+    Column("STATE", _reservation_state_cell),
     Column("AGE", lambda row, _: age(row.created_at, datetime.now(UTC)), ticks=True),
     Column("LEFT", lambda row, _: left(row.held_until, datetime.now(UTC)), ticks=True),
     Column.of("OWNER", "owner"),
@@ -203,11 +220,11 @@ RESERVATIONS: Final = (
 )
 PENDING: Final = (
     Column.of("NAMESPACE", "item.namespace"),
-    Column("ITEM", _item),
-    Column("STATE", _state),
-    Column("POSITION", _position, ticks=True),
-    Column("ATTEMPTS", _attempts),
-    Column("WAIT", _wait, ticks=True),
+    Column("ITEM", _item_cell),
+    Column("STATE", _pending_state_cell),
+    Column("POSITION", _position_cell, ticks=True),
+    Column("ATTEMPTS", _attempts_cell),
+    Column("WAIT", _wait_cell, ticks=True),
     Column.of("REASON", "wait_reason"),
     Column.of("UID", "item.uid", wide=True),
     Column.of("MESSAGE", "message"),
@@ -222,18 +239,18 @@ def table_of(columns: Sequence[Column], rows: Sequence[Any], now: datetime, *, w
     return Table([column.head for column in shown], [[column.cell(row, now) for column in shown] for row in rows])
 
 
-def _name_of(kind: str, path: str) -> Callable[[Any], str]:
+def _name_formatter(kind: str, path: str) -> Callable[[Any], str]:
     attribute = attrgetter(path)
     return lambda row: f"{kind}/{attribute(row)}"
 
 
 NAMES: Final[Mapping[str, Callable[[Any], str]]] = {
-    "runs": _name_of("run", "key.name"),
-    "pods": _name_of("pod", "key.name"),
+    "runs": _name_formatter("run", "key.name"),
+    "pods": _name_formatter("pod", "key.name"),
     "groups": lambda row: f"{row.kind.lower()}/{row.key.name}",
-    "candidates": _name_of("candidate", "candidate.name"),
-    "nodes": _name_of("node", "candidate.name"),
-    "reservations": _name_of("reservation", "id"),
+    "candidates": _name_formatter("candidate", "candidate.name"),
+    "nodes": _name_formatter("node", "candidate.name"),
+    "reservations": _name_formatter("reservation", "id"),
     "pending": _item_name,
 }
 """For each list, the function that formats a row for `-o name`."""

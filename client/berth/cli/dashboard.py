@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from berth.v1 import history_pb2 as history_pb
     from berth.v1 import inspection_service_pb2 as pb
 
-_BAR: Final = 20
+_BAR_WIDTH: Final = 20
 """The width of a load bar, in characters."""
 _MIN_TABLE_LINES: Final = 3
 """A table keeps at least its header, one row and "... and 5 more"."""
@@ -39,27 +39,37 @@ class Frame:
 
 def lines_of(frame: Frame, height: int | None = None) -> list[str]:
     """Return the screen. If it is taller than `height`, the longest tables lose rows first."""
-    scope = f"namespace {frame.namespace}" if frame.namespace else "all namespaces"
-    lines = [f"Berth {frame.info.version}, {scope}, generation {frame.info.generation}"]
-    brake = [f"Placement is paused: {frame.info.brake}"] if frame.info.brake else []
-    lines += [coloured(printable(note), "yellow") for note in (*brake, *frame.notes)]
-    now = datetime.now(UTC)
-    all_tables = (
-        Table(["POOL", "READY", "RESOURCE", "USED", "CAPACITY", "LOAD"], list(_pools(frame.candidates))),
-        _waiting(frame.pending),
-        columns.table_of(watch.COLUMNS, frame.decisions, now, wide=False, namespaces=not frame.namespace),
-    )
-    tables = [list(table.lines()) for table in all_tables if table.rows]
-    max_lines = max(map(len, tables), default=0)
-    while height and max_lines > _MIN_TABLE_LINES and len(lines) + _height_of(tables, max_lines) > height:
-        max_lines -= 1
+    lines = _title_and_notes(frame)
+    tables = [list(table.lines()) for table in _build_tables(frame) if table.rows]
+
+    lines_per_table = max((len(table) for table in tables), default=0)
+    if height:
+        free_lines = height - len(lines)
+        while lines_per_table > _MIN_TABLE_LINES and _height_of(tables, lines_per_table) > free_lines:
+            lines_per_table -= 1
+
     for table in tables:
-        head, *rows = table
-        if len(table) > max_lines:
-            kept = max_lines - 2  # the header and "... and 5 more" take a line each
-            rows = [*rows[:kept], f"... and {len(rows) - kept} more"]
+        head, *rows = _cut_table(table, lines_per_table)
         lines += ["", coloured(head, "cyan"), *rows]
     return lines[:height]
+
+
+def _title_and_notes(frame: Frame) -> list[str]:
+    scope = f"namespace {frame.namespace}" if frame.namespace else "all namespaces"
+    title = f"Berth {frame.info.version}, {scope}, generation {frame.info.generation}"
+    notes = list(frame.notes)
+    if frame.info.brake:
+        notes.insert(0, f"Placement is paused: {frame.info.brake}")
+    return [title, *(coloured(printable(note), "yellow") for note in notes)]
+
+
+def _build_tables(frame: Frame) -> list[Table]:
+    now = datetime.now(UTC)
+    return [
+        _table_of_pools(frame.candidates),
+        _table_of_waiting_items(frame.pending),
+        columns.table_of(watch.COLUMNS, frame.decisions, now, wide=False, namespaces=not frame.namespace),
+    ]
 
 
 def _height_of(tables: Sequence[Sequence[str]], max_lines: int) -> int:
@@ -67,43 +77,67 @@ def _height_of(tables: Sequence[Sequence[str]], max_lines: int) -> int:
     return sum(1 + min(len(table), max_lines) for table in tables)
 
 
-def _pools(candidates: "Sequence[pb.CandidateSummary]") -> Iterator[list[str]]:
-    """Yield a row for each resource of each pool. Unavailable candidates count toward neither capacity nor use."""
-    pools: defaultdict[str, list[pb.CandidateSummary]] = defaultdict(list)
+def _cut_table(table: list[str], max_lines: int) -> list[str]:
+    """Return at most `max_lines` lines of a table. If rows are cut, the last line counts them."""
+    if len(table) <= max_lines:
+        return table
+    kept_lines = table[: max_lines - 1]
+    return [*kept_lines, f"... and {len(table) - len(kept_lines)} more"]
+
+
+def _table_of_pools(candidates: "Sequence[pb.CandidateSummary]") -> Table:
+    candidates_by_pool: defaultdict[str, list[pb.CandidateSummary]] = defaultdict(list)
     for candidate in candidates:
         is_node = candidate.kind == "Pod"  # `kind` is that of the items which the candidate takes
-        pools["nodes" if is_node else f"{candidate.namespace}/{candidate.runtime}"].append(candidate)
-    for name, members in sorted(pools.items()):
-        ready = [member for member in members if member.available]
-        kind = members[0].kind
-        used = Counter[str]()
-        capacity = Counter[str]()
-        for candidate in ready:
-            for resource, use in candidate.resources.items():
-                used[resource] += use.used
-                capacity[resource] += use.capacity
-        pool = [name, f"{len(ready)}/{len(members)}"]
-        offered = +capacity  # without the resources whose capacity is 0
-        for resource, total in sorted(offered.items()):
-            amounts = [rounded(kind, resource, value) for value in (used[resource], total)]
-            yield [*pool, resource, *amounts, _bar(used[resource] / total)]
-        if not offered:
-            yield [*pool, "", "", "", ""]
+        pool_name = "nodes" if is_node else f"{candidate.namespace}/{candidate.runtime}"
+        candidates_by_pool[pool_name].append(candidate)
+
+    rows: list[list[str]] = []
+    for pool_name in sorted(candidates_by_pool):
+        rows += _rows_of_pool(pool_name, candidates_by_pool[pool_name])
+    return Table(["POOL", "READY", "RESOURCE", "USED", "CAPACITY", "LOAD"], rows)
 
 
-def _bar(share: float) -> str:
+def _rows_of_pool(pool_name: str, candidates: "Sequence[pb.CandidateSummary]") -> Iterator[list[str]]:
+    """Yield a row for each resource of a pool. Unavailable candidates count toward neither capacity nor use."""
+    ready_candidates = [candidate for candidate in candidates if candidate.available]
+    used = Counter[str]()
+    capacity = Counter[str]()
+    for candidate in ready_candidates:
+        for resource, use in candidate.resources.items():
+            used[resource] += use.used
+            capacity[resource] += use.capacity
+
+    ready_cell = f"{len(ready_candidates)}/{len(candidates)}"
+    offered_resources = sorted(resource for resource in capacity if capacity[resource] > 0)
+    if not offered_resources:
+        yield [pool_name, ready_cell, "", "", "", ""]
+
+    item_kind = candidates[0].kind
+    for resource in offered_resources:
+        used_cell = rounded(item_kind, resource, used[resource])
+        capacity_cell = rounded(item_kind, resource, capacity[resource])
+        load_cell = _load_bar(used[resource] / capacity[resource])
+        yield [pool_name, ready_cell, resource, used_cell, capacity_cell, load_cell]
+
+
+def _load_bar(share: float) -> str:
     """Format a share as `[#####...............]  25%`."""
-    filled = "#" * min(round(share * _BAR), _BAR)
-    return f"[{filled.ljust(_BAR, '.')}] {share:4.0%}"
+    filled = "#" * min(round(share * _BAR_WIDTH), _BAR_WIDTH)
+    return f"[{filled.ljust(_BAR_WIDTH, '.')}] {share:4.0%}"
 
 
-def _waiting(pending: "Sequence[pb.PendingItem]") -> Table:
+def _table_of_waiting_items(pending: "Sequence[pb.PendingItem]") -> Table:
     """Build a table with a row for each reason: how many items wait for it, and the first of these items."""
     kind_and_name = columns.NAMES["pending"]
-    by_reason: defaultdict[str, list[str]] = defaultdict(list)
+    names_by_reason: defaultdict[str, list[str]] = defaultdict(list)
     for item in pending:
         reason = item.reasons[0] if item.reasons else "PendingEvaluation"
-        by_reason[reason].append(kind_and_name(item))
-    commonest_first = sorted(by_reason, key=lambda reason: (-len(by_reason[reason]), reason))
-    rows = [[str(len(by_reason[reason])), reason, by_reason[reason][0]] for reason in commonest_first]
+        names_by_reason[reason].append(kind_and_name(item))
+
+    commonest_first = sorted(names_by_reason, key=lambda reason: (-len(names_by_reason[reason]), reason))
+    rows = []
+    for reason in commonest_first:
+        names = names_by_reason[reason]
+        rows.append([str(len(names)), reason, names[0]])
     return Table(["WAITING", "REASON", "FIRST"], rows)

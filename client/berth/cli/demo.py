@@ -8,9 +8,11 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import Iterable, Iterator
 from importlib.util import find_spec
 from pathlib import Path
 from threading import Thread
+from typing import Any
 
 import click
 
@@ -44,30 +46,50 @@ def demo(listen: str, port: int | None, *, ui: bool, no_browser: bool) -> None:
     cluster = Path(__file__).with_suffix(".yaml")
     command = [sys.executable, "-m", "berth_server", "serve", "--cluster", str(cluster), "--play", "--listen", listen]
     if ui:
-        _with_ui(command, port, browser=not no_browser)
+        _serve_with_ui(command, port, browser=not no_browser)
     else:
         os.execv(sys.executable, [*command, "--welcome"])  # noqa: S606 - our own server
 
 
-def _with_ui(command: list[str], port: int | None, *, browser: bool) -> None:
+def _serve_with_ui(command: list[str], port: int | None, *, browser: bool) -> None:
     """Run the server as a child process, and the web page as its client."""
     pages = ui_extra.import_ui_module("server")
-    quiet = ["--metrics-listen", "off", "--log-format", "json", "--log-level", "info"]
-    with subprocess.Popen([*command, *quiet], stdout=subprocess.PIPE, text=True) as server:  # noqa: S603 - our own server
+    flags = ["--metrics-listen", "off", "--log-format", "json", "--log-level", "info"]
+    with subprocess.Popen([*command, *flags], stdout=subprocess.PIPE, text=True) as server:  # noqa: S603 - our own server
         assert server.stdout is not None
-        records = (json.loads(line) for line in server.stdout if line.startswith("{"))
-        # The server would block if its log filled the pipe, so `all` reads the remaining records and drops them.
-        discard = Thread(target=lambda: all(records))
+        log_records = _parse_log(server.stdout)
+        log_reader = Thread(target=_discard_log, args=(log_records,))
         try:
             with Progress("starting the example cluster"):
-                # The record "serving" lists the server's addresses. The log ends without it if the start fails.
-                address = next((record["listen"][0] for record in records if record["msg"] == "serving"), None)
+                address = _wait_for_address(log_records)
             if address is None:
                 raise click.exceptions.Exit(server.wait() or 1)  # the server has printed the reason
-            discard.start()
+
+            log_reader.start()
             session = Session(Settings(server=address), timeout=10.0)
             pages.run(session, namespace="", port=port, browser=browser)  # shows all namespaces, until Ctrl-C
         finally:
             server.terminate()
-            if discard.is_alive():
-                discard.join()
+            if log_reader.is_alive():
+                log_reader.join()
+
+
+def _parse_log(lines: Iterable[str]) -> Iterator[Any]:
+    for line in lines:
+        if line.startswith("{"):
+            yield json.loads(line)
+
+
+def _wait_for_address(log_records: Iterator[Any]) -> str | None:
+    """Read the log until the server says where it listens. Return None if the log ends first, after a failed start."""
+    for record in log_records:
+        if record["msg"] == "serving":
+            address: str = record["listen"][0]
+            return address
+    return None
+
+
+def _discard_log(log_records: Iterator[Any]) -> None:
+    """Read the rest of the log, because the server would block if its log filled the pipe."""
+    for _ in log_records:
+        pass

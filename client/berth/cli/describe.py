@@ -5,7 +5,7 @@ a group its plan and its members, and a candidate its resources and the items on
 """
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final
 
@@ -33,11 +33,18 @@ Examples:
   berth describe node worker-1
 """
 _KINDS: Final = ("run", "pod", "group", "candidate", "node")
-# For each kind, the items whose placement `--cluster kubernetes` must read the data for. A Node takes Pods, and a
-# candidate takes Runs. A group needs the list of groups and the placement of its members.
-_SUBJECTS: Final = {"run": ("Run",), "candidate": ("Run",), "pod": ("Pod",), "node": ("Pod",)}
-_SUBJECTS_OF_GROUP: Final = ("groups", "members")
-_ALIASES: Final = {f"{kind}{plural}": kind for kind in _SUBJECTS for plural in ("", "s")} | {"po": "pod", "no": "node"}
+_DATA_TO_READ: Final = {"run": ("Run",), "candidate": ("Run",), "pod": ("Pod",), "node": ("Pod",)}
+"""What `--cluster kubernetes` must read to describe each kind. For a Node, that is the data that places Pods."""
+_DATA_TO_READ_FOR_GROUP: Final = ("groups", "members")
+_KIND_BY_ALIAS: Final = {
+    **dict.fromkeys(("run", "runs"), "run"),
+    **dict.fromkeys(("candidate", "candidates"), "candidate"),
+    **dict.fromkeys(("pod", "pods", "po"), "pod"),
+    **dict.fromkeys(("node", "nodes", "no"), "node"),
+}
+
+_Field = tuple[str, str]
+"""The label and the value of one line, such as `Phase:  Pending`."""
 
 
 @click.command(epilog=_EXAMPLES)
@@ -46,135 +53,193 @@ _ALIASES: Final = {f"{kind}{plural}": kind for kind in _SUBJECTS for plural in (
 @options.pass_read_session
 def describe(session: Session, what: Sequence[str]) -> None:
     """Show the details of Runs, Pods, groups, candidates (Runtime Pods) or Nodes."""
-    names = options.with_kind_prefix(what, lambda word: word in _ALIASES or word.lower() in options.GROUP_KINDS)
-    named = [_parsed(name) for name in names]
+    subjects = [_parse_kind_and_name(argument) for argument in options.with_kind_prefix(what, _is_kind)]
 
-    async def ask(client: "Client") -> list[str]:
-        # An empty line separates the objects.
-        return [line for subject in named for line in ("", *await _described(client, session, subject))][1:]
+    data_to_read: list[str] = []
+    for kind, _name in subjects:
+        data_to_read += _DATA_TO_READ.get(kind, _DATA_TO_READ_FOR_GROUP)
+    scoped_session = session.with_scope(*dict.fromkeys(data_to_read))
 
-    subjects = (subject for kind, _ in named for subject in _SUBJECTS.get(kind, _SUBJECTS_OF_GROUP))
-    print_lines(session.with_scope(*dict.fromkeys(subjects)).call(ask))
-
-
-def _parsed(what: str) -> tuple[str, str]:
-    """Split `KIND/NAME` into kind and name. Raises UsageError."""
-    if named := options.group_name(what):
-        return named
-    kind, _, name = what.partition("/")
-    if kind not in _ALIASES or not name:
-        raise click.UsageError(f"{what!r}: write {', '.join(f'{kind}/NAME' for kind in _KINDS)}")
-    return _ALIASES[kind], name
+    print_lines(scoped_session.call(lambda client: _describe_all(client, session, subjects)))
 
 
-async def _described(client: "Client", session: Session, named: tuple[str, str]) -> list[str]:
-    kind, name = named
-    if options.is_group(named):
-        return await _group(client, session, named)
+def _is_kind(word: str) -> bool:
+    return word in _KIND_BY_ALIAS or word.lower() in options.GROUP_KINDS
+
+
+def _parse_kind_and_name(argument: str) -> tuple[str, str]:
+    """Split `KIND/NAME`. Raises UsageError."""
+    if group := options.group_name(argument):
+        return group
+    alias, _, name = argument.partition("/")
+    if alias not in _KIND_BY_ALIAS or not name:
+        valid_forms = ", ".join(f"{kind}/NAME" for kind in _KINDS)
+        raise click.UsageError(f"{argument!r}: write {valid_forms}")
+    return _KIND_BY_ALIAS[alias], name
+
+
+async def _describe_all(client: "Client", session: Session, subjects: Sequence[tuple[str, str]]) -> list[str]:
+    lines: list[str] = []
+    for subject in subjects:
+        if lines:
+            lines.append("")
+        lines += await _describe_one(client, session, subject)
+    return lines
+
+
+async def _describe_one(client: "Client", session: Session, subject: tuple[str, str]) -> list[str]:
+    kind, name = subject
+    if options.is_group(subject):
+        return await _describe_group(client, session, subject)
     if kind in ("run", "pod"):
-        return await _item(client, session, kind, name)
-    namespace = "" if kind == "node" else session.settings.namespace
-    return await _candidate(client, namespace, kind, name)
+        return await _describe_item(client, session, kind, name)
+    if kind == "node":
+        return await _describe_node(client, name)
+    return await _describe_runtime_pod(client, session.settings.namespace, name)
 
 
-async def _item(client: "Client", session: Session, kind: str, name: str) -> list[str]:
+async def _describe_item(client: "Client", session: Session, kind: str, name: str) -> list[str]:
     from berth.cli.explanation import explained  # noqa: PLC0415 - imports gRPC
 
     namespace = session.settings.namespace
-    listing = client.list_pods if kind == "pod" else client.list_runs
-    page, moment = await asyncio.gather(listing(namespace=namespace, names=[name]), now(client))
+    list_items = client.list_pods if kind == "pod" else client.list_runs
+    page, current_time = await asyncio.gather(list_items(namespace=namespace, names=[name]), now(client))
     rows = getattr(page, f"{kind}s")  # `page.pods` or `page.runs`
-    summary = next((row for row in rows if row.key.name == name), None)
-    if summary is None:
+    matching_rows = [row for row in rows if row.key.name == name]
+    if not matching_rows:
         raise ServerError("UNKNOWN_ITEM", f"there is no {kind.capitalize()} {namespace}/{name}")
-    answer = await explained(client, session, session.item_ref(kind.capitalize(), name))
-    return [*_pairs(_fields(summary, kind, moment)), "", *answer.lines]
+
+    explanation = await explained(client, session, session.item_ref(kind.capitalize(), name))
+    fields = _fields_of_item(matching_rows[0], kind, current_time)
+    return [*_format_fields(fields), "", *explanation.lines]
 
 
-def _fields(row: Any, kind: str, moment: datetime) -> Iterator[tuple[str, str]]:
-    yield "Name", row.key.name
-    yield "Namespace", row.key.namespace
-    yield "UID", row.key.uid
+def _fields_of_item(item: Any, kind: str, current_time: datetime) -> Iterator[_Field]:
+    yield "Name", item.key.name
+    yield "Namespace", item.key.namespace
+    yield "UID", item.key.uid
     if kind == "run":
-        yield "Runtime", row.runtime
-        yield "Attempt", str(row.attempt)
+        yield "Runtime", item.runtime
+        yield "Attempt", str(item.attempt)
     else:
-        yield "Priority", str(row.priority)
-    yield "Phase", row.phase
-    yield "Node" if kind == "pod" else "Runtime Pod", row.assigned.name
-    yield "Requests", listed(row.requests, kind.capitalize())
-    yield "Age", age(row.created_at, moment)
-    yield "Message", row.message
-    yield "Fault", row.fault  # why the spec is invalid or unsupported
+        yield "Priority", str(item.priority)
+    yield "Phase", item.phase
+    yield "Node" if kind == "pod" else "Runtime Pod", item.assigned.name
+    yield "Requests", listed(item.requests, kind.capitalize())
+    yield "Age", age(item.created_at, current_time)
+    yield "Message", item.message
+    yield "Fault", item.fault  # why the spec is invalid or unsupported
 
 
-async def _group(client: "Client", session: Session, named: tuple[str, str]) -> list[str]:
+async def _describe_group(client: "Client", session: Session, subject: tuple[str, str]) -> list[str]:
     from berth.cli import group_text, groups  # noqa: PLC0415 - imports gRPC
 
-    row, moment = await asyncio.gather(groups.look_up(client, session, named), now(client))
-    plan = await client.plan_group(row)
-    since = f" for {span(row.state_age.seconds)}" if row.HasField("state_age") else ""
-    fields = [
-        ("Name", row.key.name),
-        ("Namespace", row.key.namespace),
-        ("Kind", row.kind),
-        ("UID", row.key.uid),
-        ("Parent", row.parent),
-        ("Policy", f"gang of {row.minimum}" if row.gang else "basic"),
-        ("Topology", row.topology_key),
-        ("Priority", str(row.priority)),
-        ("State", group_state(row) + since),
-        ("Members", f"{row.assigned} assigned, {row.reserved} reserved, {row.pending} pending"),
-        ("Age", age(row.created_at, moment)),
-        ("Message", row.message),
-    ]
-    lines = [*_pairs(iter(fields)), "", *group_text.paragraph(plan, most=None)]
+    group, current_time = await asyncio.gather(groups.look_up(client, session, subject), now(client))
+    plan = await client.plan_group(group)
+
+    lines = _format_fields(_fields_of_group(group, current_time))
+    lines += ["", *group_text.paragraph(plan, most=None)]
     members = group_text.members_table(plan)
-    return [*lines, "", *members.lines()] if members.rows else lines
+    if members.rows:
+        lines += ["", *members.lines()]
+    return lines
 
 
-async def _candidate(client: "Client", namespace: str, kind: str, name: str) -> list[str]:
+def _fields_of_group(group: "inspection_pb.GroupSummary", current_time: datetime) -> list[_Field]:
+    state = group_state(group)
+    if group.HasField("state_age"):
+        state += f" for {span(group.state_age.seconds)}"
+    return [
+        ("Name", group.key.name),
+        ("Namespace", group.key.namespace),
+        ("Kind", group.kind),
+        ("UID", group.key.uid),
+        ("Parent", group.parent),
+        ("Policy", f"gang of {group.minimum}" if group.gang else "basic"),
+        ("Topology", group.topology_key),
+        ("Priority", str(group.priority)),
+        ("State", state),
+        ("Members", f"{group.assigned} assigned, {group.reserved} reserved, {group.pending} pending"),
+        ("Age", age(group.created_at, current_time)),
+        ("Message", group.message),
+    ]
+
+
+async def _describe_node(client: "Client", name: str) -> list[str]:
     from berth import listing  # noqa: PLC0415 - used when a server is called
 
-    item_kind = "Pod" if kind == "node" else "Run"  # the API selects candidates by the kind of item that they take
+    node = await _find_candidate(client, item_kind="Pod", namespace="", name=name)
+    if node is None:
+        raise CliError(f"there is no node {name}")
+    # A Pod records only the name of its Node, and no UID.
+    pods = [pod async for pod in listing.pods(client) if _is_assigned_to(pod, name, uid="")]
+    return _format_candidate(node, host_node="", item_kind="Pod", items=pods)
+
+
+async def _describe_runtime_pod(client: "Client", namespace: str, name: str) -> list[str]:
+    from berth import listing  # noqa: PLC0415 - used when a server is called
+
+    runtime_pod = await _find_candidate(client, item_kind="Run", namespace=namespace, name=name)
+    if runtime_pod is None:
+        where = f" in namespace {namespace}" if namespace else ""
+        raise CliError(f"there is no candidate {name}{where}")
+    all_runs = listing.runs(client, namespace=namespace)
+    runs = [run async for run in all_runs if _is_assigned_to(run, name, runtime_pod.candidate.uid)]
+    return _format_candidate(runtime_pod, host_node=runtime_pod.node, item_kind="Run", items=runs)
+
+
+async def _find_candidate(
+    client: "Client", item_kind: str, namespace: str, name: str
+) -> "inspection_pb.CandidateSummary | None":
+    """Look up a candidate. The API selects candidates by the kind of item that they take."""
     page = await client.list_candidates(namespace=namespace, kind=item_kind, names=[name])
-    summary = next((row for row in page.candidates if row.candidate.name == name), None)
-    if summary is None:
-        raise CliError(f"there is no {kind} {name}{f' in namespace {namespace}' if namespace else ''}")
-    all_items: Any = listing.pods(client) if kind == "node" else listing.runs(client, namespace=namespace)
-    # A Pod records only the name of its Node, so no uid is compared for a Node.
-    name_and_uid = (summary.candidate.name, summary.candidate.uid if kind == "candidate" else "")
-    items = [row async for row in all_items if (row.assigned.name, row.assigned.uid) == name_and_uid]
+    for summary in page.candidates:
+        if summary.candidate.name == name:
+            return summary
+    return None
+
+
+def _is_assigned_to(item: Any, name: str, uid: str) -> bool:
+    return bool(item.assigned.name == name and item.assigned.uid == uid)
+
+
+def _format_candidate(
+    summary: "inspection_pb.CandidateSummary", host_node: str, item_kind: str, items: Sequence[Any]
+) -> list[str]:
+    """Format a candidate, its resources and the `items` on it. `host_node` is the Node on which a Runtime Pod runs."""
     fields = [
         ("Name", summary.candidate.name),
         ("Namespace", summary.namespace),
         ("UID", summary.candidate.uid),
         ("Runtime", summary.runtime),
-        ("Node", summary.node if kind == "candidate" else ""),
+        ("Node", host_node),
         ("Available", "yes" if summary.available else f"no: {summary.reason}"),
         ("Restriction", summary.restriction),
         ("Taints", ", ".join(summary.taints)),
         ("Overcommitted", "yes" if summary.overcommitted else ""),
     ]
-    lines = [*_pairs(iter(fields)), "", *_resources(summary).lines()]
+    lines = [*_format_fields(fields), "", *_table_of_resources(summary).lines()]
     if items:
-        rows = [[row.key.namespace, row.key.name, row.phase, listed(row.requests, item_kind)] for row in items]
-        lines += ["", *Table(("NAMESPACE", item_kind.upper(), "PHASE", "REQUESTS"), rows).lines()]
+        lines += ["", *_table_of_items(item_kind, items).lines()]
     return lines
 
 
-def _resources(row: "inspection_pb.CandidateSummary") -> Table:
-    rows = [
-        [name, *(rounded(row.kind, name, amount) for amount in (use.capacity, use.used, use.capacity - use.used))]
-        for name, use in sorted(row.resources.items())
-    ]
+def _table_of_resources(summary: "inspection_pb.CandidateSummary") -> Table:
+    rows = []
+    for resource, use in sorted(summary.resources.items()):
+        free = use.capacity - use.used
+        amounts = [rounded(summary.kind, resource, amount) for amount in (use.capacity, use.used, free)]
+        rows.append([resource, *amounts])
     return Table(("RESOURCE", "CAPACITY", "USED", "FREE"), rows)
 
 
-def _pairs(fields: Iterator[tuple[str, str]]) -> Iterator[str]:
-    """Yield aligned `Name:  value` lines. Fields without a value are left out."""
-    shown = [(name, value) for name, value in fields if value]
-    width = max(len(name) for name, _ in shown) + 1
-    for name, value in shown:
-        label = f"{name}:".ljust(width)
-        yield f"{label}  {value}"
+def _table_of_items(item_kind: str, items: Sequence[Any]) -> Table:
+    rows = [[item.key.namespace, item.key.name, item.phase, listed(item.requests, item_kind)] for item in items]
+    return Table(("NAMESPACE", item_kind.upper(), "PHASE", "REQUESTS"), rows)
+
+
+def _format_fields(fields: Iterable[_Field]) -> list[str]:
+    """Return aligned `Name:  value` lines. Fields without a value are left out."""
+    shown_fields = [(f"{label}:", value) for label, value in fields if value]
+    width = max(len(label) for label, _ in shown_fields)
+    return [f"{label.ljust(width)}  {value}" for label, value in shown_fields]

@@ -13,7 +13,7 @@ import pytest
 from berth.cli import columns
 from berth.cli.changes import Changes
 from berth.cli.dashboard import Frame, lines_of
-from berth.cli.doctor import health
+from berth.cli.health_checks import check_health
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.framework.kinds import Kinds
@@ -138,7 +138,7 @@ def test_doctor_without_a_server() -> None:
 def test_doctor_judges_the_server(change: dict[str, Any], want: dict[str, str]) -> None:
     """Each problem has a remedy."""
     info = pb.GetServerInfoResponse(**{"version": version("berth-scheduler"), "synced": True, **change})
-    assert {each.check: each.state.value for each in health(info) if each.remedy} == want
+    assert {each.check: each.state.value for each in check_health(info) if each.remedy} == want
 
 
 def test_a_watch_prints_only_changes(capsys: pytest.CaptureFixture[str]) -> None:
