@@ -3,46 +3,24 @@
     with berth.SyncOfflineClient("dump.json") as client:
         print(client.explain("pod/team-a/web-1").message)
 
-Files often have only a part of a cluster. If a dump was taken without claims, the server answers that a Pod's claim
-does not exist, although the real cluster may have it. `OfflineClient` finds such statements in a response, and
-replaces them with the advice to dump that kind too.
+Files often have only a part of a cluster. If an answer calls a claim missing and the files have no claims at all,
+`OfflineClient` adds the advice to dump that kind too.
 """
 
 import logging
 import os
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable
 from contextlib import AsyncExitStack
 from typing import Any, Final, Self
-
-from google.protobuf.message import Message
 
 from berth.client import Client
 from berth.client.transport import DEFAULT_DEADLINE
 from berth.embedded import running
 from berth.errors import NotFoundError
+from berth.lacking_kinds import LackingKinds
 from berth.sync import SyncClient
-from berth.v1.inspection_service_pb2 import ExplainPendingResponse, ExplainResponse, PendingCause, PendingItem
-from berth.v1.preemption_pb2 import PreviewPreemptionResponse
-from berth.v1.resources_pb2 import Cause, ReasonCount, Verdict
-from berth.v1.simulation_pb2 import SimulationResult
+from berth.v1.inspection_service_pb2 import ExplainPendingResponse, ExplainResponse
 
-_KIND_OF_REASON: Final = {
-    "ClaimNotFound": "PersistentVolumeClaim",
-    "VolumeNotFound": "PersistentVolume",
-    "InsufficientStorage": "CSIStorageCapacity",
-    "WorkspaceNotFound": "PersistentWorkspace",
-    "ResourceClaimNotFound": "ResourceClaim",
-    "DeviceClassNotFound": "DeviceClass",
-    "InsufficientDevices": "ResourceSlice",
-    "NoNodes": "Node",
-}
-"""For each rejection reason that reports a missing object: the kind of that object."""
-_WORDS: Final = {
-    "PersistentVolumeClaim": ("claims", "pvc,pv"),
-    "CSIStorageCapacity": ("capacity reports", "csistoragecapacities"),
-    "PersistentVolume": ("PersistentVolumes", "pv"),
-}
-"""Kind -> (its plural in messages, the resources to add to `kubectl get`), where `_words` cannot derive them."""
 _logger: Final = logging.getLogger(__name__)
 
 
@@ -75,20 +53,19 @@ class OfflineClient(Client):
         """
         super().__init__("", deadline=deadline)  # the address is known only once the server runs
         self._sources = [os.fspath(path) for path in (source, *more)]
-        self._files = {"config": config, "scheduler_config": scheduler_config}
+        self._config_files = {"config": config, "scheduler_config": scheduler_config}
         self._progress = progress
         self._note = note or _logger.warning
         self._server = AsyncExitStack()
-        self._lacking: Mapping[str, str] = {}
-        """The kinds of which the files have no object, each with its resource name for kubectl."""
-        self._noted: set[str] = set()
+        self._lacking = LackingKinds({})
+        self._noted_kinds: set[str] = set()
         """The lacking kinds that `note` was already called for."""
 
     async def __aenter__(self) -> Self:
-        opened = running(*self._sources, driver=False, progress=self._progress, note=self._note, **self._files)
+        opened = running(*self._sources, driver=False, progress=self._progress, note=self._note, **self._config_files)
         served = await self._server.enter_async_context(opened)
         self.target = served.target
-        self._lacking = served.lacking
+        self._lacking = LackingKinds(served.lacking)
         return await super().__aenter__()
 
     async def close(self) -> None:
@@ -100,74 +77,32 @@ class OfflineClient(Client):
         try:
             answer = await super()._call(method, request, wait)
         except NotFoundError as error:
-            # A caller tries a bare name as several kinds, and drops the errors of the wrong ones. So the advice goes
-            # into the error's message and not to `note`, which would print it for each of those kinds.
-            if (kind := error.metadata.get("kind", "")) in self._lacking:
-                error.message = f"{error.message.removesuffix('.')}; {self._advice(kind)}"
-                error.args = (error.message,)
+            self._add_advice_to_error(error)
             raise
-        for kind in dict.fromkeys(self._blame_files(answer)):
-            advice = self._advice(kind)
-            if isinstance(answer, ExplainResponse | ExplainPendingResponse):
-                answer.notes.append(f"{advice[0].upper()}{advice[1:]}.")
-            elif kind not in self._noted:
-                self._noted.add(kind)
-                self._note(advice)
+        for kind in self._lacking.correct_response(answer):
+            self._report_lacking_kind(kind, answer)
         return answer
 
-    def _blame_files(self, part: Any) -> list[str]:
-        """Return the kinds that a response calls missing and that the files lack altogether.
+    def _add_advice_to_error(self, error: NotFoundError) -> None:
+        """Extend the message of an error about an object whose kind the files lack.
 
-        `part` is the response or any message inside it, and is changed in place. A cause or nearest miss about such a
-        kind then says that the dump lacks the kind. Remedies are removed, because the object may exist in the real
-        cluster.
+        The advice does not go to `note`. A caller tries a bare name as several kinds, and drops the errors of the wrong
+        ones, but `note` would print the advice for each of those kinds.
         """
-        kinds = [kind for kind in self._called_missing(part) if kind in self._lacking]
-        if kinds:
-            plural, _ = self._words(kinds[0])
-            message = f"the dump contains no {plural}"
-            if isinstance(part, ReasonCount) and part.nearest_miss:
-                part.nearest_miss = message
-            elif isinstance(part, Cause):
-                part.CopyFrom(Cause(reason=part.reason, message=message))
-        # Descend into the fields that have a message or a list of messages. Maps are skipped.
-        for field, value in part.ListFields():
-            if field.message_type is not None and not field.message_type.GetOptions().map_entry:
-                for inner in [value] if isinstance(value, Message) else value:
-                    kinds += self._blame_files(inner)
-        for advice in ("would_fit_if", "remedies"):
-            if kinds and hasattr(part, advice):
-                part.ClearField(advice)
-        return kinds
+        kind = error.metadata.get("kind", "")
+        if kind in self._lacking:
+            error.message = f"{error.message.removesuffix('.')}; {self._lacking.advice(kind)}"
+            error.args = (error.message,)
 
-    def _called_missing(self, part: Any) -> Iterator[str]:
-        """Yield the kinds of the objects that one message of a response calls missing, by its own fields."""
-        if isinstance(part, ReasonCount | Cause):
-            yield part.missing_kind or _KIND_OF_REASON.get(part.reason, "")
-        elif isinstance(part, PendingItem) or (isinstance(part, PendingCause) and "GroupNotFound" in part.reasons):
-            for reason in part.reasons:
-                yield self._kind_of(reason)
-        elif isinstance(part, ExplainPendingResponse) and not part.selected:
-            # No item matches the request, in any phase.
-            yield from ("Pod", "Node")
-        elif isinstance(part, Verdict) and part.reason in ("NoNodes", "GroupNotFound"):
-            yield self._kind_of(part.reason)
-        elif isinstance(part, SimulationResult | PreviewPreemptionResponse):
-            yield from part.missing_kinds
-
-    def _kind_of(self, reason: str) -> str:
-        """Return the kind of object that a rejection reason calls missing, or ""."""
-        if reason == "GroupNotFound":
-            return "PodGroup" if "PodGroup" in self._lacking else "CompositePodGroup"
-        return _KIND_OF_REASON.get(reason, "")
-
-    def _words(self, kind: str) -> tuple[str, str]:
-        """Return a lacking kind's plural for messages, and the resources to add to `kubectl get`."""
-        return _WORDS.get(kind, (f"{kind}es" if kind.endswith("s") else f"{kind}s", self._lacking[kind]))
-
-    def _advice(self, kind: str) -> str:
-        plural, resources = self._words(kind)
-        return f"the dump contains no {plural}, but the cluster may: add `{resources}` to kubectl get"
+    def _report_lacking_kind(self, kind: str, answer: Any) -> None:
+        """Add the advice to the notes of the answer. If it has no such field, call `note`, once for each kind."""
+        advice = self._lacking.advice(kind)
+        if isinstance(answer, ExplainResponse | ExplainPendingResponse):
+            sentence = f"{advice[0].upper()}{advice[1:]}."
+            answer.notes.append(sentence)
+        elif kind not in self._noted_kinds:
+            self._noted_kinds.add(kind)
+            self._note(advice)
 
 
 class SyncOfflineClient(SyncClient):

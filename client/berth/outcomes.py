@@ -88,7 +88,6 @@ class Unrecognized:
 Outcome: TypeAlias = (
     Reserved | AlreadyReserved | Fits | Unschedulable | Ineligible | AlreadyAssigned | Invalid | Unrecognized
 )
-_PREFIX = "INELIGIBLE_REASON_"
 
 
 def outcome(answer: placement_pb.PlanResponse) -> Outcome:
@@ -125,6 +124,12 @@ def _existing_reservation(result: placement_pb.Fits | placement_pb.Unschedulable
 
 
 def _ineligible(result: placement_pb.Ineligible) -> Ineligible:
-    known = result.why in placement_pb.IneligibleReason.values()
-    why = placement_pb.IneligibleReason.Name(result.why).removeprefix(_PREFIX) if known else str(result.why)
-    return Ineligible(why, result.detail, result.until.ToDatetime(UTC) if result.HasField("until") else None)
+    until = result.until.ToDatetime(UTC) if result.HasField("until") else None
+    return Ineligible(_name_of_reason(result.why), result.detail, until)
+
+
+def _name_of_reason(reason: "placement_pb.IneligibleReason.ValueType") -> str:
+    """Return the name without its prefix, or the number of a reason that only a newer server knows."""
+    if reason not in placement_pb.IneligibleReason.values():
+        return str(reason)
+    return placement_pb.IneligibleReason.Name(reason).removeprefix("INELIGIBLE_REASON_")

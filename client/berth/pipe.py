@@ -21,7 +21,7 @@ MAX_CALLS: Final = 64
 """The most calls in one message. The server accepts 256, but a smaller batch gets its first answer sooner."""
 LATE_SECONDS: Final = 1.0
 """The extra wait after a call's timeout. The server reports timeouts itself, unless it is unreachable."""
-_NANO: Final = 10**9
+_NANOSECONDS_PER_SECOND: Final = 10**9
 _Call = grpc.aio.StreamStreamCall[pb.DriveRequest, pb.DriveResponse]
 
 
@@ -36,7 +36,8 @@ class Pipe:
         """Send `request` in the DriveCall field named `verb`, and return the response. Raises BerthError."""
         stream = self._stream
         if stream is None or stream.ended:
-            stream = self._stream = _Stream(self._open_stream())
+            stream = _Stream(self._open_stream())
+            self._stream = stream
         return await stream.ask(verb, request, seconds)
 
     def close(self) -> None:
@@ -55,27 +56,27 @@ class _Stream:
 
     def __init__(self, call: _Call) -> None:
         self.ended = False
-        self._call = call
-        self._number = 0
+        self._grpc_call = call
+        self._last_call_id = 0
         self._waiting: dict[int, asyncio.Future[Any]] = {}
         self._outgoing: list[pb.DriveCall] = []
         self._has_outgoing = asyncio.Event()
-        self._tasks = (
-            asyncio.create_task(self._write(), name="write to a stream of calls"),
-            asyncio.create_task(self._read(), name="read a stream of calls"),
-        )
+        self._writer = asyncio.create_task(self._write(), name="write to a stream of calls")
+        self._reader = asyncio.create_task(self._read(), name="read a stream of calls")
 
     async def ask(self, verb: str, request: Any, seconds: float) -> Any:
         """Send one call and wait for its answer. If the caller is cancelled or times out, a late answer is dropped."""
-        self._number += 1
-        number = self._number
-        call = pb.DriveCall(id=self._number)
+        self._last_call_id += 1
+        call_id = self._last_call_id
+        call = pb.DriveCall(id=call_id)
         getattr(call, verb).CopyFrom(request)
-        call.timeout.FromNanoseconds(round(seconds * _NANO))
+        call.timeout.FromNanoseconds(round(seconds * _NANOSECONDS_PER_SECOND))
+
         answer = asyncio.get_running_loop().create_future()
-        self._waiting[number] = answer
+        self._waiting[call_id] = answer
         self._outgoing.append(call)
         self._has_outgoing.set()
+
         try:
             async with asyncio.timeout(seconds + LATE_SECONDS):
                 return await answer
@@ -83,7 +84,7 @@ class _Stream:
             sentence = f"no answer within {seconds:g} s"
             raise BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, sentence) from None
         finally:
-            self._waiting.pop(number, None)
+            self._waiting.pop(call_id, None)
 
     async def _write(self) -> None:
         try:
@@ -93,25 +94,25 @@ class _Stream:
                 while self._outgoing:
                     calls = self._outgoing[:MAX_CALLS]
                     self._outgoing = self._outgoing[MAX_CALLS:]
-                    await self._call.write(pb.DriveRequest(calls=calls))
+                    await self._grpc_call.write(pb.DriveRequest(calls=calls))
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
             pass  # the stream has ended; _read reports the reason
 
     async def _read(self) -> None:
-        end = BerthError(grpc.StatusCode.UNAVAILABLE, "the server has ended the stream")
+        end_error = BerthError(grpc.StatusCode.UNAVAILABLE, "the server has ended the stream")
         try:
-            async for response in self._call:
+            async for response in self._grpc_call:
                 for answer in response.answers:
-                    self._answered(answer)
+                    self._deliver_answer(answer)
         except grpc.aio.AioRpcError as error:
-            end = BerthError.from_rpc_error(error)
+            end_error = BerthError.from_rpc_error(error)
         except asyncio.CancelledError:
-            end = client_closed()
+            end_error = client_closed()
             raise
         finally:
-            self.end(end)
+            self.end(end_error)
 
-    def _answered(self, answer: pb.DriveAnswer) -> None:
+    def _deliver_answer(self, answer: pb.DriveAnswer) -> None:
         waiting = self._waiting.get(answer.id)
         if waiting is None or waiting.done():
             return
@@ -119,15 +120,16 @@ class _Stream:
         if kind == "failure":
             failure = answer.failure
             waiting.set_exception(BerthError.from_status(failure.code, failure.message, answer.status_details))
+        elif kind is None:
+            waiting.set_result(answer.done)  # an empty DoneResponse
         else:
-            waiting.set_result(getattr(answer, kind or "done"))  # with no field set, this is an empty DoneResponse
+            waiting.set_result(getattr(answer, kind))
 
     def end(self, error: BerthError) -> None:
         """Cancel the stream, and fail the calls that still wait."""
         self.ended = True
-        writer, _reader = self._tasks  # the reader ends by itself when the call is cancelled
-        writer.cancel()
-        self._call.cancel()
+        self._writer.cancel()
+        self._grpc_call.cancel()  # this also ends the reader
         for waiting in self._waiting.values():
             if not waiting.done():
                 # Each call gets its own copy, because raising one exception twice would merge the tracebacks.

@@ -66,11 +66,15 @@ class Reads:
             if is_flag:
                 if not isinstance(value, bool):
                     raise TypeError(f"{field.name} must be True or False, not {value!r}")
-            elif isinstance(value, list | tuple | set | frozenset) and all(isinstance(key, str) for key in value):
-                # The dataclass is frozen, so a plain assignment would fail.
-                object.__setattr__(self, field.name, tuple(sorted(set(value))))
-            else:
+                continue
+            if not _is_collection_of_keys(value):
                 raise TypeError(f"{field.name} must be a list of keys, not {value!r}")
+            sorted_keys = tuple(sorted(set(value)))
+            object.__setattr__(self, field.name, sorted_keys)  # a plain assignment fails in a frozen dataclass
+
+
+def _is_collection_of_keys(value: object) -> bool:
+    return isinstance(value, list | tuple | set | frozenset) and all(isinstance(key, str) for key in value)
 
 
 class Item(Protocol):

@@ -44,10 +44,10 @@ class StreamClient(Client):
     """
 
     def _connect(self, target: str) -> Connection:
-        return _Streamed(super()._connect(target).channel)
+        return _StreamConnection(super()._connect(target).channel)
 
 
-class _Streamed(Connection):
+class _StreamConnection(Connection):
     """A Connection whose stubs send the RPCs of VERBS through one Pipe."""
 
     __slots__ = ("_pipe",)
@@ -57,8 +57,8 @@ class _Streamed(Connection):
         # `Connection` has created the stubs `placement` and `queue`. Drive is the RPC that opens the stream.
         pipe = Pipe(self.queue.Drive)
         self._pipe = pipe
-        self.placement: Any = _Stub(pipe, self.placement)
-        self.queue: Any = _Stub(pipe, self.queue)
+        self.placement: Any = _PipedStub(pipe, self.placement)
+        self.queue: Any = _PipedStub(pipe, self.queue)
 
     @override
     async def close(self, grace: float | None = None) -> None:
@@ -67,18 +67,22 @@ class _Streamed(Connection):
         self._pipe.close()
 
 
-class _Stub:
+class _PipedStub:
     """Wraps a stub: the RPCs of VERBS go through the pipe, and all others go to the stub."""
 
     def __init__(self, pipe: Pipe, stub: Any) -> None:
         self._stub = stub
-        self._calls = {rpc: _call(pipe, verb) for rpc, verb in VERBS.items() if hasattr(stub, rpc)}
+        self._piped_methods = {
+            rpc: _method_through_pipe(pipe, verb) for rpc, verb in VERBS.items() if hasattr(stub, rpc)
+        }
 
     def __getattr__(self, rpc: str) -> Any:
-        return self._calls.get(rpc) or getattr(self._stub, rpc)
+        return self._piped_methods.get(rpc) or getattr(self._stub, rpc)
 
 
-def _call(pipe: Pipe, verb: str) -> Callable[..., Awaitable[Any]]:
+def _method_through_pipe(pipe: Pipe, verb: str) -> Callable[..., Awaitable[Any]]:
+    """Return a function that is called like the method of a gRPC stub."""
+
     def call(request: Any, *, timeout: float) -> Awaitable[Any]:
         return pipe.ask(verb, request, timeout)
 

@@ -29,8 +29,8 @@ class _Token(grpc.AuthMetadataPlugin):
     ) -> None:
         """Add the token to the call, or fail the call if the file cannot be read."""
         try:
-            # gRPC's callback takes the metadata and an error.
-            callback((("authorization", f"Bearer {self.fresh()}"),), None)
+            header = ("authorization", f"Bearer {self.fresh()}")
+            callback((header,), None)  # gRPC's callback takes the headers and an error
         except OSError as error:
             callback((), error)
 
@@ -71,6 +71,9 @@ def tls_credentials(
     """
     if bool(cert_file) != bool(key_file):
         raise ValueError("a client certificate needs both cert_file and key_file")
-    contents = (read_utf8(path) if path else None for path in (ca_file, key_file, cert_file))
-    credentials = grpc.ssl_channel_credentials(*contents)
+    credentials = grpc.ssl_channel_credentials(_read_pem(ca_file), _read_pem(key_file), _read_pem(cert_file))
     return with_token_file(credentials, token_file) if token_file else credentials
+
+
+def _read_pem(path: str | Path) -> bytes | None:
+    return read_utf8(path) if path else None

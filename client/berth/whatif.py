@@ -24,15 +24,26 @@ def step(what: ItemLike | PlanGroupRequest, count: int | Literal["max"] | None =
     """
     if isinstance(count, int) and count < 1:
         raise ValueError(f"count must be at least 1 or 'max', not {count}")
-    # In the message, `fill` means as many as fit, and a count of 0 means that no copies are asked for.
-    new_step = pb.SimulationStep(fill=True) if count == "max" else pb.SimulationStep(count=count or 0)
+    new_step = pb.SimulationStep()
+    if count == "max":
+        new_step.fill = True
+    elif count:
+        new_step.count = count
+
     if isinstance(what, PlanGroupRequest):
-        # A step has the same fields for a tree as the request, except that a member goes into `item`.
-        field = what.WhichOneof("what") or "member"
-        getattr(new_step, "item" if field == "member" else field).CopyFrom(getattr(what, field))
+        _copy_tree_to_step(what, new_step)
     else:
         new_step.item.CopyFrom(to_item(what))
     return new_step
+
+
+def _copy_tree_to_step(request: PlanGroupRequest, new_step: pb.SimulationStep) -> None:
+    """Copy the field that names the tree. A step has the same fields, except that a member goes into `item`."""
+    field = request.WhichOneof("what")
+    if field is None or field == "member":
+        new_step.item.CopyFrom(request.member)
+    else:
+        getattr(new_step, field).CopyFrom(getattr(request, field))
 
 
 def node(name: str = "") -> pb.CandidateKey:
@@ -50,12 +61,12 @@ def runtime_pod(name: str = "", *, namespace: str = "") -> pb.CandidateKey:
 
 def add(like: pb.CandidateKey, count: int = 1, capacity: Quantities | None = None) -> pb.ClusterChange:
     """Add empty, healthy copies of a candidate; `capacity` replaces some of its quantities."""
-    return pb.ClusterChange(add=pb.AddCandidates(like=like, count=count, capacity=_texts(capacity or {})))
+    return pb.ClusterChange(add=pb.AddCandidates(like=like, count=count, capacity=_quantities_as_text(capacity or {})))
 
 
 def resize(candidate: pb.CandidateKey, capacity: Quantities) -> pb.ClusterChange:
     """Replace some quantities of a candidate, as in `{"gpu": 8, "memory": "64Gi"}`."""
-    return pb.ClusterChange(resize=pb.ResizeCandidate(candidate=candidate, capacity=_texts(capacity)))
+    return pb.ClusterChange(resize=pb.ResizeCandidate(candidate=candidate, capacity=_quantities_as_text(capacity)))
 
 
 def cordon(candidate: pb.CandidateKey) -> pb.ClusterChange:
@@ -79,5 +90,5 @@ def without(what: ItemLike | PlanGroupRequest | pb.CandidateKey) -> pb.ClusterCh
     return pb.ClusterChange(without_pod_group=what.pod_group)
 
 
-def _texts(quantities: Quantities) -> dict[str, str]:
+def _quantities_as_text(quantities: Quantities) -> dict[str, str]:
     return {resource: str(quantity) for resource, quantity in quantities.items()}

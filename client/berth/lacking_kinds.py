@@ -1,0 +1,127 @@
+"""Corrects the responses for a cluster in files that have no object of some kind.
+
+If a dump was taken without claims, the server answers that a Pod's claim does not exist, although the real cluster may
+have it. `OfflineClient` uses this module to say instead that the dump contains no claims.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+from google.protobuf.message import Message
+
+from berth.v1.inspection_service_pb2 import ExplainPendingResponse, PendingCause, PendingItem
+from berth.v1.preemption_pb2 import PreviewPreemptionResponse
+from berth.v1.resources_pb2 import Cause, ReasonCount, Verdict
+from berth.v1.simulation_pb2 import SimulationResult
+
+_KIND_OF_REASON: Final = {
+    "ClaimNotFound": "PersistentVolumeClaim",
+    "VolumeNotFound": "PersistentVolume",
+    "InsufficientStorage": "CSIStorageCapacity",
+    "WorkspaceNotFound": "PersistentWorkspace",
+    "ResourceClaimNotFound": "ResourceClaim",
+    "DeviceClassNotFound": "DeviceClass",
+    "InsufficientDevices": "ResourceSlice",
+    "NoNodes": "Node",
+}
+"""For each rejection reason that reports a missing object: the kind of that object."""
+_REMEDY_FIELDS: Final = ("would_fit_if", "remedies")
+
+
+class _KindWording(NamedTuple):
+    """How a message names a kind, and what to add to `kubectl get` to dump it."""
+
+    plural: str
+    kubectl_resources: str
+
+
+_SPECIAL_WORDINGS: Final = {
+    "PersistentVolumeClaim": _KindWording("claims", "pvc,pv"),
+    "CSIStorageCapacity": _KindWording("capacity reports", "csistoragecapacities"),
+    "PersistentVolume": _KindWording("PersistentVolumes", "pv"),
+}
+
+
+class LackingKinds:
+    """The kinds of which the files have no object."""
+
+    def __init__(self, kubectl_resource_by_kind: Mapping[str, str]) -> None:
+        self._kubectl_resource_by_kind = kubectl_resource_by_kind
+
+    def __contains__(self, kind: str) -> bool:
+        return kind in self._kubectl_resource_by_kind
+
+    def advice(self, kind: str) -> str:
+        """Return the advice to dump a lacking kind too."""
+        plural, resources = self._wording(kind)
+        return f"the dump contains no {plural}, but the cluster may: add `{resources}` to kubectl get"
+
+    def correct_response(self, response: Any) -> list[str]:
+        """Change a response in place, and return the lacking kinds of which it has called an object missing."""
+        kinds = self._correct_message(response)
+        return list(dict.fromkeys(kinds))
+
+    def _correct_message(self, message: Any) -> list[str]:
+        """Do the same for one protobuf message and all messages in it. The result may repeat a kind."""
+        kinds = [kind for kind in self._kinds_called_missing(message) if kind in self]
+        if kinds:
+            self._blame_the_dump(message, kinds[0])
+        for nested_message in _nested_messages(message):
+            kinds += self._correct_message(nested_message)
+        if kinds:
+            _clear_remedies(message)  # no remedy may be needed, because the real cluster may have the object
+        return kinds
+
+    def _kinds_called_missing(self, message: Any) -> list[str]:
+        """Return the kinds of the objects that a message calls missing in its own fields. An entry may be ""."""
+        match message:
+            case ReasonCount() | Cause():
+                return [message.missing_kind or _KIND_OF_REASON.get(message.reason, "")]
+            case PendingItem():
+                return [self._kind_of_reason(reason) for reason in message.reasons]
+            case PendingCause() if "GroupNotFound" in message.reasons:
+                return [self._kind_of_reason(reason) for reason in message.reasons]
+            case ExplainPendingResponse() if not message.selected:  # no item matches the request, in any phase
+                return ["Pod", "Node"]
+            case Verdict() if message.reason in ("NoNodes", "GroupNotFound"):
+                return [self._kind_of_reason(message.reason)]
+            case SimulationResult() | PreviewPreemptionResponse():
+                return list(message.missing_kinds)
+        return []
+
+    def _kind_of_reason(self, reason: str) -> str:
+        """Return the kind of object that a rejection reason calls missing, or ""."""
+        if reason == "GroupNotFound":
+            return "PodGroup" if "PodGroup" in self else "CompositePodGroup"
+        return _KIND_OF_REASON.get(reason, "")
+
+    def _blame_the_dump(self, message: Any, kind: str) -> None:
+        """Make a nearest miss or a cause say that the dump lacks the kind."""
+        text = f"the dump contains no {self._wording(kind).plural}"
+        if isinstance(message, ReasonCount) and message.nearest_miss:
+            message.nearest_miss = text
+        elif isinstance(message, Cause):
+            message.CopyFrom(Cause(reason=message.reason, message=text))
+
+    def _wording(self, kind: str) -> _KindWording:
+        if kind in _SPECIAL_WORDINGS:
+            return _SPECIAL_WORDINGS[kind]
+        plural = f"{kind}es" if kind.endswith("s") else f"{kind}s"
+        return _KindWording(plural, self._kubectl_resource_by_kind[kind])
+
+
+def _nested_messages(message: Any) -> Iterator[Any]:
+    """Yield the messages in the fields of a message, also those in lists. Maps are skipped."""
+    for field, value in message.ListFields():
+        if field.message_type is None or field.message_type.GetOptions().map_entry:
+            continue
+        if isinstance(value, Message):
+            yield value
+        else:
+            yield from value
+
+
+def _clear_remedies(message: Any) -> None:
+    for field_name in _REMEDY_FIELDS:
+        if hasattr(message, field_name):
+            message.ClearField(field_name)
