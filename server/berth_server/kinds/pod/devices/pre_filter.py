@@ -7,6 +7,7 @@ owner would get there. Otherwise another Pod could take the GPU that a preemptor
 
 from berth_server.kinds.pod.devices import extended
 from berth_server.kinds.pod.devices.caveats import unevaluable
+from berth_server.kinds.pod.devices.claims import Claim
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.pod_claims import freed_by, pod_claims
@@ -28,44 +29,67 @@ def demand_of(item: Item, view: View, assumed: Assumed | None = None) -> Demand 
     chosen. By default those are the allocations of all reservations, and of the holds that count against this Pod.
     """
     index = view.index(DeviceIndex)
-    classes = extended.delegated(item, view)  # the classes that provide extended resources such as example.com/gpu
-    routing = routing_of(item)
-    # If Berth cannot list a resource that allocation needs, the claims are skipped and the Pod gets a caveat.
-    own = pod_claims(item, view) if needs_of(item).resource_claims and not unlisted(view) else []
-    if isinstance(own, DeviceRefusal):
-        return Demand(item, view, {}, refusal=own)
-    skipped = unevaluable(index, (pod_claim.claim for pod_claim in own))
-    claims = [pod_claim.claim for pod_claim in own if pod_claim.claim not in skipped]
-    # An earlier attempt may have left a claim for extended resources, or its name in the Pod's status. That must be
-    # cleaned up even if the Pod needs no claim now.
-    has_leftovers = routing.allocates and (routing.extended_claim or extended.existing(index, item))
-    if not claims and not classes and not has_leftovers:
+    extended_classes = extended.delegated(item, view)  # the classes that provide resources such as example.com/gpu
+    claims = _evaluable_claims(item, view, index)
+    if isinstance(claims, DeviceRefusal):
+        return Demand(item, view, {}, refusal=claims)
+    if not claims and not extended_classes and not _has_leftover_claim(item, index):
         return None
+
     if assumed is None:
-        assumed = _held(item, view, {claim.key for claim in claims})
+        assumed = _allocations_of_others(item, view, {claim.key for claim in claims})
     demand = Demand(item, view, assumed)
-    if classes:
-        # The Nodes that do not advertise an extended resource need an extra claim for it.
-        for rows, extra, spec in extended.variants(item, view, classes):
-            demand.add(rows, claims, extra, spec)
-    else:
+    if not extended_classes:
         demand.add(rows=None, claims=claims, extra=None, spec="")  # the same claims on all Nodes
+        return demand
+
+    # The Nodes that do not advertise an extended resource need an extra claim for it.
+    for rows, extra_claim, extra_claim_json in extended.variants(item, view, extended_classes):
+        demand.add(rows, claims, extra_claim, extra_claim_json)
     return demand
 
 
-def _held(item: Item, view: View, own_claims: set[ClaimKey]) -> Assumed:
+def _evaluable_claims(item: Item, view: View, index: DeviceIndex) -> list[Claim] | DeviceRefusal:
+    """Return the Pod's claims that Berth can evaluate, or the reason why the claims rule out every Node."""
+    if not needs_of(item).resource_claims:
+        return []
+    if unlisted(view):
+        return []  # Berth cannot list a resource that allocation needs
+    found = pod_claims(item, view)
+    if isinstance(found, DeviceRefusal):
+        return found
+    claims = [pod_claim.claim for pod_claim in found]
+    skipped = unevaluable(index, claims)
+    return [claim for claim in claims if claim not in skipped]
+
+
+def _has_leftover_claim(item: Item, index: DeviceIndex) -> bool:
+    """Whether an earlier attempt has left a claim for extended resources, or its name in the Pod's status.
+
+    That must be cleaned up even if the Pod needs no claim now.
+    """
+    routing = routing_of(item)
+    if not routing.allocates:
+        return False
+    return bool(routing.extended_claim or extended.existing(index, item))
+
+
+def _allocations_of_others(item: Item, view: View, own_claims: set[ClaimKey]) -> Assumed:
     """Return the allocations of the reservations, plus those that the owners of holds would get.
 
     If an owner shares one of `own_claims` with the Pod, that claim is left out, so that the Pod can allocate it.
     """
 
-    def choose(owner: Item, row: int, assumed: Assumed) -> Assumptions:
-        # Devices are kept only for an owner whose claims this server allocates.
-        demand = demand_of(owner, view, assumed) if routing_of(owner).holds_devices else None
-        chosen = () if demand is None else held_devices(demand, row)
+    def choose_for_owner(owner: Item, row: int, assumed: Assumed) -> Assumptions:
+        if not routing_of(owner).holds_devices:
+            return ()  # this server does not allocate the owner's claims
+        owner_demand = demand_of(owner, view, assumed)
+        if owner_demand is None:
+            return ()
+        chosen = held_devices(owner_demand, row)
         return tuple(assumption for assumption in chosen if assumption.claim not in own_claims)
 
-    return with_held_claims(item, view, DYNAMIC_RESOURCES, choose)
+    return with_held_claims(item, view, DYNAMIC_RESOURCES, choose_for_owner)
 
 
 def held_devices(demand: Demand, row: int) -> Assumptions:
@@ -82,21 +106,32 @@ def held_devices(demand: Demand, row: int) -> Assumptions:
         return ()  # no claim needs an allocation on this Node
     if variant.declined:
         return ()  # the selectors are too expensive to evaluate
+
     solution = demand.preferred(row)
-    if solution.code:  # any code but 0 means that the search has failed
-        solution = _as_pods_end(demand, row)
-    return () if solution.code else demand.assumptions(row, solution.picks)
+    if not _has_succeeded(solution):
+        solution = _solve_as_pods_end(demand, row)
+    if not _has_succeeded(solution):
+        return ()
+    return demand.assumptions(row, solution.picks)
 
 
-def _as_pods_end(demand: Demand, row: int) -> DeviceSolution:
+def _solve_as_pods_end(demand: Demand, row: int) -> DeviceSolution:
     """Search the Node as if its terminating Pods were gone. If that fails, search as if all its devices were free."""
     index = demand.index
     view = demand.view
-    in_use = [device.id for device in index.layout(view).site(row).devices if device.id in index.usage.uses]
-    # The claims whose consumers are all terminating, or are removed by a what-if.
-    leaving = freed_by(index, {*view.leaving(row), *view.removed})
-    solution = demand.solve(row, last=in_use, released=leaving)
-    if solution.code:
-        # Until the victims terminate, and for a standing reservation, it is not known which Pods will end.
-        solution = demand.solve(row, last=in_use, released=leaving | index.usage.claims_on(in_use))
-    return solution
+    devices_of_node = index.layout(view).site(row).devices
+    devices_in_use = [device.id for device in devices_of_node if device.id in index.usage.uses]
+
+    leaving_pods = {*view.leaving(row), *view.removed}  # terminating, or removed by a what-if
+    leaving_claims = freed_by(index, leaving_pods)
+    solution = demand.solve(row, last=devices_in_use, released=leaving_claims)
+    if _has_succeeded(solution):
+        return solution
+
+    # Until the victims terminate, and for a standing reservation, it is not known which Pods will end.
+    all_claims = leaving_claims | index.usage.claims_on(devices_in_use)
+    return demand.solve(row, last=devices_in_use, released=all_claims)
+
+
+def _has_succeeded(solution: DeviceSolution) -> bool:
+    return solution.code == 0  # any other code is the reason for a rejection

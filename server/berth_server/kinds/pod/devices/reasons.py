@@ -1,7 +1,7 @@
 """The reasons for which DynamicResources rejects a Node."""
 
 from enum import IntEnum
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.objects.frozen import Frozen
 
@@ -23,67 +23,81 @@ class DeviceReason(IntEnum):
     UNDECODABLE = 12
 
 
+class DeviceReasonWords(NamedTuple):
+    """What users read about one reason."""
+
+    name: str
+    message: str
+    """kube-scheduler's message, where it has one."""
+    remedy: str
+    """A noun phrase that says what the Pod would need in order to fit."""
+
+
 WORDS: Final = {
-    DeviceReason.NOT_FOUND: ("ResourceClaimNotFound", "resourceclaim not found", "its ResourceClaim created"),
-    DeviceReason.DELETING: (
-        "ResourceClaimDeleting",
-        "resourceclaim is being deleted",
-        "a new ResourceClaim in place of the one that is being deleted",
+    DeviceReason.NOT_FOUND: DeviceReasonWords(
+        name="ResourceClaimNotFound",
+        message="resourceclaim not found",
+        remedy="its ResourceClaim created",
     ),
-    DeviceReason.NOT_OWNED: (
-        "ResourceClaimNotOwned",
-        "resourceclaim was not created for pod (pod is not owner)",
-        "a ResourceClaim of its own, which a recreated Pod gets",
+    DeviceReason.DELETING: DeviceReasonWords(
+        name="ResourceClaimDeleting",
+        message="resourceclaim is being deleted",
+        remedy="a new ResourceClaim in place of the one that is being deleted",
     ),
-    DeviceReason.FULL: ("ResourceClaimInUse", "resourceclaim in use", "fewer consumers of its ResourceClaim"),
-    DeviceReason.NO_CLASS: (
-        "DeviceClassNotFound",
-        "device class does not exist",
-        "the DeviceClass of its claim created",
+    DeviceReason.NOT_OWNED: DeviceReasonWords(
+        name="ResourceClaimNotOwned",
+        message="resourceclaim was not created for pod (pod is not owner)",
+        remedy="a ResourceClaim of its own, which a recreated Pod gets",
     ),
-    DeviceReason.INVALID: (
-        "InvalidDeviceRequest",
-        "invalid device request or selector",
-        "a fix to the request or selector of its claim",
+    DeviceReason.FULL: DeviceReasonWords(
+        name="ResourceClaimInUse",
+        message="resourceclaim in use",
+        remedy="fewer consumers of its ResourceClaim",
     ),
-    DeviceReason.UNAVAILABLE: (
-        "ResourceClaimUnavailable",
-        "resourceclaim not available on the node",
-        "a usable Node that reaches the devices that its claim already has",
+    DeviceReason.NO_CLASS: DeviceReasonWords(
+        name="DeviceClassNotFound",
+        message="device class does not exist",
+        remedy="the DeviceClass of its claim created",
     ),
-    DeviceReason.INSUFFICIENT: (
-        "InsufficientDevices",
-        "cannot allocate all claims",
-        "more matching devices free on a Node",
+    DeviceReason.INVALID: DeviceReasonWords(
+        name="InvalidDeviceRequest",
+        message="invalid device request or selector",
+        remedy="a fix to the request or selector of its claim",
     ),
-    DeviceReason.BAD_POOL: (
-        "InvalidDevicePool",
-        "invalid resource pools were encountered",
-        "complete and valid ResourceSlices from the driver",
+    DeviceReason.UNAVAILABLE: DeviceReasonWords(
+        name="ResourceClaimUnavailable",
+        message="resourceclaim not available on the node",
+        remedy="a usable Node that reaches the devices that its claim already has",
     ),
-    DeviceReason.SEARCH_LIMIT: (
-        "DeviceSearchLimit",
-        "too many combinations of devices to search",
-        "a claim with fewer alternatives or narrower selectors",
+    DeviceReason.INSUFFICIENT: DeviceReasonWords(
+        name="InsufficientDevices",
+        message="cannot allocate all claims",
+        remedy="more matching devices free on a Node",
     ),
-    DeviceReason.SELECTOR_LIMIT: (
-        "DeviceSelectorLimit",
-        "device selectors are too expensive to evaluate",
-        "simpler selectors in its claim or DeviceClass",
+    DeviceReason.BAD_POOL: DeviceReasonWords(
+        name="InvalidDevicePool",
+        message="invalid resource pools were encountered",
+        remedy="complete and valid ResourceSlices from the driver",
     ),
-    DeviceReason.UNDECODABLE: (
-        "ResourceClaimUndecodable",
-        "resourceclaim cannot be decoded",
-        "a fix to the field of its ResourceClaim that Berth's log names",
+    DeviceReason.SEARCH_LIMIT: DeviceReasonWords(
+        name="DeviceSearchLimit",
+        message="too many combinations of devices to search",
+        remedy="a claim with fewer alternatives or narrower selectors",
+    ),
+    DeviceReason.SELECTOR_LIMIT: DeviceReasonWords(
+        name="DeviceSelectorLimit",
+        message="device selectors are too expensive to evaluate",
+        remedy="simpler selectors in its claim or DeviceClass",
+    ),
+    DeviceReason.UNDECODABLE: DeviceReasonWords(
+        name="ResourceClaimUndecodable",
+        message="resourceclaim cannot be decoded",
+        remedy="a fix to the field of its ResourceClaim that Berth's log names",
     ),
 }
-"""For each reason: its name, its message (kube-scheduler's, where it has one), and its remedy.
-
-A remedy is a noun phrase that says what the Pod would need in order to fit.
-"""
-REASONS: Final = tuple(name for name, _, _ in WORDS.values())
-INVALID_REQUEST: Final = REASONS[DeviceReason.INVALID - 1]  # the codes count from 1
-REMEDIES: Final = {name: remedy for name, _, remedy in WORDS.values()}
+REASONS: Final = tuple(words.name for words in WORDS.values())
+INVALID_REQUEST: Final = WORDS[DeviceReason.INVALID].name
+REMEDIES: Final = {words.name: words.remedy for words in WORDS.values()}
 
 
 class DeviceRefusal(Frozen):

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from berth_server.kinds.pod.devices import extended
 from berth_server.kinds.pod.devices.claim_patches import deallocated, deleted
 from berth_server.kinds.pod.devices.claim_writes import is_idle
+from berth_server.kinds.pod.devices.claims import Claim
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.resources import unwritable
 from berth_server.kinds.pod.model.pod import routing_of
@@ -28,14 +29,28 @@ def release(demand: Demand, reached: Callable[[], Rows]) -> Sequence[ObjectWrite
         return ()  # the configuration turns device allocation off
     if unwritable(demand.view):
         return ()  # the cluster serves claims only in an API version that Berth does not write
-    # `deleted` returns no writes once the claim is being deleted and has lost the scheduler's finalizer.
-    if (extended_claim := extended.existing(demand.index, item)) and (writes := deleted(extended_claim)):
-        return writes
+
+    extended_claim = extended.existing(demand.index, item)
+    if extended_claim:
+        deletion_writes = deleted(extended_claim)
+        # There are no writes once the claim is being deleted and has lost the scheduler's finalizer.
+        if deletion_writes:
+            return deletion_writes
+
+    claim = _find_restricting_claim(demand, reached)
+    if claim is None:
+        return ()
+    return [deallocated(claim)]
+
+
+def _find_restricting_claim(demand: Demand, reached: Callable[[], Rows]) -> Claim | None:
+    """Return an allocated claim that no placed Pod uses, and that cannot be used on one of the `reached` Nodes."""
     # A variant has the claims that the Pod needs on one subset of the Nodes.
-    for claim, allocation in (pair for variant in demand.variants for pair in variant.allocated):
-        if not is_idle(item, claim, demand.view):
-            continue  # a placed Pod depends on the allocation
-        is_usable_by_row = demand.available(claim, allocation)
-        if not is_usable_by_row[reached()].all():
-            return [deallocated(claim)]
-    return ()
+    for variant in demand.variants:
+        for claim, allocation in variant.allocated:
+            if not is_idle(demand.item, claim, demand.view):
+                continue
+            is_usable_by_row = demand.available(claim, allocation)
+            if not is_usable_by_row[reached()].all():
+                return claim
+    return None

@@ -21,17 +21,26 @@ def devices_in(assumed: Assumptions) -> tuple[ReservedDevice, ...]:
     """Return the devices that a reservation's assumptions have chosen for its claims."""
     devices: list[ReservedDevice] = []
     for assumption in assumed:
-        if assumption.plugin == DYNAMIC_RESOURCES and (allocation := devices_of(assumption).allocation):
-            _, claim_name = assumption.claim
-            results = allocation_of(allocation).results
-            devices += [ReservedDevice(claim_name, result.driver, result.pool, result.device) for result in results]
+        if assumption.plugin != DYNAMIC_RESOURCES:
+            continue
+        allocation_json = devices_of(assumption).allocation
+        if not allocation_json:
+            continue
+        _namespace, claim_name = assumption.claim
+        results = allocation_of(allocation_json).results
+        devices += [ReservedDevice(claim_name, result.driver, result.pool, result.device) for result in results]
     return tuple(devices)
 
 
 def is_published(view: View, device: ReservedDevice) -> bool:
     """Whether a ResourceSlice has the device. A driver may remove its slices while it restarts."""
-    slices = newest_slices(view.index(DeviceIndex).slices((device.driver, device.pool)))
-    return any(spec.name == device.name for slice_spec in slices for spec in slice_spec.devices or ())
+    pool_id = (device.driver, device.pool)
+    slices = view.index(DeviceIndex).slices(pool_id)
+    for slice_spec in newest_slices(slices):
+        for published in slice_spec.devices or ():
+            if published.name == device.name:
+                return True
+    return False
 
 
 def is_tainted(view: View, device: ReservedDevice) -> bool:
@@ -44,7 +53,7 @@ def reserve_preferring(cycle: Cycle, row: int, devices: Sequence[ReservedDevice]
 
     The search checks them like any other, so they may be stale.
     """
-    # Of the prepared results of the plugins that choose something, the Demand is the one for devices.
+    # Each plugin that reserves something has a PreFilter result. That of the plugin for devices is a Demand.
     for _, _, prepared in cycle.reservers():
         if isinstance(prepared, Demand):
             prepared.first = [device.id for device in devices]  # its search tries these before all others

@@ -24,36 +24,43 @@ _EXTENDED_SINCE: Final = 36
 _NO_DEVICES: Final = "Pods with resource claims are not bound"
 
 
-def _followed(
+def _declare_watch(
     struct: type[Resource],
     plural: str,
     *,
     namespaced: bool = False,
-    status: bool = False,
+    has_status: bool = False,
     limitation: str = _NO_DEVICES,
-    older: tuple[str, ...] = ("v1beta2", "v1beta1"),
+    older_versions: tuple[str, ...] = ("v1beta2", "v1beta1"),
 ) -> Followed:
     """Declare one optional resource. `limitation` says what Berth cannot do if it may not list the resource."""
-    api = Api(struct.kind, "resource.k8s.io", _VERSION, plural, namespaced=namespaced, has_status=status)
+    api = Api(struct.kind, "resource.k8s.io", _VERSION, plural, namespaced=namespaced, has_status=has_status)
     # An `addon` is an API that the cluster may lack.
-    return Followed(api, struct, Role.RELATED, addon=True, limitation=limitation, older_versions=older)
+    return Followed(api, struct, Role.RELATED, addon=True, limitation=limitation, older_versions=older_versions)
 
 
-_CLAIMS: Final = _followed(ResourceClaim, "resourceclaims", namespaced=True, status=True)
+_CLAIMS: Final = _declare_watch(ResourceClaim, "resourceclaims", namespaced=True, has_status=True)
 _INVENTORY: Final = (
-    replace(_followed(DeviceClass, "deviceclasses"), complete_since=_EXTENDED_SINCE),
-    _followed(ResourceSlice, "resourceslices"),
-    _followed(DeviceTaintRule, "devicetaintrules", status=True, older=("v1beta2", "v1alpha3")),
+    replace(_declare_watch(DeviceClass, "deviceclasses"), complete_since=_EXTENDED_SINCE),
+    _declare_watch(ResourceSlice, "resourceslices"),
+    _declare_watch(DeviceTaintRule, "devicetaintrules", has_status=True, older_versions=("v1beta2", "v1alpha3")),
 )
-_TEMPLATES: Final = _followed(
+_TEMPLATES: Final = _declare_watch(
     ResourceClaimTemplate,
     "resourceclaimtemplates",
     namespaced=True,
     limitation="simulations do not evaluate claims that would be created from templates",
 )
-_WRITES: Final = (
-    *((verb, "") for verb in ("get", "create", "update", "patch", "delete")),
-    *((verb, part) for part in ("status", "binding") for verb in ("update", "patch")),
+_CLAIM_WRITE_RIGHTS: Final = (
+    ("get", ""),
+    ("create", ""),
+    ("update", ""),
+    ("patch", ""),
+    ("delete", ""),
+    ("update", "status"),
+    ("patch", "status"),
+    ("update", "binding"),
+    ("patch", "binding"),
 )
 """The (verb, subresource) rights on claims that allocation needs.
 
@@ -63,30 +70,32 @@ _WRITES: Final = (
 
 def device_resources(*, allocates: bool) -> tuple[Followed, ...]:
     """Return the resources to watch, with the rights that allocation needs if it is on."""
-    claims = replace(_CLAIMS, writes=_WRITES, write_limitation=_NO_DEVICES) if allocates else _CLAIMS
-    return *_INVENTORY, claims, _TEMPLATES
+    claims = _CLAIMS
+    if allocates:
+        claims = replace(_CLAIMS, writes=_CLAIM_WRITE_RIGHTS, write_limitation=_NO_DEVICES)
+    return (*_INVENTORY, claims, _TEMPLATES)
 
 
 def unlisted(view: View) -> str:
     """Name the first resource that an allocation needs and that Berth cannot list, such as `resourceslices`, or ""."""
     for followed in (*_INVENTORY, _CLAIMS):
-        if view.is_forbidden(followed.kind):
-            # The cause may be that the cluster serves only an old version, which Berth cannot decode.
-            older = view.older_api(followed.kind)
-            if older is not None and not followed.reads(older.version):
-                return f"{followed.api.plural} of {older.version}"
-            return followed.api.plural + view.why_unlisted(followed.kind)  # "", or ", because ..."
+        if not view.is_forbidden(followed.kind):
+            continue
+        # The cause may be that the cluster serves only an old version, which Berth cannot decode.
+        older = view.older_api(followed.kind)
+        if older is not None and not followed.reads(older.version):
+            return f"{followed.api.plural} of {older.version}"
+        because_clause = view.why_unlisted(followed.kind)  # may be empty
+        return followed.api.plural + because_clause
     return ""
 
 
 def unwritable(view: View) -> str:
     """Return why the cluster is too old for Berth to allocate claims, or ""."""
     older = view.older_api(ResourceClaim.kind)
-    return (
-        ""
-        if older is None
-        else f"the cluster serves resourceclaims as {older.version}, and allocation needs {_VERSION}"
-    )
+    if older is None:
+        return ""
+    return f"the cluster serves resourceclaims as {older.version}, and allocation needs {_VERSION}"
 
 
 def without_extended(view: View) -> str:

@@ -22,21 +22,31 @@ from berth_server.objects.frozen import Frozen
 
 Selectors = tuple[str, ...]
 """The expressions that a device must all pass: those of a class, and then those of a request."""
+Verdict = bool | str
+"""Whether one expression selects a device, or the message of its error."""
+Objection = bool | tuple[int, str]
+"""True if all selectors accept a device, False if one rejects it, or the index and the error of one that fails."""
 
 _MAX_BYTES: Final = 10 * 1024
 """Kubernetes' limit on the length of an expression."""
-_SHORT: Final = 512
+_MAX_SHORT_LENGTH: Final = 512
 """The longest expression that goes into the larger cache of compiled programs."""
 _MAX_VERDICTS: Final = 256
 """The number of results that are cached for one device."""
 _PLAIN_READ: Final = re.compile(
-    r"""\bdevice\.(?:driver\b|allowMultipleAllocations\b"""
-    r"""|(?:attributes|capacity)\[["']([\w.-]+)["']\]\.\??(\w+)\b(?!\s*[(/]))"""
+    r"""
+    \bdevice\.
+    (?: driver\b
+      | allowMultipleAllocations\b
+      | (?:attributes|capacity) \[["']([\w.-]+)["']\]  # the domain, as in ["gpu.example.com"]
+        \.\?? (\w+)\b                                  # the name, as in .model or .?model
+        (?!\s*[(/])                                    # but not before `(`, as in a method call, or before `/`
+    )
+    """,
+    re.VERBOSE,
 )
-"""Matches a use of `device` that reads one fixed field.
-
-The groups are the domain and name of an attribute or capacity.
-"""
+"""Matches a use of `device` that reads one fixed field. The groups are the domain and the name."""
+_ANY_USE: Final = re.compile(r"\bdevice\b")
 NO_LIBRARY: Final = (
     missing("a device selector", "devices")
     if sys.version_info < (3, 15)
@@ -48,8 +58,7 @@ UNKNOWN_FUNCTION: Final = "a selector uses a CEL function that Berth does not ha
 class CompiledSelector(Frozen):
     """A compiled expression."""
 
-    evaluate: Callable[[Properties], bool | str]
-    """Returns whether the expression selects a device, or the message of its error."""
+    evaluate: Callable[[Properties], Verdict]
     steps: Callable[[Extent], float]
     """Returns the most work that one evaluation can take (see `cel_cost`), or infinity if that is above the limit."""
     names: frozenset[str] | None = frozenset()
@@ -64,33 +73,43 @@ def has_library() -> bool:
     return find_spec("cel_expr_python") is not None
 
 
-def first_objection(selectors: Selectors, device: Properties) -> bool | tuple[int, str]:
-    """Evaluate the selectors in order, up to the first that does not accept the device.
-
-    Return True if all accept it, False if one rejects it, or the index and the error message of one that fails.
-    """
-    result: bool | tuple[int, str] | None = device.verdicts.get(selectors)
-    if result is None:
-        result = True
-        for number, expression in enumerate(selectors):
-            accepts = verdict(expression, device)
-            if accepts is not True:
-                result = False if accepts is False else (number, accepts)
-                break
-        _remember(device, selectors, result)
-    return result
+def first_objection(selectors: Selectors, device: Properties) -> Objection:
+    """Evaluate the selectors in order, up to the first that does not accept the device. The result is cached."""
+    objection: Objection | None = device.verdicts.get(selectors)
+    if objection is None:
+        objection = _evaluate_in_order(selectors, device)
+        _cache_result(device, selectors, objection)
+    return objection
 
 
-def verdict(expression: str, device: Properties) -> bool | str:
+def _evaluate_in_order(selectors: Selectors, device: Properties) -> Objection:
+    for position, expression in enumerate(selectors):
+        result = verdict(expression, device)
+        if result is False:
+            return False
+        if result is not True:
+            return position, result
+    return True
+
+
+def verdict(expression: str, device: Properties) -> Verdict:
     """Return whether the expression selects the device, or the message of its error."""
     selector = compiled(expression)
     # Devices often differ only in attributes that the expression does not read, such as a UUID.
-    alike = device if selector.names is None else device.only(selector.names)
-    result: bool | str | None = alike.verdicts.get(expression)
+    # Without those attributes they are one object, and so share a cache.
+    reduced_device = device if selector.names is None else device.only(selector.names)
+    result: Verdict | None = reduced_device.verdicts.get(expression)
     if result is None:
-        result = selector.evaluate(alike)
-        _remember(alike, expression, result)
+        result = selector.evaluate(reduced_device)
+        _cache_result(reduced_device, expression, result)
     return result
+
+
+def _cache_result(device: Properties, key: str | Selectors, result: Verdict | Objection) -> None:
+    if len(device.verdicts) >= _MAX_VERDICTS:
+        oldest_key = next(iter(device.verdicts))
+        del device.verdicts[oldest_key]
+    device.verdicts[key] = result
 
 
 def limitation(expression: str) -> str:
@@ -100,39 +119,26 @@ def limitation(expression: str) -> str:
 
 def compiled(expression: str) -> CompiledSelector:
     """Compile an expression. A program is hundreds of times larger than its text, so fewer long ones are cached."""
-    return _short_selectors(expression) if len(expression) <= _SHORT else _long_selectors(expression)
-
-
-def _remember(device: Properties, key: str | Selectors, result: object) -> None:
-    """Cache a verdict on the device. If its cache is full, drop the oldest entry."""
-    if len(device.verdicts) >= _MAX_VERDICTS:
-        del device.verdicts[next(iter(device.verdicts))]
-    device.verdicts[key] = result
-
-
-def _names_read(expression: str) -> frozenset[str] | None:
-    """Return the full names of the attributes and capacities that an expression reads, or None if it may read any."""
-    reads = _PLAIN_READ.findall(expression)
-    # The list is complete only if every occurrence of the word `device` is such a read.
-    is_plain = len(reads) == len(re.findall(r"\bdevice\b", expression))
-    return frozenset(f"{domain}/{name}" for domain, name in reads) if is_plain else None
+    if len(expression) <= _MAX_SHORT_LENGTH:
+        return _short_selectors(expression)
+    return _long_selectors(expression)
 
 
 def _compile(expression: str) -> CompiledSelector:
     if not has_library():
-        return _failing(NO_LIBRARY, limitation=NO_LIBRARY)
+        return _failing_selector(NO_LIBRARY, limitation=NO_LIBRARY)
     if len(expression.encode(errors="replace")) > _MAX_BYTES:
-        return _failing(f"the expression is longer than {_MAX_BYTES} bytes")
+        return _failing_selector(f"the expression is longer than {_MAX_BYTES} bytes")
     from berth_server.kinds.pod.devices import cel, cel_cost  # noqa: PLC0415 -- optional, and large
 
     try:
         program = cel.Program(expression)
     except cel.UnsupportedError as error:
-        return _failing(str(error), limitation=UNKNOWN_FUNCTION)
+        return _failing_selector(str(error), limitation=UNKNOWN_FUNCTION)
     except cel_cost.TooExpensiveError:
         return CompiledSelector(evaluate=lambda _: "the expression is too expensive", steps=lambda _: inf)
     except ValueError as error:
-        return _failing(f"it does not compile: {error}")
+        return _failing_selector(f"it does not compile: {error}")
     return CompiledSelector(program.evaluate, program.steps, _names_read(expression))
 
 
@@ -140,6 +146,15 @@ _short_selectors: Final = lru_cache(maxsize=1024)(_compile)
 _long_selectors: Final = lru_cache(maxsize=64)(_compile)
 
 
-def _failing(message: str, limitation: str = "") -> CompiledSelector:
+def _failing_selector(message: str, limitation: str = "") -> CompiledSelector:
     """Return a selector that gives this error on every device."""
     return CompiledSelector(evaluate=lambda _: message, steps=lambda _: 0, limitation=limitation)
+
+
+def _names_read(expression: str) -> frozenset[str] | None:
+    """Return the full names of the attributes and capacities that an expression reads, or None if it may read any."""
+    plain_reads = _PLAIN_READ.findall(expression)
+    all_uses = _ANY_USE.findall(expression)
+    if len(plain_reads) != len(all_uses):
+        return None
+    return frozenset(f"{domain}/{name}" for domain, name in plain_reads)

@@ -33,8 +33,8 @@ from berth_server.objects.sensitive import OMITTED
 
 EXTENDED_ANNOTATION: Final = "resource.kubernetes.io/extended-resource-claim"
 KEPT_COUNTERS: Final = "KeptDeviceCounters"
-"""The kind of the related objects of `kept_counters`. No API has it."""
-_slices: Final = msgspec.json.Decoder(SliceSpec)
+"""The kind under which the state stores a StoredCounters. It is Berth's own: the API server has no such kind."""
+_slice_decoder: Final = msgspec.json.Decoder(SliceSpec)
 _ENTRY_ANNOTATION: Final = "resource.kubernetes.io/pod-claim-name"
 
 
@@ -60,7 +60,10 @@ class _Versioned(Resource, frozen=True, rename="camel"):
 
     @property
     def may_be_v1beta1(self) -> bool:
-        """Whether to translate the layout of v1beta1. In a later version it is a mistake, and must not be hidden."""
+        """Whether the object may have the layout of v1beta1, which must then be translated.
+
+        In an object that names a later version, that layout is a mistake, and a translation would hide it.
+        """
         return self.api_version in ("", "resource.k8s.io/v1beta1")
 
 
@@ -151,27 +154,48 @@ class DeviceObject:
 
 def device_related_of(resource: Resource) -> Related | None:
     """Translate a resource of resource.k8s.io, or return None if the resource is of another type."""
-    metadata = resource.metadata
     config = None
     stored: Fields
     match resource:
         case ResourceClaim():
             config = resource.spec.devices.config
-            stored = _stored_claim(resource)
+            stored = _reduce_claim(resource)
         case ResourceSlice():
             stored = resource.spec.current(translate=resource.may_be_v1beta1)
         case DeviceTaintRule():
             stored = resource.spec
         case ResourceClaimTemplate():
-            stored = resource.spec.spec.devices.current(translate=resource.may_be_v1beta1)
+            claim_spec = resource.spec.spec
+            stored = claim_spec.devices.current(translate=resource.may_be_v1beta1)
         case DeviceClass():
             config = resource.spec.config
-            stored = StoredClass(replace(resource.spec, config=None), metadata.creation_timestamp or "")
+            spec_without_config = replace(resource.spec, config=None)
+            stored = StoredClass(spec_without_config, created=resource.metadata.creation_timestamp or "")
         case _:
             return None
-    # NODES is the pool of candidates that the object affects.
-    value = DeviceObject(to_json(stored), to_json(config) if config else "")
-    return Related(NODES, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
+    config_json = to_json(config) if config else ""
+    return _related_for_resource(resource, DeviceObject(to_json(stored), config_json))
+
+
+def _reduce_claim(claim: ResourceClaim) -> StoredClaim:
+    metadata = claim.metadata
+    annotations = metadata.annotations or {}
+    return StoredClaim(
+        devices=claim.spec.devices.current(translate=claim.may_be_v1beta1),
+        status=claim.status or DeviceClaimStatus(),
+        controller=_controller_uid(metadata),
+        finalizers=metadata.finalizers,
+        deleting=metadata.deletion_timestamp is not None,
+        extended=annotations.get(EXTENDED_ANNOTATION) == "true",
+        entry=annotations.get(_ENTRY_ANNOTATION, ""),
+    )
+
+
+def _controller_uid(metadata: DeviceClaimMeta) -> str:
+    for reference in metadata.owner_references or ():
+        if reference.controller:
+            return reference.uid
+    return ""
 
 
 def unreadable_claim(claim: ResourceClaim, *, knows_shares: bool) -> Related:
@@ -181,55 +205,21 @@ def unreadable_claim(claim: ResourceClaim, *, knows_shares: bool) -> Related:
     result has no owner and no consumer, so neither a preemption nor the end of a Pod seems to free the devices.
     """
     allocation = claim.status.allocation if claim.status else None
-    results = allocation.results if allocation else []
-    if not knows_shares:
-        # A result without a share ID is exclusive.
-        results = [AllocatedDevice(result.request, *result.device_id) for result in results]
-    status = DeviceClaimStatus(Allocation(AllocatedDevices(results)) if allocation else None)
-    value = DeviceObject(to_json(StoredClaim(DeviceClaim(), status, unreadable=True)))
-    metadata = claim.metadata
-    return Related(NODES, claim.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
+    only_devices = None
+    if allocation:
+        results = allocation.results
+        if not knows_shares:
+            # A result without a share ID is exclusive.
+            results = [AllocatedDevice(result.request, *result.device_id) for result in results]
+        only_devices = Allocation(AllocatedDevices(results))
+
+    stored = StoredClaim(DeviceClaim(), DeviceClaimStatus(only_devices), unreadable=True)
+    return _related_for_resource(claim, DeviceObject(to_json(stored)))
 
 
 def slice_of(related: Related) -> SliceSpec:
     """Parse a stored ResourceSlice."""
-    return _slices.decode(related.value.json)
-
-
-def kept_object(pool: PoolId, kept: Mapping[str, Counters]) -> Related:
-    """Return the related object that stores what `kept_counters` remembers of a pool. `kept` is by device name."""
-    devices = {name: [(*counter, str(amount)) for counter, amount in sorted(kept[name].items())] for name in kept}
-    value = DeviceObject(to_json(StoredCounters(pool, devices)))
-    return Related(NODES, KEPT_COUNTERS, namespace="", name="/".join(pool), uid="", version=0, value=value)
-
-
-def kept_of(related: Related) -> tuple[PoolId, dict[str, Counters]]:
-    """Reverse `kept_object`."""
-    stored = msgspec.json.decode(related.value.json, type=StoredCounters)
-    return stored.pool, {
-        name: {(counter_set, counter): Fraction(amount) for counter_set, counter, amount in counters}
-        for name, counters in stored.devices.items()
-    }
-
-
-def to_json(value: object) -> str:
-    """Encode a value as compact JSON."""
-    return msgspec.json.encode(value).decode()
-
-
-def _stored_claim(claim: ResourceClaim) -> StoredClaim:
-    metadata = claim.metadata
-    annotations = metadata.annotations or {}
-    controller = next((reference.uid for reference in metadata.owner_references or () if reference.controller), "")
-    return StoredClaim(
-        devices=claim.spec.devices.current(translate=claim.may_be_v1beta1),
-        status=claim.status or DeviceClaimStatus(),
-        controller=controller,
-        finalizers=metadata.finalizers,
-        deleting=metadata.deletion_timestamp is not None,
-        extended=annotations.get(EXTENDED_ANNOTATION) == "true",
-        entry=annotations.get(_ENTRY_ANNOTATION, ""),
-    )
+    return _slice_decoder.decode(related.value.json)
 
 
 def replica_slices(node: str, name: str, related: Iterable[Related]) -> Iterator[Related]:
@@ -237,12 +227,48 @@ def replica_slices(node: str, name: str, related: Iterable[Related]) -> Iterator
     node_field = f'"nodeName":{to_json(node)}'
     for stored in related:
         # Search the JSON text first, to avoid parsing the slices of all other Nodes.
-        if stored.kind == ResourceSlice.kind and node_field in stored.value.json:
-            spec = slice_of(stored)
-            if spec.node_name == node:
-                # A pool that is named after its Node is named after the copy. Any other gets the copy as a prefix.
-                pool = replace(spec.pool, name=name if spec.pool.name == node else f"{name}/{spec.pool.name}")
-                value = DeviceObject(to_json(replace(spec, node_name=name, pool=pool)))
-                yield Related(
-                    NODES, stored.kind, namespace="", name=f"{name}/{stored.name}", uid="", version=0, value=value
-                )
+        if stored.kind != ResourceSlice.kind or node_field not in stored.value.json:
+            continue
+        spec = slice_of(stored)
+        if spec.node_name != node:
+            continue
+
+        # A pool that is named after its Node is named after the copy. Any other gets the copy as a prefix.
+        pool_name = name if spec.pool.name == node else f"{name}/{spec.pool.name}"
+        copied_spec = replace(spec, node_name=name, pool=replace(spec.pool, name=pool_name))
+        yield _related_without_resource(stored.kind, f"{name}/{stored.name}", copied_spec)
+
+
+def kept_object(pool: PoolId, kept: Mapping[str, Counters]) -> Related:
+    """Return the related object that stores what the allocated devices of a pool consume. `kept` is by device name."""
+    devices: dict[str, list[tuple[str, str, str]]] = {}
+    for device_name, counters in kept.items():
+        devices[device_name] = []
+        for (counter_set, counter), amount in sorted(counters.items()):
+            devices[device_name].append((counter_set, counter, str(amount)))
+    return _related_without_resource(KEPT_COUNTERS, "/".join(pool), StoredCounters(pool, devices))
+
+
+def kept_of(related: Related) -> tuple[PoolId, dict[str, Counters]]:
+    """Reverse `kept_object`."""
+    stored = msgspec.json.decode(related.value.json, type=StoredCounters)
+    kept: dict[str, Counters] = {}
+    for device_name, entries in stored.devices.items():
+        kept[device_name] = {(counter_set, counter): Fraction(amount) for counter_set, counter, amount in entries}
+    return stored.pool, kept
+
+
+def _related_for_resource(resource: Resource, value: DeviceObject) -> Related:
+    """Wrap the stored form of a resource. NODES is the pool of candidates that the object affects."""
+    metadata = resource.metadata
+    return Related(NODES, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
+
+
+def _related_without_resource(kind: str, name: str, stored: Fields) -> Related:
+    """Wrap a value that Berth has made itself, and that therefore has no UID and no resource version."""
+    return Related(NODES, kind, namespace="", name=name, uid="", version=0, value=DeviceObject(to_json(stored)))
+
+
+def to_json(value: object) -> str:
+    """Encode a value as compact JSON."""
+    return msgspec.json.encode(value).decode()

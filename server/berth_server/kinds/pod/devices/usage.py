@@ -6,14 +6,13 @@ Instead of a table for each view there is one `Usage`, and every reader first sw
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
-from contextlib import suppress
 from typing import cast
 
 from berth_server.kinds.pod.devices.amounts import amount_of, qualified
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
 from berth_server.kinds.pod.devices.inventory import DeviceId, PoolId
 from berth_server.kinds.pod.devices.objects import AllocatedDevice, Allocation
-from berth_server.kinds.pod.devices.uses import Share, Uses
+from berth_server.kinds.pod.devices.uses import Share, Uses, pool_of_device
 from berth_server.objects.assumptions import Assumption, ClaimKey
 from berth_server.objects.frozen import Frozen
 
@@ -44,7 +43,7 @@ class Usage:
         """`claims` is the index's own mapping, not a copy. `changed` is called for each pool whose uses change."""
         self.uses = Uses()
         self._claims = claims
-        self._changed = changed
+        self._on_pool_changed = changed
         self._counted: dict[ClaimKey, list[_Use]] = {}
         """What each claim currently contributes to `uses`."""
         self._users: dict[DeviceId, set[ClaimKey]] = {}
@@ -54,16 +53,21 @@ class Usage:
 
     def show(self, assumed: Mapping[ClaimKey, Assumption], released: AbstractSet[ClaimKey]) -> None:
         """Switch to a view that has these assumptions, and in which the claims `released` count as deallocated."""
-        before = self._assumed
-        changed = [key for key, assumption in assumed.items() if before.get(key) is not assumption]
-        # If no assumption is new and the counts are equal, none has ended either.
-        if changed or len(before) != len(assumed):
-            changed += before.keys() - assumed.keys()
-            self._assumed = dict(assumed)
-        changed += released ^ self._released  # released in only one of the two views
+        changed_claims = self._switch_assumptions(assumed)
+        changed_claims += released ^ self._released  # released in only one of the two views
         self._released = released
-        for key in changed:
+        for key in changed_claims:
             self.recount(key)
+
+    def _switch_assumptions(self, assumed: Mapping[ClaimKey, Assumption]) -> list[ClaimKey]:
+        """Store the assumptions of another view. Return the claims whose assumption is new or has ended."""
+        previous = self._assumed
+        new_keys = [key for key, assumption in assumed.items() if previous.get(key) is not assumption]
+        if not new_keys and len(previous) == len(assumed):
+            return []  # none is new and the counts are equal, so none has ended either
+        ended_keys = previous.keys() - assumed.keys()
+        self._assumed = dict(assumed)
+        return [*new_keys, *ended_keys]
 
     def stored(self, claim: Claim) -> Allocation | None:
         """Return the claim's stored allocation, or None if it has none or the current view has released it."""
@@ -71,36 +75,54 @@ class Usage:
 
     def claims_on(self, devices: Iterable[DeviceId]) -> frozenset[ClaimKey]:
         """Return the claims that use any of these devices."""
-        return frozenset(key for device in devices for key in self._users.get(device, ()))
+        claims: set[ClaimKey] = set()
+        for device in devices:
+            claims.update(self._users.get(device, ()))
+        return frozenset(claims)
 
     def recount(self, key: ClaimKey) -> None:
-        """Update the uses of one claim. A stored allocation overrides an assumption about the same claim."""
-        claim = self._claims.get(key)
-        assumption = self._assumed.get(key)
-        stored = None if claim is None else self.stored(claim)
-        now = list(uses_of(stored))
-        if assumption is not None:
-            assumed = devices_of(assumption)
-            # An assumption about an earlier claim of the same name counts beside the new claim's allocation.
-            is_overridden = claim is not None and stored is not None and claim.is_meant_by(assumed.uid)
-            if assumed.allocation and not is_overridden:
-                now += uses_of(allocation_of(assumed.allocation))
-        before = self._counted.pop(key, [])
-        if now:
-            self._counted[key] = now
-        if now == before:
+        """Bring the uses of one claim up to date."""
+        new_uses = self._current_uses(key)
+        old_uses = self._counted.pop(key, [])
+        if new_uses:
+            self._counted[key] = new_uses
+        if new_uses == old_uses:
             return
-        for device, share in before:
+
+        self._end_uses(key, old_uses)
+        self._begin_uses(key, new_uses)
+        changed_pools = {pool_of_device(device) for device, _share in (*old_uses, *new_uses)}
+        for pool in changed_pools:
+            self._on_pool_changed(pool)
+
+    def _current_uses(self, key: ClaimKey) -> list[_Use]:
+        """Return the devices that a claim takes in the current view, by its stored allocation or by an assumption."""
+        claim = self._claims.get(key)
+        stored = None if claim is None else self.stored(claim)
+        uses = list(uses_of(stored))
+        assumption = self._assumed.get(key)
+        if assumption is None:
+            return uses
+
+        # A stored allocation overrides an assumption about the same claim.
+        # But an assumption about an earlier claim of the same name counts beside it.
+        assumed = devices_of(assumption)
+        is_overridden = claim is not None and stored is not None and claim.is_meant_by(assumed.uid)
+        if assumed.allocation and not is_overridden:
+            uses += uses_of(allocation_of(assumed.allocation))
+        return uses
+
+    def _end_uses(self, key: ClaimKey, uses: list[_Use]) -> None:
+        for device, share in uses:
             self.uses.end(device, share)
             self._users[device].discard(key)
             if device not in self.uses:
                 del self._users[device]
-        for device, share in now:
+
+    def _begin_uses(self, key: ClaimKey, uses: list[_Use]) -> None:
+        for device, share in uses:
             self.uses.begin(device, share)
             self._users.setdefault(device, set()).add(key)
-        # A device's ID is (driver, pool, name), and a pool's is (driver, pool).
-        for pool in {device[:2] for device, _ in (*before, *now)}:
-            self._changed(pool)
 
 
 def uses_of(allocation: Allocation | None) -> Iterator[_Use]:
@@ -109,13 +131,15 @@ def uses_of(allocation: Allocation | None) -> Iterator[_Use]:
         return
     for result in allocation.results:
         if not result.admin_access:
-            yield result.device_id, _share(result)
+            yield result.device_id, _consumed_share(result)
 
 
-def _share(result: AllocatedDevice) -> Share | None:
+def _consumed_share(result: AllocatedDevice) -> Share | None:
     """Return the capacity that a result consumes, or None if it is exclusive. A malformed share counts as exclusive."""
-    if result.share_id is not None:
-        with suppress(ValueError):
-            consumed = result.consumed_capacity or {}
-            return {qualified(name, result.driver): amount_of(amount) for name, amount in consumed.items()}
-    return None
+    if result.share_id is None:
+        return None
+    consumed = result.consumed_capacity or {}
+    try:
+        return {qualified(name, result.driver): amount_of(amount) for name, amount in consumed.items()}
+    except ValueError:
+        return None

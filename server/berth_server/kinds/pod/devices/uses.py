@@ -9,6 +9,12 @@ Share = Mapping[str, Amount]
 """What one allocation consumes of a shareable device (`allowMultipleAllocations`), by the capacity's full name."""
 
 
+def pool_of_device(device: DeviceId) -> PoolId:
+    """Return the ID of the pool that a device belongs to."""
+    driver, pool_name, _device_name = device
+    return driver, pool_name
+
+
 class Uses(dict[DeviceId, list[Share | None]]):
     """Maps each allocated device to its allocations: a Share for each shared one, and None for an exclusive one.
 
@@ -21,18 +27,20 @@ class Uses(dict[DeviceId, list[Share | None]]):
     def begin(self, device: DeviceId, share: Share | None) -> None:
         """Record one allocation of a device."""
         self.setdefault(device, []).append(share)
-        pool = device[:2]  # a device's ID is (driver, pool, name), and a pool's is (driver, pool)
+        pool = pool_of_device(device)
         self._by_pool.setdefault(pool, set()).add(device)
 
     def end(self, device: DeviceId, share: Share | None) -> None:
         """Remove one allocation that `begin` has recorded."""
         self[device].remove(share)
-        if not self[device]:
-            del self[device]
-            pool = device[:2]
-            self._by_pool[pool].remove(device)
-            if not self._by_pool[pool]:
-                del self._by_pool[pool]
+        if self[device]:
+            return  # the device has other allocations
+
+        del self[device]
+        pool = pool_of_device(device)
+        self._by_pool[pool].remove(device)
+        if not self._by_pool[pool]:
+            del self._by_pool[pool]
 
     def in_pool(self, pool: PoolId) -> Collection[DeviceId]:
         """Return the allocated devices of a pool, whether or not its driver still publishes them."""

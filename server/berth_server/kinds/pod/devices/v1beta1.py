@@ -6,7 +6,7 @@ request itself. The state stores only the current layout.
 
 from typing import Any
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from berth_server.kinds.pod.devices import objects
 from berth_server.kinds.pod.devices.objects import DeviceRequest, DeviceSpec, ExactRequest, Fields
@@ -16,6 +16,13 @@ class BetaDevice(DeviceSpec, frozen=True):
     """A device in either layout."""
 
     basic: DeviceSpec | None = None
+    """In v1beta1, all fields of the device except its name."""
+
+    def current(self) -> DeviceSpec:
+        """Return the device in the current layout."""
+        if self.basic is None:
+            return self
+        return replace(self.basic, name=self.name)
 
 
 class BetaSliceSpec(objects.SliceSpec, frozen=True):
@@ -31,9 +38,7 @@ class BetaSliceSpec(objects.SliceSpec, frozen=True):
         """
         if not translate or not self.devices:
             return self
-        # In v1beta1 only the name is outside `basic`.
-        devices = [replace(device.basic, name=device.name) if device.basic else device for device in self.devices]
-        return replace(self, devices=devices)
+        return replace(self, devices=[device.current() for device in self.devices])
 
 
 class Request(ExactRequest, frozen=True):
@@ -44,11 +49,15 @@ class Request(ExactRequest, frozen=True):
 
     def current(self, *, translate: bool) -> DeviceRequest:
         """Return the request in the current layout. Without `translate`, the fields of v1beta1 are dropped."""
-        # Only in v1beta1 does the request itself name a class. Its fields move into `exactly`, which has no name.
-        if translate and self.device_class_name:
-            fields = {name: value for name, value in asdict(self).items() if name in ExactRequest.__struct_fields__}
-            return DeviceRequest(self.name, ExactRequest(**fields | {"name": ""}))
+        is_v1beta1 = bool(self.device_class_name)  # only there does the request itself name a class
+        if translate and is_v1beta1:
+            return DeviceRequest(self.name, exactly=self._own_fields_as_exactly())
         return DeviceRequest(self.name, self.exactly, self.first_available)
+
+    def _own_fields_as_exactly(self) -> ExactRequest:
+        fields = {name: getattr(self, name) for name in ExactRequest.__struct_fields__}
+        fields["name"] = ""  # the name stays in the request
+        return ExactRequest(**fields)
 
 
 class BetaDeviceClaim(Fields, frozen=True):

@@ -7,7 +7,7 @@ The work is done for each Site, which is the list of devices that a Node reaches
 devices that suffice, so the warm-up usually stops there too.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from math import inf
 from typing import Final
 
@@ -22,16 +22,13 @@ from berth_server.kinds.pod.devices.inventory import Site
 from berth_server.kinds.pod.devices.layout import ALL_DEVICES, COLD, FIRST_FREE
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
-from berth_server.kinds.pod.devices.selectors import compiled
+from berth_server.kinds.pod.devices.selectors import Selectors, compiled
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.item import Item
 from berth_server.state.view import View
 
 _FEW_DEVICES: Final = 64
-"""A Site with more devices is evaluated whole.
-
-That is cheaper than finding its first free ones after each allocation.
-"""
+"""On a Site with more devices, all are evaluated. That is cheaper than finding the first free ones again and again."""
 
 
 def index_devices(current_view: Callable[[], View]) -> Iterator[None]:
@@ -43,58 +40,81 @@ def index_devices(current_view: Callable[[], View]) -> Iterator[None]:
 def warm_up(item: Item, current_view: Callable[[], View]) -> Iterator[None]:
     """Evaluate the selectors of the Pod's unallocated claims. Yield before each step; the cluster may then change."""
     view = current_view()
-    own = pod_claims(item, view) if needs_of(item).resource_claims else []
-    if isinstance(own, DeviceRefusal):
+    found = pod_claims(item, view) if needs_of(item).resource_claims else []
+    if isinstance(found, DeviceRefusal):
         return
-    claims = [pod_claim.claim for pod_claim in own if pod_claim.claim.allocation is None]
-    # An extended resource such as `example.com/gpu` needs a further claim on the Nodes that do not advertise it. Each
-    # subset of the Nodes has its own such claim, or None.
-    backed = extended.delegated(item, view)
-    extended_claims = (
-        [extended_claim for _, extended_claim, _ in extended.variants(item, view, backed)] if backed else [None]
-    )
-    for extended_claim in extended_claims:
-        pending = claims if extended_claim is None else [*claims, extended_claim]
-        if pending:
-            yield from _of_claims(pending, current_view)
+    unallocated = [pod_claim.claim for pod_claim in found if pod_claim.claim.allocation is None]
+
+    for extra_claim in _extra_claims(item, view):
+        claims = unallocated if extra_claim is None else [*unallocated, extra_claim]
+        if claims:
+            yield from _warm_up_claims(claims, current_view())
 
 
-def _of_claims(claims: Sequence[Claim], current_view: Callable[[], View]) -> Iterator[None]:
+def _extra_claims(item: Item, view: View) -> list[Claim | None]:
+    """Return the further claim that the Pod needs on each subset of the Nodes, or None where it needs none.
+
+    An extended resource, such as `example.com/gpu`, needs a claim on the Nodes that do not advertise it.
+    """
+    extended_classes = extended.delegated(item, view)
+    if not extended_classes:
+        return [None]
+    return [claim for _rows, claim, _json in extended.variants(item, view, extended_classes)]
+
+
+def _warm_up_claims(claims: Sequence[Claim], view: View) -> Iterator[None]:
     """Compile the selectors of these claims, and evaluate them on each Site that is not warmed up for them yet."""
-    view = current_view()
+    # The view is valid only until the first yield, so everything is read from it now.
     index = view.index(DeviceIndex)
-    shape = tuple(claim.requests for claim in claims)
     layout = index.layout(view)
     classes = dict(index.classes)
     sites = layout.sites
-    # `warmth` records for each Site how far these requests have been evaluated. COLD means not at all.
-    cold_sites = np.flatnonzero(layout.results(shape).warmth == COLD).tolist()
-    if not cold_sites:
+    cost_limit = layout.cost_limit
+    shape = tuple(claim.requests for claim in claims)
+
+    # For each Site, `warmth` says on which devices these requests have been evaluated. COLD means on none.
+    warmth = layout.results(shape).warmth
+    cold_site_numbers = np.flatnonzero(warmth == COLD).tolist()
+    if not cold_site_numbers:
         return
-    options = [option for requests in shape for options in requests.options for option in options]
-    selector_lists = selectors_of(claims, classes)
+
     # The cycle rejects too many or too long selectors, and a missing class, without evaluating anything.
+    options = _all_options(shape)
+    selector_lists = selectors_of(claims, classes)
     if is_oversized(selector_lists) or any(option.device_class not in classes for option in options):
         return
-    cost_limit = layout.cost_limit
-    warmth = layout.results(shape).warmth
-    if any(selector_lists):
-        compiled("true")  # loads the library, which must not count as this Pod's work
-    for expression in frozenset().union(*selector_lists):
-        yield
-        compiled(expression)
+
+    yield from _compile_selectors(selector_lists)
     if cost_limit.excess(claims, classes):
         return  # the selectors are too expensive, so the cycle will not evaluate them either
 
-    enough = _devices_that_end_the_search(shape, options)
-    for number in cold_sites:
-        site = sites[number]
+    enough_devices = _devices_that_end_the_search(shape, options)
+    for site_number in cold_site_numbers:
+        site = sites[site_number]
+        wanted_devices = enough_devices if len(site.devices) <= _FEW_DEVICES else inf
         # The search is never run. It only evaluates single devices.
         search = DeviceSearch(shape, classes, site, index.usage.uses, steps=0)
-        wanted = enough if len(site.devices) <= _FEW_DEVICES else inf
         for option in options:
-            yield from _of_option(search, site, option, wanted)
-        warmth[number] = ALL_DEVICES if wanted == inf else FIRST_FREE
+            yield from _evaluate_option(search, site, option, wanted_devices)
+        warmth[site_number] = ALL_DEVICES if wanted_devices == inf else FIRST_FREE
+
+
+def _all_options(shape: Sequence[Requests]) -> list[Option]:
+    """Return each way to meet each request. A request with `firstAvailable` has several."""
+    options: list[Option] = []
+    for requests in shape:
+        for alternatives in requests.options:
+            options += alternatives
+    return options
+
+
+def _compile_selectors(selector_lists: Collection[Selectors]) -> Iterator[None]:
+    if any(selector_lists):
+        compiled("true")  # loads the library, which must not count as this Pod's work
+    distinct_expressions = frozenset().union(*selector_lists)
+    for expression in distinct_expressions:
+        yield
+        compiled(expression)
 
 
 def _devices_that_end_the_search(shape: Sequence[Requests], options: Sequence[Option]) -> float:
@@ -103,18 +123,30 @@ def _devices_that_end_the_search(shape: Sequence[Requests], options: Sequence[Op
     That is the total that the requests ask for. With constraints or a request for all devices, the search may look at
     every device, and the result is infinity.
     """
-    if not all(option.count for option in options) or any(requests.spec.constraints for requests in shape):
+    asks_for_all_devices = any(not option.count for option in options)
+    has_constraints = any(requests.spec.constraints for requests in shape)
+    if asks_for_all_devices or has_constraints:
         return inf
-    # Each request counts with its first choice.
-    return sum(alternatives[0].count for requests in shape for alternatives in requests.options)
+
+    total = 0
+    for requests in shape:
+        for alternatives in requests.options:
+            first_choice = alternatives[0]
+            total += first_choice.count
+    return total
 
 
-def _of_option(search: DeviceSearch, site: Site, option: Option, enough: float) -> Iterator[None]:
-    """Evaluate an option's selectors on the Site's devices, until `enough` free ones have matched."""
+def _evaluate_option(search: DeviceSearch, site: Site, option: Option, wanted_devices: float) -> Iterator[None]:
+    """Evaluate an option's selectors on the Site's devices, until the wanted number of free ones have matched."""
+    free_matches = 0
     for device in site.devices:
         yield
-        # A device with counters does not count, because picking another device may use up those counters.
-        if search.selects(option, device) is True and not device.counters and not search.obstacle(option, device):
-            enough -= 1
-            if not enough:
-                return
+        if search.selects(option, device) is not True:
+            continue
+        if device.counters:
+            continue  # picking another device may use up those counters, so this one may not stay available
+        if search.obstacle(option, device):
+            continue
+        free_matches += 1
+        if free_matches == wanted_devices:
+            return
