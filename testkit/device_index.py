@@ -8,7 +8,7 @@ from berth_server.kinds.pod.devices import stored
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.model.node import candidate_of
 from berth_server.kinds.pod.model.objects import Node
-from berth_server.kinds.pod.model.pod import item_of
+from berth_server.kinds.pod.model.pod_item import item_of
 from berth_server.objects.decode import Decoder
 from berth_server.state.cluster import ClusterState
 from testkit.decoded import decoded_pod

@@ -20,16 +20,18 @@ from berth_server.inspection.replay.dump import Header
 from berth_server.inspection.replay.registry import Record, Registry
 from berth_server.kinds.pod.devices.stored import DeviceObject
 from berth_server.kinds.pod.devices.usage import AssumedDevices
-from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Spread, Term, TermRole
+from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Term, TermRole
+from berth_server.kinds.pod.model.container_requests import RequestSource
 from berth_server.kinds.pod.model.device_needs import ExtendedRequest
 from berth_server.kinds.pod.model.disks import InlineDisk
 from berth_server.kinds.pod.model.node import NodeFacts, Unavailable
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.model.pod import Routing
+from berth_server.kinds.pod.model.pod_requests import Asked
 from berth_server.kinds.pod.model.pod_selectors import Controller
 from berth_server.kinds.pod.model.reports import Stall
-from berth_server.kinds.pod.model.requests import Asked, RequestSource
 from berth_server.kinds.pod.model.spec import ClaimUse, HostPort, NewClaim, PodNeeds
+from berth_server.kinds.pod.model.spread import Spread
 from berth_server.kinds.pod.model.taints import Taint, Toleration
 from berth_server.kinds.pod.simulation.admission.policies import Policy
 from berth_server.kinds.pod.volumes.choices import VolumeChoice

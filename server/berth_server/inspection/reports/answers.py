@@ -15,7 +15,8 @@ from berth_server.inspection.reports import autoscalers, causes, events, kueue, 
 from berth_server.inspection.reports.namespace_reading import NamespaceReading
 from berth_server.kinds.pod.advice import unready
 from berth_server.kinds.pod.model.controllers import NOT_CREATED, SUSPENDED
-from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.volume_objects import PersistentVolumeClaim
 from berth_server.objects.advice import REFUSED, Cause
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.reports import CORE_EVENTS, Event

@@ -16,8 +16,9 @@ from berth_server.api.verdict import VerdictCode
 from berth_server.inspection.reports import autoscalers, events, kueue
 from berth_server.kinds.pod.advice import stalls, volumes
 from berth_server.kinds.pod.model.controllers import NOT_CREATED
-from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.volume_objects import PersistentVolumeClaim
 from berth_server.objects.advice import REFUSED, Cause
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState

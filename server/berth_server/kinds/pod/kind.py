@@ -11,11 +11,12 @@ from berth_server.kinds.pod.budgets import BUDGETS, PodDisruptionBudget, budget_
 from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.eligibility import Ownership, PodEligibility, with_ownership
 from berth_server.kinds.pod.messages import MESSAGES
-from berth_server.kinds.pod.model.controllers import JOBS
 from berth_server.kinds.pod.model.gangs import with_gang
+from berth_server.kinds.pod.model.jobs import JOBS
 from berth_server.kinds.pod.model.node import candidate_of
-from berth_server.kinds.pod.model.objects import FOLLOWS, POD, Node, Pod
-from berth_server.kinds.pod.model.pod import item_of
+from berth_server.kinds.pod.model.objects import POD, Node, Pod
+from berth_server.kinds.pod.model.pod_item import item_of
+from berth_server.kinds.pod.model.watches import FOLLOWS
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.related import related_of
 from berth_server.kinds.pod.simulation.admission import policies

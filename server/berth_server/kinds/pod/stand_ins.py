@@ -11,8 +11,8 @@ from typing import Final
 from berth_server.framework.kind import Hides, Seen
 from berth_server.kinds.pod.budgets import PodDisruptionBudget
 from berth_server.kinds.pod.devices.stored import DeviceTaintRule, ResourceClaim, unreadable_claim
-from berth_server.kinds.pod.model.objects import CSINode
 from berth_server.kinds.pod.model.requests import PODS
+from berth_server.kinds.pod.model.volume_objects import CSINode
 from berth_server.kinds.pod.volumes.objects import VolumeAttachment
 from berth_server.objects.decode import Remains
 from berth_server.objects.item import Item

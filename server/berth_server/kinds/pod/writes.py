@@ -12,7 +12,8 @@ from typing_extensions import override
 
 from berth_server.framework.kind import KindWrites
 from berth_server.kinds.pod.model.objects import EVALUATION_COMPLETED, POD, PodCondition
-from berth_server.kinds.pod.model.pod import GROUP_EVICTION, routing_of
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.pod_item import GROUP_EVICTION
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.conditions import FALSE, SCHEDULER_ERROR, TRUE, OwnCondition
 from berth_server.objects.item import Item

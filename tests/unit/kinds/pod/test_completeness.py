@@ -6,7 +6,7 @@ import pytest
 from berth_server.kinds.pod import preemption
 from berth_server.kinds.pod.devices import objects as devices
 from berth_server.kinds.pod.devices import v1beta1
-from berth_server.kinds.pod.model import objects
+from berth_server.kinds.pod.model import objects, volume_objects
 from berth_server.objects.changes import ChangeKind
 from testkit.builders import metadata
 from testkit.devices import allocated, device_claim, device_class, device_slice, results_of, uses
@@ -185,7 +185,8 @@ NOT_DECODED = {
 
 
 def struct_of(schema):
-    return STRUCTS.get(schema) or getattr(objects, schema, None) or getattr(devices, schema)
+    of_model = getattr(objects, schema, None) or getattr(volume_objects, schema, None)
+    return STRUCTS.get(schema) or of_model or getattr(devices, schema)
 
 
 @pytest.mark.parametrize("struct", dict.fromkeys(map(struct_of, SCHEMAS)))

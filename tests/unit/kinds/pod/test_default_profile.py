@@ -18,7 +18,7 @@ from berth_server.groups.algorithm.counting import count_fitting_members
 from berth_server.groups.algorithm.shapes import IncomparableError, Shapes
 from berth_server.kinds.pod.model.features import required_features
 from berth_server.kinds.pod.model.objects import PodSpec
-from berth_server.kinds.pod.model.pod import item_of
+from berth_server.kinds.pod.model.pod_item import item_of
 from berth_server.kinds.pod.model.pod_selectors import ReplicaSet, ReplicationController, ServiceResource, StatefulSet
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.plugins.default_spread import spread_caveats

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from berth_server.kinds.pod.model.objects import PodSpec, PodStatus
-from berth_server.kinds.pod.model.requests import asked_by
+from berth_server.kinds.pod.model.pod_requests import asked_by
 from berth_server.objects.faults import Faults
 
 MIB = 2**20

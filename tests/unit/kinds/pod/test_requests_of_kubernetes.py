@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from berth_server.kinds.pod.model.pod import item_of
+from berth_server.kinds.pod.model.pod_item import item_of
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.simulation.admission.quotas import charges

@@ -5,10 +5,11 @@ from typing import Any
 import msgspec
 import pytest
 
-from berth_server.kinds.pod.model import spec as spec_module
+from berth_server.kinds.pod.model import spec_parser
 from berth_server.kinds.pod.model.objects import Pod, PodSpec, PodStatus
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
-from berth_server.kinds.pod.model.spec import PodNeeds, parse_pod
+from berth_server.kinds.pod.model.spec import PodNeeds
+from berth_server.kinds.pod.model.spec_cache import parse_pod
 from testkit.decoded import decoded_pod
 
 
@@ -246,7 +247,7 @@ def test_the_labels_that_a_binding_adds_do_not_cause_a_second_parse(monkeypatch)
     named = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n1"]}]}
     spec = affinity("nodeAffinity", {"nodeSelectorTerms": [named]})
     pending = parsed(spec)
-    monkeypatch.delattr("berth_server.kinds.pod.model.spec._parse")
+    monkeypatch.delattr("berth_server.kinds.pod.model.spec_cache.parse_manifest")
     assert parsed(spec | {"nodeName": "n1"}, labels={"topology.kubernetes.io/zone": "a"}) is pending
 
 
@@ -263,7 +264,7 @@ def _claiming(*names, more=()):
 def test_the_template_of_siblings_is_parsed_once(own, monkeypatch):
     spec = {"topologySpreadConstraints": [SPREAD]}
     first = parsed(spec | own("first"), labels={"index": "0"})
-    monkeypatch.delattr("berth_server.kinds.pod.model.spec._parse")
+    monkeypatch.delattr("berth_server.kinds.pod.model.spec_cache.parse_manifest")
     assert parsed(spec | own("second"), labels={"index": "1"}) != first
 
 
@@ -289,5 +290,5 @@ def test_the_template_of_siblings_is_parsed_once(own, monkeypatch):
 )
 def test_a_running_sibling_has_the_needs_and_the_error_of_a_whole_parse(common, own):
     raw, labels = common | own, {"index": "1"}
-    whole = spec_module._Manifest(msgspec.convert(raw, PodSpec), None, "ns", "a", labels, None)
-    assert parsed(raw | {"nodeName": "n1"}, labels=labels) == spec_module._parse(whole)
+    whole = spec_parser.PodManifest(msgspec.convert(raw, PodSpec), None, "ns", "a", labels, None)
+    assert parsed(raw | {"nodeName": "n1"}, labels=labels) == spec_parser.parse_manifest(whole)

@@ -10,9 +10,9 @@ from math import ceil
 from berth.amounts import needed
 from berth_server.framework.contracts import Lack
 from berth_server.kinds.pod.advice.rejections import NodeRejections
+from berth_server.kinds.pod.model.container_requests import RequestSource
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.pod import routing_of
-from berth_server.kinds.pod.model.requests import RequestSource
 from berth_server.kinds.pod.simulation.admission.limits import defaults_of
 from berth_server.kinds.pod.simulation.admission.policies import LimitRange, Policies
 from berth_server.kinds.pod.simulation.admission.values import parsed

@@ -4,16 +4,19 @@ An object is decoded to a struct, and then translated. A Pod becomes an `Item`, 
 `status` is a `Routing`. A Node becomes a `Candidate`, whose `status` is a `NodeFacts`. A parser never raises: it
 reports a malformed field to a `Faults` collector, with the field's path. In reading order:
 
-- `objects`: the structs of Pods, Nodes and volumes, and the resources to watch.
-- `pod`, `node`: the two translations.
-- `spec`: parses a Pod's spec to a `PodNeeds`, once for all Pods of a template.
+- `objects`, `volume_objects`: the structs of Pods, Nodes and volumes. `watches` lists the resources to watch.
+- `pod_item`, `node`: the two translations.
+- `pod`: the `Routing` of a Pod.
+- `spec`: the `PodNeeds` of a Pod. `spec_parser` builds it, and `spec_cache` does so once for all Pods of a template.
 
 The parts of a spec:
 
-- `requests`: the resources that a Pod needs.
+- `untyped`: reads fields that may have any type.
+- `requests`: amounts of resources. `container_requests` and `pod_requests` add them up for a Pod.
 - `node_selectors`: node affinity. `node_masks` evaluates it for all Nodes at once.
 - `taints`: taints and tolerations.
-- `affinity`: affinity between Pods, and topology spread.
+- `affinity`: affinity between Pods. `spread`: topology spread.
+- `host_ports`: the ports that a Pod takes on its Node.
 - `disks`: in-tree disks. `device_needs`: ResourceClaims and extended resources.
 - `features`: the kubelet features that a Pod needs.
 - `points`: how costly the constraints are to evaluate.
@@ -23,7 +26,7 @@ Workloads:
 - `owners`: the workloads that a Pod belongs to.
 - `gangs`: the gang that a Pod declares by labels or annotations.
 - `pod_selectors`: the structs of Services and controllers.
-- `controllers`: the Pods that a controller has yet to create, and the progress of a Job.
+- `controllers`: the Pods that a controller has yet to create. `jobs`: the progress of a Job.
 - `stored`: what is kept of a controller's template. `revisions` computes a digest of it.
 - `neighbours`: recognizes Kueue, autoscalers and node groups.
 

@@ -7,9 +7,9 @@ it, and needs to know which container asks for how many. `kinds.pod.devices` all
 from math import ceil
 from typing import Any
 
-from berth_server.kinds.pod.model.affinity import mapping
 from berth_server.kinds.pod.model.objects import PodSpec
 from berth_server.kinds.pod.model.requests import requests_of
+from berth_server.kinds.pod.model.untyped import as_list, as_mapping
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import ClaimEntry
@@ -32,15 +32,13 @@ class ExtendedRequest(Frozen):
 def claim_entries(raw: Any, reason: str, faults: Faults) -> tuple[ClaimEntry, ...]:
     """Parse `spec.resourceClaims`. A malformed entry is reported with `reason`."""
     path = "spec.resourceClaims"
-    if not isinstance(raw, list | None):
-        faults.unsupported(path, raw)
-        return ()
     entries = []
-    for index, raw_entry in enumerate(raw or ()):
-        entry = ClaimEntry.of(dict(mapping(raw_entry, f"{path}[{index}]", faults)))
+    for index, raw_entry in enumerate(as_list(raw, path, faults)):
+        entry_path = f"{path}[{index}]"
+        fields = as_mapping(raw_entry, entry_path, faults)
+        entry = ClaimEntry.of(dict(fields))
         if entry is None:
-            problem = "set name, and either resourceClaimName or resourceClaimTemplateName"
-            faults.invalid(reason, f"{path}[{index}]", problem)
+            faults.invalid(reason, entry_path, "set name, and either resourceClaimName or resourceClaimTemplateName")
         else:
             entries.append(entry)
     return tuple(entries)
@@ -48,13 +46,17 @@ def claim_entries(raw: Any, reason: str, faults: Faults) -> tuple[ClaimEntry, ..
 
 def extended_requests(spec: PodSpec) -> tuple[ExtendedRequest, ...]:
     """Return the containers' requests for extended resources. Malformed amounts are reported elsewhere."""
-    init = spec.init_containers or ()
+    init_containers = spec.init_containers or ()
+    all_containers = (*init_containers, *(spec.containers or ()))
     entries = []
-    for position, container in enumerate((*init, *(spec.containers or ()))):
-        exits = position < len(init) and container.restart_policy != "Always"
+    for position, container in enumerate(all_containers):
+        is_init = position < len(init_containers)
+        exits = is_init and container.restart_policy != "Always"
         name = container.name if isinstance(container.name, str) else ""
+
         requests = requests_of(container.resources, path="", faults=Faults())
-        for rank, (resource, amount) in enumerate(sorted(requests.items())):
+        for rank, resource in enumerate(sorted(requests)):
+            amount = requests[resource]
             is_extended = "/" in resource
             if amount and is_extended:
                 entries.append(ExtendedRequest(resource, ceil(amount), name, position, rank, exits))

@@ -6,12 +6,13 @@ driver, and the zone in its node affinity is read from the driver's own topology
 A disk is *inline* if a Pod names it directly in `spec.volumes`, such as `awsElasticBlockStore`, without a claim.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import field, replace
 from typing import Any, Final
 
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
-from berth_server.kinds.pod.model.objects import INLINE_DISKS, PersistentVolumeSpec, Volume
+from berth_server.kinds.pod.model.objects import INLINE_DISKS, Volume
+from berth_server.kinds.pod.model.volume_objects import PersistentVolumeSpec
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import PSEUDONYM
@@ -33,6 +34,8 @@ class Migration(Frozen):
     """The driver's topology label. If it is empty, the node affinity is not translated."""
 
 
+_ZONE_SEPARATOR: Final = "__"
+"""Joins the zones in the label of a regional disk, such as `us-central1-a__us-central1-b`."""
 _EBS: Final = "aws_elastic_block_store"
 _GCE: Final = "gce_persistent_disk"
 _MIGRATIONS: Final = {
@@ -44,6 +47,7 @@ _MIGRATIONS: Final = {
     ),
     "portworx_volume": Migration("kubernetes.io/portworx-volume", "pxd.portworx.com", "volumeID"),
 }
+"""The migration of each type of disk, by the name of its field in the structs of volumes."""
 DRIVER_OF_PLUGIN: Final = {migration.plugin: migration.driver for migration in _MIGRATIONS.values()}
 
 
@@ -64,24 +68,84 @@ class InlineDisk:
 
     def conflicts(self, other: "InlineDisk") -> bool:
         """Whether both name one disk that two Pods on a Node cannot share. Read-only use is fine, except on EBS."""
-        if not self.identity or (self.source, self.identity) != (other.source, other.identity):
+        if not self.identity or self.source != other.source or self.identity != other.identity:
             return False
         if self.source == "rbd" and self.monitors.isdisjoint(other.monitors):
-            return False
-        return self.source == _EBS or not (self.read_only and other.read_only)
+            return False  # the images belong to different Ceph clusters
+        if self.source == _EBS:
+            return True
+        return not (self.read_only and other.read_only)
 
 
 def inline_disks(volumes: Sequence[Volume]) -> tuple[InlineDisk, ...]:
     """Return the distinct disks that the volumes of a Pod name."""
-    disks = (_inline(source, raw) for volume in volumes for source, raw in _sources(volume, INLINE_DISKS))
-    return tuple(dict.fromkeys(disks))
+    distinct_disks: dict[InlineDisk, None] = {}  # a set that keeps its order
+    for volume in volumes:
+        for source in INLINE_DISKS:
+            raw = getattr(volume, source)
+            if isinstance(raw, dict):
+                distinct_disks[_parse_inline_disk(source, raw)] = None
+    return tuple(distinct_disks)
+
+
+def _parse_inline_disk(source: str, raw: Mapping[str, Any]) -> InlineDisk:
+    migration = _MIGRATIONS.get(source)
+    return InlineDisk(
+        source=source,
+        identity=_disk_identity(source, raw),
+        read_only=raw.get("readOnly") is True,
+        monitors=_ceph_monitors(raw),
+        driver=migration.driver if migration else "",
+        handle=_csi_handle(source, raw, zone_label="") if migration else "",
+    )
+
+
+def _disk_identity(source: str, raw: Mapping[str, Any]) -> tuple[str, ...]:
+    if source == "rbd":
+        pool = _string_field(raw, "pool") or "rbd"  # the API server's default
+        return pool, _string_field(raw, "image")
+    if source == "iscsi":
+        return (_string_field(raw, "iqn"),)
+    if source in (_EBS, _GCE):
+        return (_string_field(raw, _MIGRATIONS[source].id_field),)
+    return ()
+
+
+def _ceph_monitors(raw: Mapping[str, Any]) -> frozenset[str]:
+    monitors = raw.get("monitors")
+    if not isinstance(monitors, list):
+        return frozenset()
+    return frozenset(monitor for monitor in monitors if isinstance(monitor, str))
 
 
 def migrated(spec: PersistentVolumeSpec, labels: Mapping[str, str]) -> tuple[Migration, str] | None:
     """Return the migration and the CSI volume handle of an in-tree PersistentVolume, or None for any other."""
-    for source, raw in _sources(spec, tuple(_MIGRATIONS)):
-        return _MIGRATIONS[source], _handle(source, raw, labels.get(BETA_ZONE) or labels.get(ZONE, ""))
+    for source, migration in _MIGRATIONS.items():
+        raw = getattr(spec, source)
+        if isinstance(raw, dict):
+            zone_label = labels.get(BETA_ZONE) or labels.get(ZONE, "")
+            return migration, _csi_handle(source, raw, zone_label)
     return None
+
+
+def _csi_handle(source: str, raw: Mapping[str, Any], zone_label: str) -> str:
+    """Return the ID by which the CSI driver knows an in-tree disk."""
+    name = _string_field(raw, _MIGRATIONS[source].id_field)
+    if source == _EBS and name.startswith("aws://"):
+        _, _, volume_id = name.rstrip("/").rpartition("/")  # `aws://us-east-1a/vol-1` gives `vol-1`
+        return volume_id
+    if source == _GCE:
+        return f"projects/UNSPECIFIED/{_gce_location(zone_label)}/disks/{name}"
+    return name
+
+
+def _gce_location(zone_label: str) -> str:
+    """Return `zones/us-central1-a` for a disk in one zone, and `regions/us-central1` for a disk in several."""
+    if _ZONE_SEPARATOR not in zone_label:
+        return f"zones/{zone_label or 'UNSPECIFIED'}"
+    first_zone, _, _ = zone_label.partition(_ZONE_SEPARATOR)
+    region, _, _ = first_zone.rpartition("-")
+    return f"regions/{region}"
 
 
 def translated_affinity(
@@ -89,73 +153,47 @@ def translated_affinity(
 ) -> tuple[NodeTerm, ...] | None:
     """Return the node affinity of an in-tree PersistentVolume as its CSI driver would state it.
 
-    The standard zone key becomes the driver's `zone_key`. If the affinity names no zone, the zone in the volume's
-    `labels` is added, where `a__b` means two zones. None means that the volume has no affinity.
+    The standard zone key becomes the driver's `zone_key`. If the affinity names no zone, the zones in the volume's
+    `labels` are added. None means that the volume has no affinity.
     """
     if not zone_key:
         return terms  # the driver has no topology label of its own
     if terms == ():
         return terms  # this affinity selects no Node, and stays so
-    keys = {requirement.key for term in terms or () for requirement in term.requirements}
-    zone_keys = [key for key in (ZONE, BETA_ZONE) if key in keys]
-    zone_labels = [key for key in (ZONE, BETA_ZONE) if key in labels]
-    # The key under which the volume states its zone: from its affinity, or else its labels. The stable key wins.
-    zone = (zone_keys or zone_labels or [ZONE])[0]
-    renamed = {zone: zone_key, BETA_REGION: REGION} if zone == BETA_ZONE else {zone: zone_key}
-    added: tuple[NodeRequirement, ...] = ()
-    if zone not in keys and labels.get(zone):
-        added = (NodeRequirement(zone_key, NodeOperator.IN, tuple(labels[zone].split("__"))),)
+
+    affinity_keys = {requirement.key for term in terms or () for requirement in term.requirements}
+    old_zone_key = _zone_key_in_use(affinity_keys, labels)
+    zone_from_label: tuple[NodeRequirement, ...] = ()
+    if old_zone_key not in affinity_keys and labels.get(old_zone_key):
+        zones = labels[old_zone_key].split(_ZONE_SEPARATOR)
+        zone_from_label = (NodeRequirement(zone_key, NodeOperator.IN, tuple(zones)),)
     if terms is None:
-        return (NodeTerm(added),) if added else None
+        return (NodeTerm(zone_from_label),) if zone_from_label else None
 
-    def with_new_key(requirement: NodeRequirement) -> NodeRequirement:
-        return replace(requirement, key=renamed.get(requirement.key, requirement.key))
-
-    return tuple(NodeTerm((*map(with_new_key, term.requirements), *added)) for term in terms)
-
-
-def _sources(holder: Volume | PersistentVolumeSpec, names: Sequence[str]) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """Yield (field name, JSON) for each of the volume sources in `names` that is set."""
-    return ((name, raw) for name in names if isinstance(raw := getattr(holder, name), dict))
+    new_keys = {old_zone_key: zone_key}
+    if old_zone_key == BETA_ZONE:
+        new_keys[BETA_REGION] = REGION
+    return tuple(NodeTerm(_with_new_keys(term.requirements, new_keys) + zone_from_label) for term in terms)
 
 
-def _inline(source: str, raw: Mapping[str, Any]) -> InlineDisk:
-    migration = _MIGRATIONS.get(source)
-    identity: tuple[str, ...] = ()
-    if source == "rbd":
-        pool = _text(raw, "pool") or "rbd"  # the API server's default
-        identity = pool, _text(raw, "image")
-    elif source == "iscsi":
-        identity = (_text(raw, "iqn"),)
-    elif source in (_EBS, _GCE):
-        identity = (_text(raw, _MIGRATIONS[source].id_field),)
-    monitors = raw.get("monitors")
-    if not isinstance(monitors, list):
-        monitors = []
-    return InlineDisk(
-        source,
-        identity,
-        raw.get("readOnly") is True,
-        frozenset(monitor for monitor in monitors if isinstance(monitor, str)),
-        migration.driver if migration else "",
-        _handle(source, raw, zones="") if migration else "",
-    )
+def _zone_key_in_use(affinity_keys: set[str], labels: Mapping[str, str]) -> str:
+    """Return the key under which a volume states its zone: in its affinity, or else in its labels."""
+    for keys in (affinity_keys, labels):
+        if ZONE in keys:
+            return ZONE
+        if BETA_ZONE in keys:
+            return BETA_ZONE
+    return ZONE
 
 
-def _handle(source: str, raw: Mapping[str, Any], zones: str) -> str:
-    """Return the ID by which the CSI driver knows an in-tree disk. `zones` is the volume's zone label."""
-    name = _text(raw, _MIGRATIONS[source].id_field)
-    if source == _EBS and name.startswith("aws://"):
-        return name.rstrip("/").rpartition("/")[2]  # `aws://us-east-1a/vol-1` gives `vol-1`
-    if source == _GCE:
-        # A regional disk has several zones, such as `us-central1-a__us-central1-b`.
-        first_zone, separator, _ = zones.partition("__")
-        region, _, _ = first_zone.rpartition("-")
-        place = f"regions/{region}" if separator else f"zones/{first_zone or 'UNSPECIFIED'}"
-        return f"projects/UNSPECIFIED/{place}/disks/{name}"
-    return name
+def _with_new_keys(requirements: Sequence[NodeRequirement], new_keys: Mapping[str, str]) -> tuple[NodeRequirement, ...]:
+    renamed = []
+    for requirement in requirements:
+        key = new_keys.get(requirement.key, requirement.key)
+        renamed.append(replace(requirement, key=key))
+    return tuple(renamed)
 
 
-def _text(raw: Mapping[str, Any], key: str) -> str:
+def _string_field(raw: Mapping[str, Any], key: str) -> str:
     value = raw.get(key)
     return value if isinstance(value, str) else ""

@@ -22,7 +22,7 @@ def _containers(spec: PodSpec) -> tuple[Container, ...]:
     return (*(spec.init_containers or ()), *(spec.containers or ()))
 
 
-def _contexts(spec: PodSpec) -> Iterator[SecurityContext]:
+def _container_security_contexts(spec: PodSpec) -> Iterator[SecurityContext]:
     return (container.security_context for container in _containers(spec) if container.security_context is not None)
 
 
@@ -30,30 +30,27 @@ def _field(raw: Any, name: str) -> Any:
     return raw.get(name) if isinstance(raw, dict) else None
 
 
-def _restarts_all(spec: PodSpec) -> bool:
-    rule_lists = (
-        container.restart_policy_rules
-        for container in _containers(spec)
-        if isinstance(container.restart_policy_rules, list)
-    )
-    return any(
-        _field(rule, "action") == "RestartAllContainers"
-        for rules_of_container in rule_lists
-        for rule in rules_of_container
-    )
+def _has_restart_all_rule(spec: PodSpec) -> bool:
+    for container in _containers(spec):
+        rules = container.restart_policy_rules
+        if isinstance(rules, list) and any(_field(rule, "action") == "RestartAllContainers" for rule in rules):
+            return True
+    return False
 
 
 def _has_oci_profile(spec: PodSpec) -> bool:
-    contexts = (spec.security_context, *_contexts(spec))
-    return any(context is not None and _field(context.seccomp_profile, "type") == "OCI" for context in contexts)
+    for context in (spec.security_context, *_container_security_contexts(spec)):
+        if context is not None and _field(context.seccomp_profile, "type") == "OCI":
+            return True
+    return False
 
 
 def _has_ml_dsa_key(spec: PodSpec) -> bool:
-    return any(
-        _field(certificate, "keyType") in _ML_DSA_KEYS
-        for volume in spec.volumes or ()
-        for certificate in volume.certificates
-    )
+    for volume in spec.volumes or ():
+        for certificate in volume.certificates:
+            if _field(certificate, "keyType") in _ML_DSA_KEYS:
+                return True
+    return False
 
 
 def _has_cgroup_namespace(spec: PodSpec) -> bool:
@@ -61,7 +58,9 @@ def _has_cgroup_namespace(spec: PodSpec) -> bool:
 
 
 def _has_cgroup_options(spec: PodSpec) -> bool:
-    return any(_field(context.cgroup_options, "mountMode") is not None for context in _contexts(spec))
+    return any(
+        _field(context.cgroup_options, "mountMode") is not None for context in _container_security_contexts(spec)
+    )
 
 
 def _has_user_namespace_on_host_network(spec: PodSpec) -> bool:
@@ -69,16 +68,29 @@ def _has_user_namespace_on_host_network(spec: PodSpec) -> bool:
 
 
 def _has_bind_mount_options(spec: PodSpec) -> bool:
-    return any(mount.bind_mount_options for container in _containers(spec) for mount in container.volume_mounts or ())
+    for container in _containers(spec):
+        for mount in container.volume_mounts or ():
+            if mount.bind_mount_options:
+                return True
+    return False
+
+
+def _has_isolated_network(spec: PodSpec) -> bool:
+    return bool(spec.pod_network == "Isolated")
+
+
+def _has_pid_limit(spec: PodSpec) -> bool:
+    limits = _field(spec.resources, "limits")
+    return _field(limits, "pids") is not None
 
 
 FEATURES: Final[Mapping[str, Callable[[PodSpec], bool]]] = {
     "CgroupNamespacesSupport": _has_cgroup_namespace,
     "CgroupOptions": _has_cgroup_options,
-    "NetworkIsolatedPods": lambda spec: bool(spec.pod_network == "Isolated"),
-    "PerPodPIDLimit": lambda spec: _field(_field(spec.resources, "limits"), "pids") is not None,
+    "NetworkIsolatedPods": _has_isolated_network,
+    "PerPodPIDLimit": _has_pid_limit,
     "PodCertificateMLDSA": _has_ml_dsa_key,
-    "RestartAllContainersOnContainerExits": _restarts_all,
+    "RestartAllContainersOnContainerExits": _has_restart_all_rule,
     "SecurityProfileOCI": _has_oci_profile,
     "UserNamespacesHostNetworkSupport": _has_user_namespace_on_host_network,
     "VolumeBindMountOptions": _has_bind_mount_options,

@@ -16,7 +16,9 @@ from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.declarations import USE_THE_LABEL, Declaration, declaration_of_pod
 from berth_server.objects.item import Item
 
-_WORKLOAD_REF: Final = Declaration(refusal=f"spec.workloadRef of Kubernetes 1.35 is not supported: {USE_THE_LABEL}")
+_UNSUPPORTED_WORKLOAD_REF: Final = Declaration(
+    refusal=f"spec.workloadRef of Kubernetes 1.35 is not supported: {USE_THE_LABEL}"
+)
 
 
 def with_gang(item: Item, pod: Pod, is_ours: Callable[[Item], bool], *, accepts_split: bool) -> Item:
@@ -28,23 +30,34 @@ def with_gang(item: Item, pod: Pod, is_ours: Callable[[Item], bool], *, accepts_
         return item
     declaration = declaration_of_pod(pod.metadata)
     if declaration is None and pod.spec is not None and pod.spec.workload_ref:
-        declaration = _WORKLOAD_REF
+        declaration = _UNSUPPORTED_WORKLOAD_REF
     if declaration is None:
         return item
-    # Berth cannot keep another scheduler from splitting a gang, so such a Pod always accepts a split.
-    declaration = _shared(declaration, accepts_split=accepts_split or not is_ours(item))
+
+    if is_ours(item):
+        declaration = _with_accepts_split(declaration, accepts_split=accepts_split)
+        group = declaration.name
+    else:
+        # Berth cannot keep another scheduler from splitting a gang.
+        declaration = _with_accepts_split(declaration, accepts_split=True)
+        group = None
+
     if declaration.name:
-        group = declaration.name if is_ours(item) else None
         return replace(item, declaration=declaration, group=group, owner_uid=owner_uid_of(pod.metadata))
-    # Without a name, the declaration has only a `refusal`: the text of what Berth cannot honour.
     if declaration.accepts_split:
         return item
-    # Berth cannot tell which gang this is, so there is no group that could wait. A caveat blocks the Pod itself.
+    return _blocked_by_caveat(item, declaration)
+
+
+def _blocked_by_caveat(item: Item, declaration: Declaration) -> Item:
+    """Keep a Pod from being bound if Berth cannot tell which gang it declares, so that no group could wait for it."""
     needs = needs_of(item)
-    return replace(item, spec=replace(needs, caveats=(*needs.caveats, f"Gang ({declaration.refusal})")))
+    caveat = f"Gang ({declaration.refusal})"  # the refusal says what Berth cannot honour
+    blocked_needs = replace(needs, caveats=(*needs.caveats, caveat))
+    return replace(item, spec=blocked_needs)
 
 
 @lru_cache(maxsize=1024)
-def _shared(declaration: Declaration, *, accepts_split: bool) -> Declaration:
+def _with_accepts_split(declaration: Declaration, *, accepts_split: bool) -> Declaration:
     """Return the declaration with `accepts_split` set. The result is cached, so that the members of a gang share it."""
     return replace(declaration, accepts_split=accepts_split)

@@ -24,6 +24,8 @@ def defaulted_resources(annotation: str) -> Iterator[DefaultedResource]:
     for entry in entries.split("; "):
         values, _, container = entry.partition(" for ")  # "cpu, memory request" and "container app"
         resources, _, part = values.rpartition(" ")  # "cpu, memory" and "request"
-        if container and part in ("request", "limit"):
-            _, _, name = container.rpartition(" ")
-            yield from (DefaultedResource(name, f"{part}s", resource) for resource in resources.split(", "))
+        if not container or part not in ("request", "limit"):
+            continue
+        _, _, container_name = container.rpartition(" ")
+        for resource in resources.split(", "):
+            yield DefaultedResource(container_name, f"{part}s", resource)

@@ -16,9 +16,9 @@ from berth_server.objects.workload import controller_name
 AUTOSCALED: Final = "berth.dev/autoscaled"
 """A label of a Node, `true` or `false`. It overrides what Berth infers."""
 VOLCANO_SCHEDULER: Final = "volcano-scheduler"
-_OF_KARPENTER: Final = "karpenter.sh/nodepool"
-_OF_NODE_GROUPS: Final = (
-    _OF_KARPENTER,
+_KARPENTER_POOL_LABEL: Final = "karpenter.sh/nodepool"
+_NODE_GROUP_LABELS: Final = (
+    _KARPENTER_POOL_LABEL,
     "eks.amazonaws.com/nodegroup",
     "alpha.eksctl.io/nodegroup-name",
     "cloud.google.com/gke-nodepool",
@@ -29,13 +29,18 @@ _OF_NODE_GROUPS: Final = (
     "worker.gardener.cloud/pool",
 )
 """The labels in which clouds and installers name a Node's group or pool. The first that is set counts."""
-_OF_KUEUE: Final = frozenset(f"kueue.x-k8s.io/{name}" for name in ("podset", "cluster-queue-name", "managed"))
-"""Kueue adds the first two when it admits a workload. A Pod with the last has a scheduling gate until then."""
+_KUEUE_LABELS: Final = frozenset(
+    {
+        "kueue.x-k8s.io/podset",  # added when Kueue admits the workload
+        "kueue.x-k8s.io/cluster-queue-name",  # added then too
+        "kueue.x-k8s.io/managed",  # such a Pod has a scheduling gate until it is admitted
+    }
+)
 
 
 def is_admitted_by_kueue(labels: Mapping[str, str]) -> bool:
     """Whether Kueue manages a Pod with these labels. Kueue has then admitted the Pod before a scheduler tries it."""
-    return not _OF_KUEUE.isdisjoint(labels)
+    return not _KUEUE_LABELS.isdisjoint(labels)
 
 
 def runs_autoscaler(item: Item) -> bool:
@@ -45,7 +50,7 @@ def runs_autoscaler(item: Item) -> bool:
 
 def is_of_karpenter(candidate: Candidate) -> bool:
     """Whether Karpenter has added a Node. If Karpenter runs outside the cluster, nothing else shows that it exists."""
-    return _OF_KARPENTER in (candidate.labels or {})
+    return _KARPENTER_POOL_LABEL in (candidate.labels or {})
 
 
 def is_autoscaled(candidate: Candidate, *, has_autoscaler: bool) -> bool:
@@ -70,7 +75,10 @@ def is_being_set_up(node: Candidate) -> bool:
 def node_group_of(node: Candidate) -> str:
     """Return the name of a Node's group or pool, or "" if no known label has it."""
     labels = node.labels or {}
-    return next((labels[key] for key in _OF_NODE_GROUPS if labels.get(key)), "")
+    for key in _NODE_GROUP_LABELS:
+        if labels.get(key):
+            return labels[key]
+    return ""
 
 
 def runs_program(item: Item, program: str) -> bool:
@@ -80,5 +88,7 @@ def runs_program(item: Item, program: str) -> bool:
     """
     is_labelled = program in (item.labels.get("app"), item.labels.get("k8s-app"))
     # The test of the Pod's name is only a shortcut: it is cheaper than building the controller's name.
-    is_named = is_labelled or (program in item.name and controller_name(item).endswith(program))
-    return is_named and item.kind == BasePod.kind and item.stage is not Stage.TERMINAL
+    is_named = program in item.name and controller_name(item).endswith(program)
+    if not is_labelled and not is_named:
+        return False
+    return item.kind == BasePod.kind and item.stage is not Stage.TERMINAL

@@ -21,7 +21,7 @@ from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
-_MAX_IMAGE: Final = 2**40
+_MAX_IMAGE_BYTES: Final = 2**40
 """The cap on an image's size, in bytes. The ImageLocality score saturates far below it."""
 NODES: Final = PoolKey(POD, "", "")
 """The key of the single pool that holds all Nodes."""
@@ -65,7 +65,10 @@ class NodeFacts:
         """`Cordoned`, the condition for which Kubernetes has tainted the Node (such as `NotReady`), or ""."""
         if self.unschedulable:
             return "Cordoned"
-        return next((taint.condition for taint in self.taints if taint.repels and taint.condition), "")
+        for taint in self.taints:
+            if taint.repels and taint.condition:
+                return taint.condition
+        return ""
 
 
 def facts_of(candidate: Candidate) -> NodeFacts:
@@ -77,43 +80,59 @@ def facts_of(candidate: Candidate) -> NodeFacts:
 def candidate_of(node: Node) -> Candidate:
     """Translate a Node. A malformed Node is unavailable, and `NodeFacts.fault` holds the error."""
     metadata = node.metadata
-    spec = node.spec or NodeSpec()
     status = node.status or NodeStatus()
     faults = Faults()
-    allocatable = amounts(status.allocatable, "status.allocatable", faults)
-    taints = parse_taints(spec.taints, faults)
-    fault = faults.first()
-    conditions = status.conditions or ()
-    unhealthy = unhealthy_conditions(conditions)
-    created = time_of(metadata.creation_timestamp)
-    is_new = bool(unhealthy) and is_starting(conditions, created)
-    images: dict[str, int] = {}
-    for image in status.images or ():
-        size = min(max(image.size_bytes or 0, 0), _MAX_IMAGE)
-        images |= dict.fromkeys(map(intern, image.names or ()), size)
-    facts = NodeFacts(
-        taints=taints,
-        unschedulable=bool(spec.unschedulable),
-        images=images or None,
-        fault=fault,
-        features=frozenset(map(intern, status.declared_features or ())),
-        resize_preemption=not (spec.pod_preemption_policy or {}).get("disableResizePreemption"),
-        conditions=unhealthy,
-        is_starting=is_new,
-        created=created,
-    )
+    capacity = _parse_capacity(status, faults)
+    facts = _parse_facts(node, status, faults)
     return Candidate(
         uid=metadata.uid,
         kind=NODE,
         pool=NODES,
         name=metadata.name,
         version=metadata.version,
-        # `is_counted` keeps the resources that a Node can run out of.
-        capacity={name: min(ceil(amount), MAX_UNITS) for name, amount in allocatable.items() if is_counted(name)},
-        unavailable=Unavailable.INVALID_NODE if fault else Unavailable.NO,
+        capacity=capacity,
+        unavailable=Unavailable.INVALID_NODE if facts.fault else Unavailable.NO,
         labels=metadata.labels or {},
         node=metadata.name,
         tallied=TALLIED,  # for scores: cpu and memory in use, with defaults for missing requests
         by_name=True,  # a Pod names its Node without the Node's UID
         status=facts,
     )
+
+
+def _parse_capacity(status: NodeStatus, faults: Faults) -> dict[str, int]:
+    """Return the allocatable amount, in whole units, of each resource that a Node can run out of."""
+    allocatable = amounts(status.allocatable, "status.allocatable", faults)
+    return {name: min(ceil(amount), MAX_UNITS) for name, amount in allocatable.items() if is_counted(name)}
+
+
+def _parse_facts(node: Node, status: NodeStatus, faults: Faults) -> NodeFacts:
+    """Parse what only Nodes have. The result's fault may also be one that `faults` has collected earlier."""
+    spec = node.spec or NodeSpec()
+    taints = parse_taints(spec.taints, faults)
+    preemption_policy = spec.pod_preemption_policy or {}
+    conditions = status.conditions or ()
+    unhealthy = unhealthy_conditions(conditions)
+    created = time_of(node.metadata.creation_timestamp)
+    return NodeFacts(
+        taints=taints,
+        unschedulable=bool(spec.unschedulable),
+        images=_image_sizes(status) or None,
+        fault=faults.first(),
+        features=frozenset(map(intern, status.declared_features or ())),
+        resize_preemption=not preemption_policy.get("disableResizePreemption"),
+        conditions=unhealthy,
+        is_starting=bool(unhealthy) and is_starting(conditions, created),
+        created=created,
+    )
+
+
+def _image_sizes(status: NodeStatus) -> dict[str, int]:
+    """Return the size of each image under each of its names. Many Nodes have the same names, so those are interned."""
+    sizes = {}
+    for image in status.images or ():
+        reported_size = image.size_bytes or 0
+        size = min(max(reported_size, 0), _MAX_IMAGE_BYTES)
+        for name in image.names or ():
+            sizes[intern(name)] = size
+    return sizes

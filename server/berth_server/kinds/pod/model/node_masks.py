@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
-from berth_server.state.domains import Domains
+from berth_server.state.domains import ABSENT, Domains
 from berth_server.state.view import View
 
 Mask = NDArray[np.bool_]
@@ -29,32 +29,40 @@ def term_rows(view: View, term: NodeTerm) -> Mask:
     size = len(view.columns)
     if not term.requirements and not term.names:
         return np.zeros(size, np.bool_)
+
     mask = np.ones(size, np.bool_)
     for requirement in term.requirements:
-        mask &= _holding(view.domains(requirement.key), requirement)
-    for name, must_equal in term.names:  # matchFields on the Node's name: True for In, False for NotIn
-        is_named = np.zeros(size, np.bool_)
-        row = view.columns.row_of_name.get(name)
-        if row is not None:
-            is_named[row] = True
+        mask &= _rows_meeting(requirement, view.domains(requirement.key))
+    for node_name, must_equal in term.names:  # matchFields: `must_equal` is True for In, and False for NotIn
+        is_named = _row_named(view, node_name)
         mask &= is_named if must_equal else ~is_named
     return mask
 
 
-def _holding(domains: Domains, requirement: NodeRequirement) -> Mask:
-    """Return the rows whose label meets a requirement. `domains` has a code for each value of that label."""
-    # The extra last entry is for Nodes without the label, whose code is ABSENT (-1).
-    holds = np.zeros(len(domains.values) + 1, np.bool_)
+def _row_named(view: View, node_name: str) -> Mask:
+    """Return a mask of just that Node. It selects nothing if the Node does not exist."""
+    mask = np.zeros(len(view.columns), np.bool_)
+    row = view.columns.row_of_name.get(node_name)
+    if row is not None:
+        mask[row] = True
+    return mask
+
+
+def _rows_meeting(requirement: NodeRequirement, domains: Domains) -> Mask:
+    """Return the rows whose label meets a requirement. `domains` numbers the values of that label with codes from 0."""
+    # A Node without the label has the code ABSENT, which is -1. So an extra last entry has the result for those Nodes.
+    value_count = len(domains.values)
+    holds_by_code = np.zeros(value_count + 1, np.bool_)
     match requirement.operator:
         case NodeOperator.IN | NodeOperator.NOT_IN:
-            codes = [domains.values[value] for value in requirement.values if value in domains.values]
-            holds[codes] = True
+            listed_codes = [domains.values[value] for value in requirement.values if value in domains.values]
+            holds_by_code[listed_codes] = True
             if requirement.operator is NodeOperator.NOT_IN:
-                holds = ~holds
+                holds_by_code = ~holds_by_code
         case NodeOperator.EXISTS:
-            holds[:-1] = True
+            holds_by_code[:value_count] = True
         case NodeOperator.DOES_NOT_EXIST:
-            holds[-1] = True
+            holds_by_code[ABSENT] = True
         case _:  # Gt and Lt
-            holds[:-1] = [requirement.holds(value) for value in domains.values]
-    return holds[domains.codes]
+            holds_by_code[:value_count] = [requirement.holds(value) for value in domains.values]
+    return holds_by_code[domains.codes]

@@ -9,11 +9,13 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Any, Final
 
+from berth_server.kinds.pod.model.untyped import as_list, as_mapping, parse_weight
 from berth_server.objects.faults import INVALID_AFFINITY, Faults
 from berth_server.objects.frozen import Frozen
 
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,19}")
 _NAME_FIELD: Final = "metadata.name"
+_PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 
 
 class NodeOperator(StrEnum):
@@ -67,8 +69,10 @@ class NodeTerm(Frozen):
         """Whether the term selects a Node with this name and these labels."""
         if not self.requirements and not self.names:
             return False
-        if not all(name == named if must_equal else name != named for named, must_equal in self.names):
-            return False
+        for listed_name, must_equal in self.names:
+            is_equal = name == listed_name
+            if is_equal != must_equal:
+                return False
         return all(requirement.holds(labels.get(requirement.key)) for requirement in self.requirements)
 
 
@@ -77,12 +81,16 @@ def names_its_nodes(terms: Sequence[NodeTerm] | None, host_label: str) -> bool:
 
     No Node that an autoscaler adds would then match.
     """
+    if terms is None:
+        return False
+    return all(_selects_by_name(term, host_label) for term in terms)
 
-    def is_by_name(term: NodeTerm) -> bool:
-        by_label = any(rule.key == host_label and rule.operator is NodeOperator.IN for rule in term.requirements)
-        return by_label or any(is_equal for _, is_equal in term.names)
 
-    return terms is not None and all(map(is_by_name, terms))
+def _selects_by_name(term: NodeTerm, host_label: str) -> bool:
+    for requirement in term.requirements:
+        if requirement.key == host_label and requirement.operator is NodeOperator.IN:
+            return True
+    return any(must_equal for _name, must_equal in term.names)
 
 
 def integer(text: str | None) -> int | None:
@@ -104,45 +112,69 @@ def compile_node_selector(raw: Any, path: str, faults: Faults) -> tuple[NodeTerm
     if not isinstance(terms, list) or not terms:
         faults.invalid(INVALID_AFFINITY, f"{path}.nodeSelectorTerms", "at least one term is required")
         return None
-    compiled = [compile_term(term, f"{path}.nodeSelectorTerms[{index}]", faults) for index, term in enumerate(terms)]
+    compiled = [_compile_term(term, f"{path}.nodeSelectorTerms[{index}]", faults) for index, term in enumerate(terms)]
     return tuple(compiled)
 
 
-def compile_term(raw: Any, path: str, faults: Faults) -> NodeTerm:
-    """Compile a NodeSelectorTerm. A malformed term is reported and selects nothing."""
+def preferred_nodes(affinity: Mapping[str, Any], path: str, faults: Faults) -> tuple[tuple[int, NodeTerm], ...]:
+    """Compile the preferred terms of a node affinity, each with its weight."""
+    list_path = f"{path}.{_PREFERRED}"
+    weighted_terms = []
+    for index, raw_entry in enumerate(as_list(affinity.get(_PREFERRED), list_path, faults)):
+        entry_path = f"{list_path}[{index}]"
+        entry = as_mapping(raw_entry, entry_path, faults)
+        weight = parse_weight(entry.get("weight"), f"{entry_path}.weight", faults)
+        term = _compile_term(entry.get("preference"), f"{entry_path}.preference", faults)
+        if weight is not None:
+            weighted_terms.append((weight, term))
+    return tuple(weighted_terms)
+
+
+def _compile_term(raw: Any, path: str, faults: Faults) -> NodeTerm:
+    """Compile a NodeSelectorTerm. A malformed term is reported, and gives the empty term, which selects nothing."""
     if not isinstance(raw, dict):
         faults.unsupported(path, raw)
         return NodeTerm()
-    expressions = _list(raw.get("matchExpressions"), f"{path}.matchExpressions", faults)
-    fields = _list(raw.get("matchFields"), f"{path}.matchFields", faults)
-    requirements = [
-        _requirement(entry, f"{path}.matchExpressions[{index}]", faults) for index, entry in enumerate(expressions)
-    ]
-    names = [_name(entry, f"{path}.matchFields[{index}]", faults) for index, entry in enumerate(fields)]
-    if None in requirements or None in names:
-        return NodeTerm()
-    return NodeTerm(
-        tuple(requirement for requirement in requirements if requirement), tuple(name for name in names if name)
-    )
+    expressions = as_list(raw.get("matchExpressions"), f"{path}.matchExpressions", faults)
+    fields = as_list(raw.get("matchFields"), f"{path}.matchFields", faults)
+
+    requirements = []
+    for index, expression in enumerate(expressions):
+        requirement = _compile_match_expression(expression, f"{path}.matchExpressions[{index}]", faults)
+        if requirement is not None:
+            requirements.append(requirement)
+
+    names = []
+    for index, field in enumerate(fields):
+        name = _compile_match_field(field, f"{path}.matchFields[{index}]", faults)
+        if name is not None:
+            names.append(name)
+
+    if len(requirements) < len(expressions) or len(names) < len(fields):
+        return NodeTerm()  # an entry is malformed
+    return NodeTerm(tuple(requirements), tuple(names))
 
 
-def _requirement(raw: Any, path: str, faults: Faults) -> NodeRequirement | None:
-    parts = _parts(raw, path, faults)
+def _compile_match_expression(raw: Any, path: str, faults: Faults) -> NodeRequirement | None:
+    """Compile one entry of matchExpressions, or return None if it is malformed."""
+    parts = _split_requirement(raw, path, faults)
     if parts is None:
         return None
     key, raw_operator, values = parts
+
     operator = _OPERATORS.get(raw_operator) if isinstance(raw_operator, str) else None
     if operator is None:
         faults.unsupported(f"{path}.operator", raw_operator)
         return None
-    problem = _problem(operator, values)
+
+    problem = _problem_with_values(operator, values)
     if problem:
         faults.invalid(INVALID_AFFINITY, f"{path}.values", problem)
         return None
     return NodeRequirement(key, operator, values)
 
 
-def _problem(operator: NodeOperator, values: tuple[str, ...]) -> str:
+def _problem_with_values(operator: NodeOperator, values: tuple[str, ...]) -> str:
     """Return why the number of values does not suit the operator, or "" if it does."""
     if operator in (NodeOperator.GT, NodeOperator.LT):
         # An API server accepts a value that is not a number. Its term then matches no Node.
@@ -152,44 +184,37 @@ def _problem(operator: NodeOperator, values: tuple[str, ...]) -> str:
     return f"{operator} takes no values" if values else ""
 
 
-def _name(raw: Any, path: str, faults: Faults) -> tuple[str, bool] | None:
+def _compile_match_field(raw: Any, path: str, faults: Faults) -> tuple[str, bool] | None:
     """Parse one entry of matchFields to (name of a Node, True for In or False for NotIn). None if it is malformed."""
-    parts = _parts(raw, path, faults)
+    parts = _split_requirement(raw, path, faults)
     if parts is None:
         return None
     key, operator, values = parts
+
     if key != _NAME_FIELD:
         faults.unsupported(f"{path}.key", key)
-    elif operator not in (NodeOperator.IN, NodeOperator.NOT_IN):
+        return None
+    if operator not in (NodeOperator.IN, NodeOperator.NOT_IN):
         faults.unsupported(f"{path}.operator", operator)
-    elif len(values) != 1:
+        return None
+    if len(values) != 1:
         faults.invalid(INVALID_AFFINITY, f"{path}.values", "exactly one name is required")
-    else:
-        return values[0], operator == NodeOperator.IN
-    return None
+        return None
+    return values[0], operator == NodeOperator.IN
 
 
-def _parts(raw: Any, path: str, faults: Faults) -> tuple[str, Any, tuple[str, ...]] | None:
+def _split_requirement(raw: Any, path: str, faults: Faults) -> tuple[str, Any, tuple[str, ...]] | None:
     """Return the key, the unchecked operator and the values of a requirement, or None if it is malformed."""
     if not isinstance(raw, dict):
         faults.unsupported(path, raw)
         return None
     key = raw.get("key")
-    values = _list(raw.get("values"), f"{path}.values", faults)
+    values = as_list(raw.get("values"), f"{path}.values", faults)
     if not isinstance(key, str) or not key:
         faults.invalid(INVALID_AFFINITY, f"{path}.key", "a label key is required")
         return None
-    bad_index = next((index for index, value in enumerate(values) if not isinstance(value, str)), None)
-    if bad_index is not None:
-        faults.unsupported(f"{path}.values[{bad_index}]", values[bad_index])
-        return None
+    for index, value in enumerate(values):
+        if not isinstance(value, str):
+            faults.unsupported(f"{path}.values[{index}]", value)
+            return None
     return key, raw.get("operator"), tuple(values)
-
-
-def _list(raw: Any, path: str, faults: Faults) -> list[Any]:
-    if raw is None:
-        return []
-    if not isinstance(raw, list):
-        faults.unsupported(path, raw)
-        return []
-    return raw

@@ -1,7 +1,7 @@
-"""The resources that Pod placement reads, as msgspec structs, and the list of resources to watch.
+"""The structs to which Pods, Nodes and Namespaces are decoded. They have only the fields that Berth reads.
 
-Fields that may be malformed in a manifest (selectors, quantities, tolerations) stay untyped, so that the `spec` and
-`node` modules can report the error with its path. Unused fields are skipped. This module only decodes.
+Fields that may be malformed in a manifest, such as selectors, quantities and tolerations, stay untyped, so that their
+parsers can report the error with its path.
 """
 
 from operator import attrgetter
@@ -10,16 +10,17 @@ from typing import Any, ClassVar, Final
 import msgspec
 from typing_extensions import override
 
-from berth_server.kinds.pod.model.pod_selectors import WORKLOADS, PodMeta
+from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.reports import ContainerState, EarlierState, NodeCondition
 from berth_server.objects import resources
-from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.resources import Resource
 
 POD: Final = "Pod"
 """The kind of the items."""
 NODE: Final = "Node"
 """The kind of the candidates."""
+EVALUATION_COMPLETED: Final = "SchedulerEvaluationCompleted"
+RESIZE_PENDING: Final = "PodResizePending"
 
 
 class SecurityContext(msgspec.Struct, frozen=True, gc=False, rename="camel", omit_defaults=True):
@@ -83,16 +84,20 @@ class Volume(msgspec.Struct, frozen=True, gc=False, rename="camel"):
     @property
     def certificates(self) -> list[Any]:
         """The podCertificate sources of a projected volume."""
-        sources = self.projected.sources if self.projected is not None else None
-        return [source.pod_certificate for source in sources or () if source.pod_certificate is not None]
+        if self.projected is None:
+            return []
+        sources = self.projected.sources or ()
+        return [source.pod_certificate for source in sources if source.pod_certificate is not None]
 
     @property
     def affects_placement(self) -> bool:
         """Whether the volume affects filtering or the ImageLocality score."""
-        if _SOURCES(self) != _NO_SOURCES:
+        if _placement_sources(self) != _NO_SOURCES:
             return True
-        # Nearly every Pod has a projected volume for its token, so this is written for speed.
-        for source in (self.projected and self.projected.sources) or ():  # noqa: SIM110
+        if self.projected is None:
+            return False
+        # Nearly every Pod has a projected volume for its token. This loop is faster than `certificates`.
+        for source in self.projected.sources or ():  # noqa: SIM110
             if source.pod_certificate is not None:
                 return True
         return False
@@ -108,9 +113,9 @@ INLINE_DISKS: Final = (
     "rbd",
 )
 """The Volume fields that declare a disk inline."""
-_SOURCES: Final = attrgetter("persistent_volume_claim", "ephemeral", "image", *INLINE_DISKS)
+_placement_sources: Final = attrgetter("persistent_volume_claim", "ephemeral", "image", *INLINE_DISKS)
 """Returns all fields of a Volume that affect placement, except `projected`, in one fast call."""
-_NO_SOURCES: Final = _SOURCES(Volume())
+_NO_SOURCES: Final = _placement_sources(Volume())
 
 
 class PodSpec(resources.BasePodSpec, frozen=True, rename="camel", omit_defaults=True):
@@ -189,7 +194,7 @@ class PodStatus(resources.BasePodStatus, frozen=True, rename="camel", omit_defau
     resource_claim_statuses: list[ClaimStatus] | None = None
     extended_resource_claim_status: ClaimStatus | None = None
 
-    def of_resources(self) -> "PodStatus | None":
+    def with_only_resources(self) -> "PodStatus | None":
         """Return a copy with only the resource fields, or None if none of them is set.
 
         Without the other fields, the statuses of Pods from one template compare equal.
@@ -201,8 +206,8 @@ class PodStatus(resources.BasePodStatus, frozen=True, rename="camel", omit_defau
         ]
         status = PodStatus(
             conditions=resizing or None,
-            container_statuses=_without_history(self.container_statuses),
-            init_container_statuses=_without_history(self.init_container_statuses),
+            container_statuses=_without_restarts(self.container_statuses),
+            init_container_statuses=_without_restarts(self.init_container_statuses),
             resources=self.resources,
             allocated_resources=self.allocated_resources,
             extra_node_allocatable_resources=self.extra_node_allocatable_resources,
@@ -210,20 +215,22 @@ class PodStatus(resources.BasePodStatus, frozen=True, rename="camel", omit_defau
         return None if status == _NO_RESOURCES else status
 
 
-def _without_history(containers: list[ContainerStatus] | None) -> list[ContainerStatus] | None:
+def _without_restarts(containers: list[ContainerStatus] | None) -> list[ContainerStatus] | None:
     """Return the statuses without their restarts, whose times differ between the Pods of one template."""
-    for container in containers or ():
+    if containers is None:
+        return None
+    for container in containers:
         if container.restart_count:
-            return [msgspec.structs.replace(status, last_state=None, restart_count=0) for status in containers or ()]
+            # Restarts are rare, so the list is copied only now.
+            return [msgspec.structs.replace(status, last_state=None, restart_count=0) for status in containers]
     return containers
 
 
-EVALUATION_COMPLETED: Final = "SchedulerEvaluationCompleted"
-RESIZE_PENDING: Final = "PodResizePending"
 _NO_RESOURCES: Final = PodStatus()
 
 
-# The Pods of one template repeat their largest fields. Those stay JSON, which `parse_pod` decodes once for all of them.
+# The Pods of one template repeat their largest fields, such as `resources`. The subclasses below leave those fields as
+# raw JSON, so that `parse_pod` can decode them once for all Pods of the template.
 
 _NULL: Final = msgspec.Raw(b"null")
 
@@ -261,7 +268,9 @@ class Pod(resources.BasePod, frozen=True, rename="camel"):
     @override
     def raw_conditions(self) -> bytes:
         """Returns only PodScheduled, because the API server merges conditions by type."""
-        scheduled = None if self.status is None else pod_scheduled(self.status)
+        if self.status is None:
+            return b""
+        scheduled = pod_scheduled(self.status)
         return b"" if scheduled is None else msgspec.json.encode([scheduled])
 
 
@@ -273,7 +282,10 @@ def resize_evaluation(status: PodStatus) -> bytes:
 
 def pod_scheduled(status: PodStatus) -> PodCondition | None:
     """Return the PodScheduled condition, or None."""
-    return next((condition for condition in status.conditions or () if condition.type == "PodScheduled"), None)
+    for condition in status.conditions or ():
+        if condition.type == "PodScheduled":
+            return condition
+    return None
 
 
 class NodeSpec(msgspec.Struct, frozen=True, rename="camel"):
@@ -311,149 +323,3 @@ class Namespace(Resource, frozen=True, rename="camel"):
     """A Namespace. Berth reads its labels to evaluate namespaceSelector."""
 
     kind: ClassVar[str] = "Namespace"
-
-
-class PersistentVolumeClaimSpec(msgspec.Struct, frozen=True, rename="camel"):
-    """The fields that Berth reads from the `spec` of a PersistentVolumeClaim."""
-
-    volume_name: str | None = None
-    access_modes: list[str] | None = None
-    storage_class_name: str | None = None
-    resources: Any = None
-    selector: Any = None
-    volume_mode: str | None = None
-    volume_attributes_class_name: str | None = None
-
-
-class StorageStatus(msgspec.Struct, frozen=True):
-    """The field that Berth reads from the `status` of a PersistentVolumeClaim or a PersistentVolume."""
-
-    phase: str | None = None
-
-
-class ClaimOwner(msgspec.Struct, frozen=True):
-    """One entry of a claim's `metadata.ownerReferences`."""
-
-    uid: str | None = None
-    controller: bool | None = None
-
-
-class ClaimMeta(resources.ObjectMeta, frozen=True, rename="camel"):
-    """The fields of a claim's `metadata` that Berth reads."""
-
-    owner_references: list[ClaimOwner] | None = None
-    finalizers: Any = None
-
-
-class PersistentVolumeClaim(Resource, frozen=True, rename="camel"):
-    """A claim. It is bound if it names a volume and the volume controller has completed the binding."""
-
-    kind: ClassVar[str] = "PersistentVolumeClaim"
-    metadata: ClaimMeta
-    spec: PersistentVolumeClaimSpec | None = None
-    status: StorageStatus | None = None
-
-
-class CSIVolumeSource(msgspec.Struct, frozen=True, rename="camel"):
-    """The CSI driver of a volume, and the driver's ID for that volume."""
-
-    driver: str = ""
-    volume_handle: str = ""
-
-
-class ClaimReference(msgspec.Struct, frozen=True):
-    """The claim that a volume is bound to or reserved for."""
-
-    namespace: str | None = None
-    name: str | None = None
-    uid: str | None = None
-
-
-class PersistentVolumeSpec(msgspec.Struct, frozen=True, rename="camel"):
-    """The fields that Berth reads from the `spec` of a PersistentVolume."""
-
-    capacity: Any = None
-    access_modes: list[str] | None = None
-    claim_ref: ClaimReference | None = None
-    storage_class_name: str | None = None
-    volume_mode: str | None = None
-    volume_attributes_class_name: str | None = None
-    node_affinity: Any = None
-    csi: CSIVolumeSource | None = None
-    gce_persistent_disk: Any = None
-    aws_elastic_block_store: Any = None
-    azure_disk: Any = None
-    cinder: Any = None
-    portworx_volume: Any = None
-    iscsi: Any = None
-    fc: Any = None
-    vsphere_volume: Any = None
-
-
-class PersistentVolume(Resource, frozen=True, rename="camel"):
-    """A volume. Its node affinity and its zone and region labels restrict the Nodes of the Pods that use it."""
-
-    kind: ClassVar[str] = "PersistentVolume"
-    spec: PersistentVolumeSpec | None = None
-    status: StorageStatus | None = None
-
-
-class CSINodeDriver(msgspec.Struct, frozen=True, rename="camel"):
-    """One CSI driver on a Node. `allocatable["count"]` is its attach limit."""
-
-    name: str = ""
-    allocatable: Any = None
-
-
-class CSINodeSpec(msgspec.Struct, frozen=True, rename="camel"):
-    """`spec` of a CSINode."""
-
-    drivers: list[CSINodeDriver] | None = None
-
-
-class CSINode(Resource, frozen=True, rename="camel"):
-    """The CSI drivers and attach limits of the Node with the same name."""
-
-    kind: ClassVar[str] = "CSINode"
-    spec: CSINodeSpec | None = None
-
-
-_NO_VOLUMES: Final = "Pods with persistent volume claims are not bound"
-
-# The resources to watch. `limitation` says what Berth cannot do if it may not list one, and `write_limitation` if it
-# lacks the rights in `writes`, which are (verb, subresource). `moderation` is the pause between reads of a busy watch.
-FOLLOWS: Final = (
-    Followed(
-        Api("Namespace", plural="namespaces", namespaced=False),
-        Namespace,
-        Role.RELATED,
-        metadata_only=True,
-        limitation="Pods that a required affinity term with a namespaceSelector affects are not bound",
-    ),
-    # Nodes need no heartbeat handling: a kubelet renews a Lease and writes the Node status only every five minutes.
-    Followed(Api("Node", plural="nodes", namespaced=False), Node, Role.CANDIDATE, moderation=0.04),
-    Followed(
-        Api("CSINode", "storage.k8s.io", "v1", "csinodes", namespaced=False, has_status=False),
-        CSINode,
-        Role.RELATED,
-        limitation="Pods with CSI volumes are not bound",
-    ),
-    Followed(
-        Api("PersistentVolume", plural="persistentvolumes", namespaced=False),
-        PersistentVolume,
-        Role.RELATED,
-        limitation=_NO_VOLUMES,
-        writes=(("patch", ""),),
-        write_limitation="Pods whose claims need an existing volume are not bound",
-    ),
-    Followed(
-        Api("PersistentVolumeClaim", plural="persistentvolumeclaims"),
-        PersistentVolumeClaim,
-        Role.RELATED,
-        limitation=_NO_VOLUMES,
-        writes=(("patch", ""),),
-        write_limitation="Pods whose claims need a new volume are not bound",
-    ),
-    *WORKLOADS,  # Services and controllers
-    Followed(Api("Pod", plural="pods", merges_conditions=True), Pod, Role.ITEM),
-)

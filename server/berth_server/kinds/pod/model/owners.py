@@ -15,24 +15,26 @@ from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.objects.gang_owners import NAMESAKE
 from berth_server.objects.related import ParentRef
 
-_OF_CRON_JOB: Final = re.compile(r"(?P<cron_job>.+)-[2-9][0-9]{7}")
+_JOB_NAME_FROM_CRON_JOB: Final = re.compile(r"(?P<cron_job>.+)-[2-9][0-9]{7}")
 """A CronJob names a Job after itself and the scheduled time, in minutes since 1970."""
-_LABELS: Final = {
-    "jobset.sigs.k8s.io/jobset-name": "JobSet",
-    "leaderworkerset.sigs.k8s.io/name": "LeaderWorkerSet",
-}
-"""The kind of workload whose name each of these labels holds."""
-_OF_APPS: Final = ("StatefulSet", "DaemonSet", "ReplicaSet")
-_READ: Final = ("pod-template-hash", *_LABELS)
-"""The labels whose values `_owners` takes, in the order of its arguments."""
+_TEMPLATE_HASH: Final = "pod-template-hash"
+_JOB_SET_NAME: Final = "jobset.sigs.k8s.io/jobset-name"
+_LEADER_WORKER_SET_NAME: Final = "leaderworkerset.sigs.k8s.io/name"
+_KINDS_OF_APPS: Final = ("StatefulSet", "DaemonSet", "ReplicaSet")
 
 
 def owners_of(metadata: PodMeta) -> tuple[str, ...]:
     """Return the `Kind/name` of the workloads that a Pod belongs to, top first."""
     for reference in metadata.owner_references or ():
         if reference.controller:
-            label_values = map((metadata.labels or {}).get, _READ)
-            return _owners(reference.kind, reference.name, *label_values)
+            labels = metadata.labels or {}
+            return _derive_owners(
+                reference.kind,
+                reference.name,
+                labels.get(_TEMPLATE_HASH),
+                labels.get(_JOB_SET_NAME),
+                labels.get(_LEADER_WORKER_SET_NAME),
+            )
     return ()
 
 
@@ -45,7 +47,7 @@ def owner_uid_of(metadata: PodMeta) -> str:
     for reference in metadata.owner_references or ():
         if reference.controller and reference.uid:
             is_of_apps = not reference.api_version or reference.api_version.startswith("apps/")
-            is_namesake = reference.kind in _OF_APPS and not is_of_apps
+            is_namesake = reference.kind in _KINDS_OF_APPS and not is_of_apps
             return NAMESAKE + reference.uid if is_namesake else reference.uid
     return ""
 
@@ -60,21 +62,36 @@ def parent_of(metadata: PodMeta) -> ParentRef | None:
 
 def owners_above(kind: str, metadata: PodMeta) -> tuple[str, ...]:
     """Return what `owners_of` would return for the Pods of a controller. The controller itself comes last."""
-    label_values = map((metadata.labels or {}).get, _READ)
-    return _owners(kind, metadata.name, *label_values)
+    labels = metadata.labels or {}
+    return _derive_owners(
+        kind, metadata.name, labels.get(_TEMPLATE_HASH), labels.get(_JOB_SET_NAME), labels.get(_LEADER_WORKER_SET_NAME)
+    )
 
 
 @lru_cache(maxsize=8192)
-def _owners(kind: str | None, name: str | None, template_hash: str | None, *named: str | None) -> tuple[str, ...]:
-    """Derive the workloads from the kind and name of the direct controller. `named` has the values of _LABELS.
+def _derive_owners(
+    kind: str | None, name: str | None, template_hash: str | None, job_set: str | None, leader_worker_set: str | None
+) -> tuple[str, ...]:
+    """Derive the workloads from the kind and name of the direct controller, and the values of three labels.
 
     The result is cached, so that the Pods of one controller share one tuple.
     """
     if not (kind and name):
         return ()
-    above = [f"{owner}/{value}" for owner, value in zip(_LABELS.values(), named, strict=True) if value is not None]
-    if kind == "ReplicaSet" and name.endswith(suffix := f"-{template_hash}"):
-        above.append(f"Deployment/{name.removesuffix(suffix)}")
-    elif kind == "Job" and (generated := _OF_CRON_JOB.fullmatch(name)):
-        above.append(f"CronJob/{generated['cron_job']}")
-    return (*above, f"{kind}/{name}")
+
+    owners = []
+    if job_set is not None:
+        owners.append(f"JobSet/{job_set}")
+    if leader_worker_set is not None:
+        owners.append(f"LeaderWorkerSet/{leader_worker_set}")
+
+    hash_suffix = f"-{template_hash}"
+    if kind == "ReplicaSet" and name.endswith(hash_suffix):
+        owners.append(f"Deployment/{name.removesuffix(hash_suffix)}")
+    if kind == "Job":
+        generated_name = _JOB_NAME_FROM_CRON_JOB.fullmatch(name)
+        if generated_name:
+            owners.append(f"CronJob/{generated_name['cron_job']}")
+
+    owners.append(f"{kind}/{name}")
+    return tuple(owners)

@@ -41,7 +41,8 @@ class PodMeta(ObjectMeta, frozen=True, rename="camel"):
         """Return the reference to the Pod's controller, if default spreading applies to that kind of controller."""
         for owner in self.owner_references or ():
             if owner.controller:
-                return owner if (owner.api_version, owner.kind) in _CONTROLLERS else None
+                is_spread_by_default = (owner.api_version, owner.kind) in _SPREAD_CONTROLLERS
+                return owner if is_spread_by_default else None
         return None
 
 
@@ -61,7 +62,8 @@ class Selecting(Resource, frozen=True, rename="camel"):
     def selector(self) -> Selector | None:
         """Return the selector, or None if it is absent, empty or malformed."""
         raw = None if self.spec is None else self.spec.selector
-        return _compiled({"matchLabels": raw} if self.has_label_map else raw)
+        label_selector = {"matchLabels": raw} if self.has_label_map else raw
+        return _compile_unless_empty(label_selector)
 
 
 class ServiceResource(Selecting, frozen=True):
@@ -149,16 +151,20 @@ class Controller(Frozen):
 
 def controller_of(owner: OwnerReference | None) -> Controller | None:
     """Translate the result of `PodMeta.controller`."""
-    return None if owner is None else Controller(owner.kind or "", owner.name or "", _compiled(owner.selector))
+    if owner is None:
+        return None
+    return Controller(owner.kind or "", owner.name or "", _compile_unless_empty(owner.selector))
 
 
-def _compiled(raw: Any) -> Selector | None:
+def _compile_unless_empty(raw: Any) -> Selector | None:
     """Compile a LabelSelector, or return None if it is absent, empty or malformed."""
     selector = compile_selector(raw, path="", faults=Faults())  # errors are not reported
-    return selector if selector is not None and selector.requirements else None
+    if selector is None or not selector.requirements:
+        return None
+    return selector
 
 
-def _followed(struct: type[Selecting], group: str = "") -> Followed:
+def _declare_watch(struct: type[Selecting], group: str = "") -> Followed:
     """Declare the watch of a resource. `limitation` says what is lost if Berth may not list the resource."""
     return Followed(
         Api(struct.kind, group, plural=f"{struct.kind.lower()}s"),
@@ -169,10 +175,10 @@ def _followed(struct: type[Selecting], group: str = "") -> Followed:
 
 
 WORKLOADS: Final = (
-    _followed(ServiceResource),
-    _followed(ReplicationController),
-    _followed(ReplicaSet, "apps"),
-    _followed(StatefulSet, "apps"),
+    _declare_watch(ServiceResource),
+    _declare_watch(ReplicationController),
+    _declare_watch(ReplicaSet, "apps"),
+    _declare_watch(StatefulSet, "apps"),
     Followed(
         Api(DaemonSet.kind, "apps", plural="daemonsets"),
         DaemonSet,
@@ -180,6 +186,7 @@ WORKLOADS: Final = (
         limitation="the forecast of an upgrade cannot tell whether a DaemonSet has changed",
     ),
 )
-_CONTROLLERS: Final = frozenset(
+_SPREAD_CONTROLLERS: Final = frozenset(
     {("v1", ReplicationController.kind), ("apps/v1", ReplicaSet.kind), ("apps/v1", StatefulSet.kind)}
 )
+"""The API version and kind of the controllers whose Pods are spread by default."""

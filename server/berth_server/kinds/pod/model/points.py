@@ -9,7 +9,8 @@ from typing import Any, Final
 
 MAX_STORED_POINTS: Final = 2048
 """The limit for a Pod of the cluster. The API server has none, so one Pod could otherwise cost the leader its Lease."""
-# The points for one of each.
+
+# What one label, one container, one requirement of a selector, and so on, costs.
 LABEL: Final = 1
 CONTAINER: Final = 1
 REQUIREMENT: Final = 2
@@ -19,12 +20,9 @@ RESOURCE: Final = 8
 TERM: Final = 8
 COMPARISON: Final = 32
 TERM_ACROSS_NAMESPACES: Final = 48
-_NAMES_A_POINT: Final = 16
-"""This many entries of `matchFields` make one point.
-
-A list of Nodes needs one such entry for each Node, and each costs only a lookup.
-"""
-_REQUIREMENTS: Final = (
+_MATCH_FIELDS_PER_POINT: Final = 16
+"""Entries of `matchFields` are cheap: a list of Nodes needs one for each Node, and each costs only a lookup."""
+_FIELDS_WITH_REQUIREMENTS: Final = (
     "nodeSelector",
     "matchLabels",
     "matchExpressions",
@@ -36,40 +34,50 @@ _REQUIREMENTS: Final = (
 def selector_points(field: str, value: Any) -> int:
     """Return the points of all selectors and terms in the JSON value of a field, whatever its shape."""
     points = 0
-    names = 0
-    to_visit = [(field, value)]  # (key, JSON value). An entry of a list has the key "".
+    match_fields = 0
+    to_visit = [(field, value)]  # each JSON value, with the key under which it stands
     while to_visit:
-        name, part = to_visit.pop()
+        key, part = to_visit.pop()
         if not isinstance(part, (list, dict)):
             continue
-        if name in _REQUIREMENTS:
-            points += REQUIREMENT * _length(part)
-        if name == "matchFields":
-            names += _length(part)
-        if isinstance(part, list) and name != "values":  # `values` has only strings
-            to_visit += [("", entry) for entry in part]
-        elif isinstance(part, dict):
+
+        if key in _FIELDS_WITH_REQUIREMENTS:
+            points += REQUIREMENT * len(part)
+        if key == "matchFields":
+            match_fields += len(part)
+
+        if isinstance(part, dict):
             if "topologyKey" in part:
-                points += _of_term(part)
+                points += _points_of_term(part)
             if part.get("operator") in ("Gt", "Lt"):
                 points += COMPARISON  # the label of every Node is parsed
             to_visit += part.items()
-    return points + names // _NAMES_A_POINT
+        elif key != "values":  # that list has only strings
+            to_visit += [("", entry) for entry in part]  # the entries of a list have no key
+    return points + match_fields // _MATCH_FIELDS_PER_POINT
 
 
-def _of_term(term: dict[str, Any]) -> int:
+def _points_of_term(term: dict[str, Any]) -> int:
     """Return the points of an affinity term or a spread constraint, without those of its requirements.
 
     Each value of the selector is looked up in each namespace that the term covers.
     """
-    values = 0
+    return _count_selector_values(term) + _points_of_namespaces(term)
+
+
+def _count_selector_values(term: dict[str, Any]) -> int:
     match term:
-        case {"labelSelector": {"matchExpressions": list(requirements)}}:
-            values = sum(_length(rule.get("values")) for rule in requirements if isinstance(rule, dict))
+        case {"labelSelector": {"matchExpressions": list(expressions)}}:
+            return sum(_length(expression.get("values")) for expression in expressions if isinstance(expression, dict))
+    return 0
+
+
+def _points_of_namespaces(term: dict[str, Any]) -> int:
     if term.get("namespaceSelector") is not None:
-        return values + TERM_ACROSS_NAMESPACES
+        return TERM_ACROSS_NAMESPACES
     # Each listed namespace adds a point, up to the cost of a term that covers all namespaces.
-    return values + min(TERM + _length(term.get("namespaces")), TERM_ACROSS_NAMESPACES)
+    listed_namespaces = _length(term.get("namespaces"))
+    return min(TERM + listed_namespaces, TERM_ACROSS_NAMESPACES)
 
 
 def _length(value: Any) -> int:

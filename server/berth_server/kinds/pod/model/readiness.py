@@ -20,76 +20,51 @@ STILL_RUNNING: Final = "ContainerStillRunning"
 COMPLETED: Final = "Completed"
 READINESS_GATES: Final = "ReadinessGatesNotReady"
 RESTARTED: Final = "ContainerRestarted"
-_RUNNING: Final = (NOT_READY, STILL_RUNNING)
+_NO_REASON: Final = ""
+"""The reason of a container whose state says nothing about it."""
+_RUNNING_REASONS: Final = (NOT_READY, STILL_RUNNING)
+_RANK_OF_REASON: Final = {NOT_READY: 1, STILL_RUNNING: 2, COMPLETED: 3}
+"""Any other reason, such as a crash, comes first. A container often fails its probe because another one is down."""
 _GATE: Final = re.compile(r'readiness gate "([^"]+)"')
 """How a kubelet names each gate that is not met, in the message of the condition Ready."""
 
 
 def obstacles_of(status: PodStatus) -> tuple[Stall, ...]:
     """Return the containers and readiness gates that a Pod waits for or has failed with, the likeliest cause first."""
-    # Any other reason, such as a crash, comes first. A container often fails its probe because another one is down.
-    rank = {NOT_READY: 1, STILL_RUNNING: 2, COMPLETED: 3}
-    return tuple(sorted(_obstacles(status), key=lambda stall: rank.get(stall.reason, 0)))
-
-
-def restarts_of(status: PodStatus) -> tuple[Stall, ...]:
-    """Return the containers of a running Pod that have restarted, the latest first.
-
-    A container without a readiness probe is ready between its crashes, so nothing else shows them.
-    """
-    mains = [container for container in status.container_statuses or () if container.restart_count]
-    inits = [container for container in status.init_container_statuses or () if container.restart_count]
-    if not (mains or inits):
-        return ()
-    # Only a sidecar still runs. The retries of any other init container are over.
-    sidecars = [container for container in inits if container.state and container.state.running]
-    restarted = [_stall_of(container, is_init=False) for container in mains]
-    restarted += [_stall_of(container, is_init=True) for container in sidecars]
-    restarted.sort(key=lambda stall: -stall.restarted_at)
-    return tuple(replace(stall, reason=RESTARTED, message="") for stall in restarted if stall.restarts > 0)
-
-
-def _obstacles(status: PodStatus) -> Iterator[Stall]:
     inits = [_stall_of(container, is_init=True) for container in status.init_container_statuses or ()]
     mains = [_stall_of(container, is_init=False) for container in status.container_statuses or ()]
     if status.phase == "Pending":
-        yield from _obstacles_to_start(inits, mains)
-        return
-    # A ready container matters only if it keeps the Pod from ending.
-    has_ended_in_part = any(map(_has_finished, status.container_statuses or ()))
-    yield from (stall for stall in mains if stall.reason and (stall.reason != STILL_RUNNING or has_ended_in_part))
-    # An init container that has completed, and a sidecar that is ready, are as they should be.
-    yield from (stall for stall in inits if stall.reason not in ("", COMPLETED, STILL_RUNNING))
-    yield from _unmet_gates(status.conditions or ())
-
-
-def _unmet_gates(conditions: Sequence[PodCondition]) -> Iterator[Stall]:
-    for condition in conditions:
-        if condition.reason == READINESS_GATES:
-            message = shortened(condition.message)
-            gates = [_state_of_gate(gate, conditions) for gate in _GATE.findall(message)]
-            yield Stall(READINESS_GATES, message=" ".join(gates) or message)
-
-
-def _state_of_gate(gate: str, conditions: Sequence[PodCondition]) -> str:
-    """Quote the gate's own condition, in which its controller says why, such as `the load balancer gets 503`."""
-    gate_condition = next((condition for condition in conditions if condition.type == gate), None)
-    if gate_condition is None:
-        return f"No controller has set the condition of readiness gate {gate}: check that its controller runs."
-    parts = [
-        f"Readiness gate {gate} is {shortened(gate_condition.status)}",
-        shortened(gate_condition.reason),
-        shortened(gate_condition.message),
-    ]
-    return ": ".join(filter(None, parts)).removesuffix(".") + "."
+        obstacles = _obstacles_to_start(inits, mains)
+    else:
+        obstacles = _obstacles_after_start(inits, mains, status)
+    obstacles.sort(key=lambda stall: _RANK_OF_REASON.get(stall.reason, 0))
+    return tuple(obstacles)
 
 
 def _obstacles_to_start(inits: list[Stall], mains: list[Stall]) -> list[Stall]:
     """Return the stuck containers of a Pending Pod or, if none is stuck, the init container that it waits for."""
-    # Init containers start in order, so any earlier one that still runs is a sidecar.
-    running = [replace(stall, reason=INIT_RUNNING) for stall in inits if stall.reason in _RUNNING]
-    stuck = [stall for stall in (*inits, *mains) if stall.reason not in ("", COMPLETED, *_RUNNING)]
-    return stuck or running[-1:]
+    harmless_reasons = (_NO_REASON, COMPLETED, *_RUNNING_REASONS)
+    stuck = [stall for stall in (*inits, *mains) if stall.reason not in harmless_reasons]
+    if stuck:
+        return stuck
+
+    # Init containers start in order, so the Pod waits for the last one that runs. Any earlier one is a sidecar.
+    for stall in reversed(inits):
+        if stall.reason in _RUNNING_REASONS:
+            return [replace(stall, reason=INIT_RUNNING)]
+    return []
+
+
+def _obstacles_after_start(inits: list[Stall], mains: list[Stall], status: PodStatus) -> list[Stall]:
+    # A ready container matters only if another one has finished, because it then keeps the Pod from ending.
+    has_finished_container = any(map(_has_finished, status.container_statuses or ()))
+    harmless_reasons = (_NO_REASON,) if has_finished_container else (_NO_REASON, STILL_RUNNING)
+    obstacles = [stall for stall in mains if stall.reason not in harmless_reasons]
+
+    # An init container that has completed, and a sidecar that is ready, are as they should be.
+    obstacles += [stall for stall in inits if stall.reason not in (_NO_REASON, COMPLETED, STILL_RUNNING)]
+    obstacles += _unmet_gates(status.conditions or ())
+    return obstacles
 
 
 def _has_finished(container: ContainerStatus) -> bool:
@@ -104,29 +79,83 @@ def _is_success(state: ContainerState | EarlierState | None) -> bool:
     return state is not None and state.terminated is not None and not state.terminated.exit_code
 
 
+def _unmet_gates(conditions: Sequence[PodCondition]) -> Iterator[Stall]:
+    for condition in conditions:
+        if condition.reason == READINESS_GATES:
+            kubelet_message = shortened(condition.message)
+            descriptions = [_describe_gate(gate, conditions) for gate in _GATE.findall(kubelet_message)]
+            yield Stall(READINESS_GATES, message=" ".join(descriptions) or kubelet_message)
+
+
+def _describe_gate(gate: str, conditions: Sequence[PodCondition]) -> str:
+    """Quote the gate's own condition, in which its controller says why, such as `the load balancer gets 503`."""
+    for condition in conditions:
+        if condition.type == gate:
+            parts = [
+                f"Readiness gate {gate} is {shortened(condition.status)}",
+                shortened(condition.reason),
+                shortened(condition.message),
+            ]
+            sentence = ": ".join(part for part in parts if part)
+            return sentence.removesuffix(".") + "."
+    return f"No controller has set the condition of readiness gate {gate}: check that its controller runs."
+
+
+def restarts_of(status: PodStatus) -> tuple[Stall, ...]:
+    """Return the containers of a running Pod that have restarted, the latest first.
+
+    A container without a readiness probe is ready between its crashes, so nothing else shows them.
+    """
+    mains = [container for container in status.container_statuses or () if container.restart_count]
+    inits = [container for container in status.init_container_statuses or () if container.restart_count]
+    if not (mains or inits):
+        return ()
+
+    # Only a sidecar still runs. The retries of any other init container are over.
+    sidecars = [container for container in inits if container.state and container.state.running]
+    restarted = [_stall_of(container, is_init=False) for container in mains]
+    restarted += [_stall_of(container, is_init=True) for container in sidecars]
+    restarted.sort(key=lambda stall: stall.restarted_at, reverse=True)
+    return tuple(replace(stall, reason=RESTARTED, message="") for stall in restarted if stall.restarts > 0)
+
+
 def _stall_of(container: ContainerStatus, *, is_init: bool) -> Stall:
-    """Describe the state of one container. The reason is empty if the state says nothing about this container."""
+    """Describe the state of one container."""
     state = container.state or ContainerState()
-    reason = message = ""
-    if state.running:
-        reason = STILL_RUNNING if container.ready else NOT_READY
-    elif state.terminated:
-        reason = _ending(state.terminated) if state.terminated.exit_code else COMPLETED
-    elif state.waiting and state.waiting.reason != "PodInitializing":  # that only means "waits for an init container"
-        reason = shortened(state.waiting.reason)
-        message = shortened(state.waiting.message)
+    reason, message = _reason_and_message(state, is_ready=bool(container.ready))
     restarts = container.restart_count if type(container.restart_count) is int else 0
-    earlier = container.last_state.terminated if container.last_state else None
-    last_exit = _exit_of(state.terminated or earlier)
-    # Only a container that is not terminated now has been restarted since its last exit.
-    restarted_at = time_of(earlier.finished_at) if earlier and not state.terminated else 0
+
+    previous_run = container.last_state.terminated if container.last_state else None
+    last_exit = ""
+    restarted_at = 0
+    if state.terminated:
+        last_exit = _describe_exit(state.terminated)
+    elif previous_run:
+        last_exit = _describe_exit(previous_run)
+        restarted_at = time_of(previous_run.finished_at)
     return Stall(reason, shortened(container.name), message, is_init, last_exit, restarts, restarted_at)
 
 
-def _exit_of(ended: Terminated | None) -> str:
-    """Return a text such as `137 (OOMKilled)`, or "" if the container has never ended."""
-    return f"{shortened(ended.exit_code) or 0} ({_ending(ended)})" if ended else ""
+def _reason_and_message(state: ContainerState, *, is_ready: bool) -> tuple[str, str]:
+    """Say why a container is in its state. Only a waiting container has a message."""
+    if state.running:
+        reason = STILL_RUNNING if is_ready else NOT_READY
+        return reason, ""
+    if state.terminated:
+        reason = _exit_reason(state.terminated) if state.terminated.exit_code else COMPLETED
+        return reason, ""
+    if state.waiting and state.waiting.reason != "PodInitializing":  # that only means "waits for an init container"
+        return shortened(state.waiting.reason), shortened(state.waiting.message)
+    return _NO_REASON, ""
 
 
-def _ending(ended: Terminated) -> str:
-    return shortened(ended.reason or ("Error" if ended.exit_code else COMPLETED))
+def _describe_exit(ended: Terminated) -> str:
+    """Return a text such as `137 (OOMKilled)`."""
+    exit_code = shortened(ended.exit_code) or "0"
+    return f"{exit_code} ({_exit_reason(ended)})"
+
+
+def _exit_reason(ended: Terminated) -> str:
+    if ended.reason:
+        return shortened(ended.reason)
+    return "Error" if ended.exit_code else COMPLETED

@@ -14,13 +14,16 @@ from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import OMITTED
 from berth_server.objects.timestamps import micros
 
-_LONGEST: Final = 500
-_HEALTHY: Final = {
+_MAX_MESSAGE_LENGTH: Final = 500
+_HEALTHY_STATUS: Final = {
     "Ready": "True",
-    **dict.fromkeys(("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable"), "False"),
+    "MemoryPressure": "False",
+    "DiskPressure": "False",
+    "PIDPressure": "False",
+    "NetworkUnavailable": "False",
 }
 """The healthy status of each condition for which Kubernetes taints a Node."""
-_OF_STARTING_NODE: Final = (("Ready", "False"), ("NetworkUnavailable", "True"))
+_CONDITIONS_OF_STARTING_NODE: Final = (("Ready", "False"), ("NetworkUnavailable", "True"))
 """The unhealthy conditions, as (type, status), that are normal while a Node starts."""
 _FIRST_REPORT_WITHIN: Final = 60 * SECOND
 """A condition that was set this soon after the Node's creation counts as its first state.
@@ -100,41 +103,54 @@ class Stall:
 
 def unhealthy_conditions(conditions: Iterable[NodeCondition]) -> tuple[str, ...]:
     """Describe the conditions for which Kubernetes taints a Node, such as `Ready=False: PLEG is not healthy`."""
-    return tuple(
-        f"{condition.type}={condition.status}" + (f": {shortened(condition.message)}" if condition.message else "")
-        for condition in filter(_is_unhealthy, conditions)
-    )
+    descriptions = []
+    for condition in conditions:
+        if _is_unhealthy(condition):
+            detail = f": {shortened(condition.message)}" if condition.message else ""
+            descriptions.append(f"{condition.type}={condition.status}{detail}")
+    return tuple(descriptions)
 
 
 def is_starting(conditions: Iterable[NodeCondition], created: int) -> bool:
-    """Whether a Node is new, and unhealthy only in the ways in which every Node is until it has started.
+    """Whether a Node is new, and unhealthy only in the ways in which every Node is until it has started."""
+    unhealthy = [condition for condition in conditions if _is_unhealthy(condition)]
+    if not unhealthy:
+        return False
+    return all(_is_due_to_start(condition, created) for condition in unhealthy)
+
+
+def _is_due_to_start(condition: NodeCondition, created: int) -> bool:
+    """Whether a condition is one that new Nodes have, and the Node has had it since its creation, but not for too long.
 
     A kubelet registers its Node with Ready=False, so that condition is as old as the Node until the Node gets ready.
     The kubelet's heartbeat shows how long that has lasted.
     """
-    unhealthy = list(filter(_is_unhealthy, conditions))
-    for condition in unhealthy:
-        changed = time_of(condition.last_transition_time)
-        last_heartbeat = time_of(condition.last_heartbeat_time) or changed
-        is_from_birth = created and changed and changed - created <= _FIRST_REPORT_WITHIN  # a time of 0 is unknown
-        is_usual = (str(condition.type), str(condition.status)) in _OF_STARTING_NODE
-        if not (is_usual and is_from_birth and last_heartbeat - created <= STARTS_WITHIN):
-            return False
-    return bool(unhealthy)
+    if (str(condition.type), str(condition.status)) not in _CONDITIONS_OF_STARTING_NODE:
+        return False
+    changed = time_of(condition.last_transition_time)
+    if not created or not changed:
+        return False  # a time is unknown
+    if changed - created > _FIRST_REPORT_WITHIN:
+        return False
+    last_heartbeat = time_of(condition.last_heartbeat_time) or changed
+    return last_heartbeat - created <= STARTS_WITHIN
 
 
 def _is_unhealthy(condition: NodeCondition) -> bool:
-    healthy_status = _HEALTHY.get(str(condition.type))
+    healthy_status = _HEALTHY_STATUS.get(str(condition.type))
     return healthy_status is not None and str(condition.status) != healthy_status
 
 
 def time_of(value: object) -> int:
     """Return the time in an untyped field in wall microseconds, or 0 if it has none."""
-    return (micros(value) or 0) if isinstance(value, str) else 0
+    if not isinstance(value, str):
+        return 0
+    return micros(value) or 0
 
 
-def shortened(message: object, longest: int = _LONGEST) -> str:
+def shortened(message: object, longest: int = _MAX_MESSAGE_LENGTH) -> str:
     """Return the message of another component on one line of bounded length."""
     # Cut first, so that a huge message costs little. Twice the length leaves room for the whitespace that is dropped.
-    text = " ".join(str(message or "")[: 2 * longest].split())
-    return text if len(text) <= longest else f"{text[:longest]}..."
+    beginning = str(message or "")[: 2 * longest]
+    line = " ".join(beginning.split())
+    return line if len(line) <= longest else f"{line[:longest]}..."

@@ -13,10 +13,13 @@ from typing import Any, Final
 import msgspec
 
 from berth_server.objects.quantity import parse_quantity
+from berth_server.objects.template import at
 
+_EMPTY_BY_DEFAULT: Final = ("securityContext", "resources", "limits", "requests", "metadata")
+_FALSE_BY_DEFAULT: Final = ("hostNetwork", "hostPID", "hostIPC", "readOnly", "stdin", "stdinOnce", "tty")
 _DEFAULTS: Final[dict[str, Any]] = {
-    **dict.fromkeys(("securityContext", "resources", "limits", "requests", "metadata"), {}),  # noqa: RUF024 - read only
-    **dict.fromkeys(("hostNetwork", "hostPID", "hostIPC", "readOnly", "stdin", "stdinOnce", "tty"), False),
+    **{name: {} for name in _EMPTY_BY_DEFAULT},
+    **dict.fromkeys(_FALSE_BY_DEFAULT, False),
     "dnsPolicy": "ClusterFirst",
     "schedulerName": "default-scheduler",
     "terminationGracePeriodSeconds": 30,
@@ -42,10 +45,12 @@ _DEFAULTS: Final[dict[str, Any]] = {
 }
 """The API server's default for each field name, wherever in the template the field is."""
 _QUANTITIES: Final = frozenset({"sizeLimit", "divisor"})
+_RESOURCE_LISTS: Final = frozenset({"limits", "requests", "overhead"})
 _UNSET_IF_ZERO: Final = ("hostPort", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold")
 _FREE_FORM: Final = ("nodeSelector", "matchLabels", "labels", "annotations", "volumeAttributes", "options")
 """Mappings whose keys the user chooses. They have no defaults, and an empty value counts."""
-_HASH: Final = "pod-template-hash"
+_DIGEST_LENGTH: Final = 32
+_TEMPLATE_HASH: Final = "pod-template-hash"
 RESTARTED: Final = "kubectl.kubernetes.io/restartedAt"
 
 
@@ -54,73 +59,92 @@ def revision_of(template: Any, *, is_stored: bool = False) -> str:
 
     `is_stored` says that the template comes from the cluster, and not from a manifest.
     """
-    given = template.get("spec") if isinstance(template, dict) else None
-    if not isinstance(given, dict):
+    spec = template.get("spec") if isinstance(template, dict) else None
+    if not isinstance(spec, dict):
         return ""
-    metadata = template.get("metadata")
-    # `serviceAccount` is the deprecated name of `serviceAccountName`.
-    spec = given | {
-        "restartPolicy": given.get("restartPolicy") or "Always",
-        "serviceAccountName": given.get("serviceAccountName") or given.get("serviceAccount"),
-    }
-    spec.pop("serviceAccount", None)
-    # Applying a manifest keeps what the controller and `kubectl rollout restart` have added to the stored template. But
-    # a manifest that has the restart annotation itself may start a rollout, so there the annotation counts.
-    ignored = (_HASH, RESTARTED) if is_stored else (_HASH,)
-    marks = [_labels_or_annotations(metadata, field, ignored) for field in ("labels", "annotations")]
     try:
-        plain = _plain(spec)
+        normal_spec = _normalize(_with_pod_defaults(spec))
     except RecursionError:  # the API server stores the managedFields of a volumeClaimTemplate at any depth
         return ""
-    return sha256(msgspec.json.encode([marks, plain], order="sorted")).hexdigest()[:32]
+
+    # Applying a manifest keeps what the controller and `kubectl rollout restart` have added to the stored template. But
+    # a manifest that has the restart annotation itself may start a rollout, so there the annotation counts.
+    ignored_keys = (_TEMPLATE_HASH, RESTARTED) if is_stored else (_TEMPLATE_HASH,)
+    labels = _without_keys(at(template, "metadata", "labels"), ignored_keys)
+    annotations = _without_keys(at(template, "metadata", "annotations"), ignored_keys)
+
+    encoded = msgspec.json.encode([[labels, annotations], normal_spec], order="sorted")
+    return sha256(encoded).hexdigest()[:_DIGEST_LENGTH]
 
 
-def _labels_or_annotations(metadata: Any, field: str, ignored: tuple[str, ...]) -> Any:
-    marks = metadata.get(field) if isinstance(metadata, dict) else None
-    return {key: value or "" for key, value in marks.items() if key not in ignored} if isinstance(marks, dict) else {}
+def _with_pod_defaults(spec: dict[str, Any]) -> dict[str, Any]:
+    """Return a copy of a Pod's spec with its restart policy and service account filled in."""
+    completed = dict(spec)
+    completed["restartPolicy"] = spec.get("restartPolicy") or "Always"
+    deprecated_account_name = completed.pop("serviceAccount", None)
+    completed["serviceAccountName"] = spec.get("serviceAccountName") or deprecated_account_name
+    return completed
 
 
-def _plain(value: Any) -> Any:
+def _without_keys(entries: dict[str, Any], ignored_keys: tuple[str, ...]) -> dict[str, Any]:
+    """Return labels or annotations without some keys, and with "" in place of null."""
+    return {key: value or "" for key, value in entries.items() if key not in ignored_keys}
+
+
+def _normalize(value: Any) -> Any:
     """Drop empty values and defaults, and spell quantities in one way."""
     if isinstance(value, list):
-        return [_plain(element) for element in value]
+        return [_normalize(element) for element in value]
     if not isinstance(value, dict):
         return value
-    plain: dict[str, Any] = {}
+
+    normal: dict[str, Any] = {}
     for key, given in value.items():
         if type(given) is str and key not in _QUANTITIES:  # most values, so they take the shortest way
             if given and given != _DEFAULTS.get(key):
-                plain[key] = given
+                normal[key] = given
             continue
-        field = _plain_field(key, given)
-        if field not in (None, "", [], _DEFAULTS.get(key)):
-            plain[key] = field
-    if isinstance(plain.get("image"), str):
-        plain.setdefault("imagePullPolicy", _pull_policy(plain["image"]))
-    if isinstance(plain.get("reference"), str):  # an image volume
-        plain.setdefault("pullPolicy", _pull_policy(plain["reference"]))
-    return plain
+        field = _normalize_field(key, given)
+        dropped_values: tuple[Any, ...] = (None, "", [], _DEFAULTS.get(key))
+        if field not in dropped_values:
+            normal[key] = field
+
+    # The default pull policy depends on the image, so it is filled in rather than dropped.
+    if isinstance(normal.get("image"), str):  # a container
+        normal.setdefault("imagePullPolicy", _default_pull_policy(normal["image"]))
+    if isinstance(normal.get("reference"), str):  # an image volume
+        normal.setdefault("pullPolicy", _default_pull_policy(normal["reference"]))
+    return normal
 
 
-def _plain_field(key: str, given: Any) -> Any:
+def _normalize_field(key: str, given: Any) -> Any:
+    """Return the normal form of a field's value. None means that the field counts as unset."""
     if key in _QUANTITIES and given is not None:
-        return _amount(given)
-    if key in {"limits", "requests", "overhead"} and isinstance(given, dict):
-        return {name: _amount(amount) for name, amount in given.items()} or None
-    if key in _UNSET_IF_ZERO or (key in _FREE_FORM and isinstance(given, dict)):
-        return given or None  # the caller drops None
-    return _plain(given)
+        return _normalize_quantity(given)
+    if key in _RESOURCE_LISTS and isinstance(given, dict):
+        quantities = {name: _normalize_quantity(quantity) for name, quantity in given.items()}
+        return quantities or None
+    if key in _UNSET_IF_ZERO:
+        return given or None
+    if key in _FREE_FORM and isinstance(given, dict):
+        return given or None
+    return _normalize(given)
 
 
-def _amount(quantity: object) -> str:
+def _normalize_quantity(quantity: object) -> str:
     """Return a quantity in thousandths, rounded up as the API server does."""
     amount = parse_quantity(str(quantity or 0))
-    return repr(quantity) if amount is None else str(ceil(amount * 1000))
+    if amount is None:
+        return repr(quantity)  # it is malformed
+    return str(ceil(amount * 1000))
 
 
-def _pull_policy(image: str) -> str:
+def _default_pull_policy(image: str) -> str:
     """Return the API server's default pull policy for an image."""
-    name, has_digest, _ = image.partition("@")
+    name, _, _ = image.partition("@")
+    has_digest = "@" in image
     _, _, last_part = name.rpartition("/")  # a colon before the last slash belongs to the registry's port
     _, _, tag = last_part.partition(":")
-    return "Always" if tag == "latest" or not (tag or has_digest) else "IfNotPresent"
+    if tag == "latest":
+        return "Always"
+    return "IfNotPresent" if tag or has_digest else "Always"

@@ -10,8 +10,13 @@ from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Code
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.node_masks import Mask, any_term, term_rows
-from berth_server.kinds.pod.model.node_selectors import NodeTerm, compile_node_selector, names_its_nodes
-from berth_server.kinds.pod.model.spec import PodNeeds, needs_of, preferred_nodes
+from berth_server.kinds.pod.model.node_selectors import (
+    NodeTerm,
+    compile_node_selector,
+    names_its_nodes,
+    preferred_nodes,
+)
+from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
 from berth_server.kinds.pod.plugins.arguments import parse_argument
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import NODE_CHANGED

@@ -13,8 +13,9 @@ from typing_extensions import override
 
 from berth_server.framework.contracts import ArgumentError, Codes, Configurable, Score
 from berth_server.framework.fast_paths import Skippable
-from berth_server.kinds.pod.model.affinity import Spread, TermOwner, parse_spreads
+from berth_server.kinds.pod.model.affinity import TermOwner
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
+from berth_server.kinds.pod.model.spread import Spread, parse_spreads
 from berth_server.kinds.pod.plugins.default_spread import SYSTEM_DEFAULTS, default_selector, with_required_defaults
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import NEIGHBOURS_CHANGED, SELECTORS_CHANGED

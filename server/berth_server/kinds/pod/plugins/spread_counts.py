@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from berth_server.kinds.pod.model.affinity import Spread
 from berth_server.kinds.pod.model.spec import PodNeeds
+from berth_server.kinds.pod.model.spread import Spread
 from berth_server.kinds.pod.model.taints import IGNORES_PREEMPTING
 from berth_server.kinds.pod.plugins.nodes import Mask, selected, tolerated
 from berth_server.objects.item import Item

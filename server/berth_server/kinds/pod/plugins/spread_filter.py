@@ -12,8 +12,8 @@ from typing import Final
 import numpy as np
 
 from berth_server.framework.contracts import Codes
-from berth_server.kinds.pod.model.affinity import Spread
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
+from berth_server.kinds.pod.model.spread import Spread
 from berth_server.kinds.pod.plugins.nodes import Mask
 from berth_server.kinds.pod.plugins.spread_counts import (
     matching_pods_per_node,

@@ -11,8 +11,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.framework.contracts import MAX_NODE_SCORE
-from berth_server.kinds.pod.model.affinity import HOSTNAME, Spread
+from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.spec import PodNeeds
+from berth_server.kinds.pod.model.spread import Spread
 from berth_server.kinds.pod.plugins.nodes import Mask
 from berth_server.kinds.pod.plugins.spread_counts import nodes_included_by_policies, nodes_with_all_keys
 from berth_server.objects.frozen import Frozen

@@ -15,5 +15,5 @@ seem to fit anywhere. In reading order:
 - `cost`: refuses a manifest that would take too long to evaluate.
 
 Everything here works on plain JSON, and only `cost` raises. A value of the wrong type is left unchanged, and
-`model.spec` reports it when the Pod is parsed.
+`model.spec_parser` reports it when the Pod is parsed.
 """

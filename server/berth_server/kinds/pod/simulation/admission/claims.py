@@ -16,8 +16,9 @@ import msgspec
 
 from berth_server.kinds.pod.devices.objects import DeviceClaim
 from berth_server.kinds.pod.devices.stored import ResourceClaim, ResourceClaimTemplate
-from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import Amount
+from berth_server.kinds.pod.model.volume_objects import PersistentVolumeClaim
 from berth_server.kinds.pod.simulation.admission import limits, quotas
 from berth_server.kinds.pod.simulation.admission.claim_usage import (
     STORAGE_KEY,

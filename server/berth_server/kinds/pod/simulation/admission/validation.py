@@ -1,7 +1,7 @@
 """Predicts whether the API server's validation would refuse a Pod, as far as resources and placement are concerned.
 
 For example, a container requests more cpu than its limit. Such a Pod may fit on a Node, but would never be created. The
-rules that `model.spec` checks when it parses a Pod are not repeated here.
+rules that `model.spec_parser` checks when it parses a Pod are not repeated here.
 
 Each function yields a message for each violation in one part of the spec.
 """

@@ -1,0 +1,216 @@
+"""Computes a Pod's resource requests as kube-scheduler 1.38 does (`PodRequests` in k8s.io/component-helpers).
+
+1. Take the most that the containers need at one time, and add the extra resources of the Pod's devices.
+2. Where the Pod has Pod-level requests (`spec.resources`), they replace that sum.
+3. Add the overhead, and only then round up.
+
+During a resize, the spec has the *desired* amount, the kubelet admits it as the *allocated* one, and the running
+container gets it as the *actuated* one. The largest counts: a Pod that shrinks from 4 cpu to 2 has 4 until the end.
+"""
+
+from collections.abc import Mapping
+from dataclasses import field
+from math import ceil
+from typing import Any, Final
+
+from berth_server.kinds.pod.model.container_requests import (
+    ContainerAmounts,
+    RequestSource,
+    parse_containers,
+    peak_requests,
+    surprising_source,
+)
+from berth_server.kinds.pod.model.objects import RESIZE_PENDING, PodSpec, PodStatus
+from berth_server.kinds.pod.model.requests import (
+    ASSUMED_CPU,
+    ASSUMED_MEMORY,
+    CPU,
+    EPHEMERAL_STORAGE,
+    INVALID_RESOURCES,
+    MEMORY,
+    PODS,
+    Amount,
+    Amounts,
+    added,
+    amounts,
+    is_counted,
+    largest,
+    requests_of,
+    stated_requests,
+    status_amounts,
+    subtracted,
+    whole_units,
+)
+from berth_server.objects.faults import Faults
+from berth_server.objects.item import Requests
+from berth_server.objects.quantity import MAX_REQUEST
+from berth_server.objects.read_only import read_only
+from berth_server.objects.sensitive import OMITTED
+
+INFEASIBLE: Final = "Infeasible"
+"""The reason of the condition PodResizePending if the kubelet will never grant the resize."""
+_SCORING_DEFAULTS: Final = {CPU: 100, MEMORY: 200 * 2**20}
+"""What scores assume for a container without a request: 100 millicores and 200 MiB (`GetNonzeroRequests`)."""
+_NO_STATUS: Final = PodStatus()
+
+
+@read_only
+class Asked:
+    """The resource requests of a Pod, for filtering and for scoring."""
+
+    requests: Requests
+    """The requests that must fit on the Node, including `pods: 1`."""
+    assumed: tuple[int, int]
+    """The cpu (millicores) and memory (bytes) that NodeResourcesFit assumes for this Pod while scoring Nodes for it."""
+    tally: Requests
+    """The same amounts, as the usage that this Pod adds to its Node when later Pods are scored."""
+    overhead: Requests = ()
+    """The part of `requests` that the Pod's RuntimeClass adds."""
+    sources: tuple[RequestSource, ...] = field(default=(), metadata=OMITTED)
+    """For explanations: where the requests come from. The plain request of a Pod's only container has no entry."""
+
+
+def asked_by(spec: PodSpec, status: PodStatus | None, faults: Faults) -> Asked:
+    """Compute the requests of a Pod. `status` is None if the Pod is not bound, or reports no resources."""
+    pod = _PodAmounts(spec, status or _NO_STATUS, faults)
+    requests = _round_requests(pod.total(defaults={}), faults)
+
+    total_for_scores = pod.total(defaults=_SCORING_DEFAULTS)
+    assumed_cpu = whole_units(CPU, total_for_scores)
+    assumed_memory = whole_units(MEMORY, total_for_scores)
+    tally = {ASSUMED_CPU: assumed_cpu, ASSUMED_MEMORY: assumed_memory}
+
+    return Asked(
+        requests=_sorted_without_zeros(requests),
+        assumed=(assumed_cpu, assumed_memory),
+        tally=_sorted_without_zeros(tally),
+        overhead=tuple((name, whole_units(name, pod.overhead)) for name in sorted(pod.overhead)),
+        sources=pod.sources(),
+    )
+
+
+def _round_requests(exact: Amounts, faults: Faults) -> dict[str, int]:
+    """Return the whole units that must fit on the Node, including `pods: 1`. Too large a sum is an error."""
+    requests = {name: ceil(amount) for name, amount in exact.items() if is_counted(name)}
+    requests[PODS] = 1
+    for name, amount in requests.items():
+        if amount > MAX_REQUEST:
+            faults.invalid(INVALID_RESOURCES, "spec.containers", f"{name} adds up to more than {MAX_REQUEST}")
+            requests[name] = MAX_REQUEST
+    return requests
+
+
+def _sorted_without_zeros(units: dict[str, int]) -> Requests:
+    return tuple((name, units[name]) for name in sorted(units) if units[name])
+
+
+class _PodAmounts:
+    """The parsed resource amounts from a Pod's spec and status."""
+
+    def __init__(self, spec: PodSpec, status: PodStatus, faults: Faults) -> None:
+        # The kubelet will never grant an infeasible resize, so the spec of such a Pod does not count.
+        is_infeasible = _is_resize_infeasible(status)
+        containers = parse_containers(
+            spec.containers, status.container_statuses, faults, is_init=False, is_resize_infeasible=is_infeasible
+        )
+        init_containers = parse_containers(
+            spec.init_containers,
+            status.init_container_statuses,
+            faults,
+            is_init=True,
+            is_resize_infeasible=is_infeasible,
+        )
+        self._is_resize_infeasible = is_infeasible
+        self._containers = [*containers, *init_containers]
+        self._pod_level = _parse_pod_level_requests(spec.resources, self._containers, faults)
+        self.overhead = amounts(spec.overhead, "spec.overhead", faults)
+        self._device_requests = _extra_requests_of_devices(status)
+
+        # Since 1.36, kubelets also report the allocated and the actuated total of the whole Pod.
+        # Those totals include the overhead, which `total` adds again.
+        totals = (status_amounts(status.allocated_resources), stated_requests(status.resources))
+        self._reported_totals = [subtracted(total, self.overhead) for total in totals if total is not None]
+        self._reports_both_totals = None not in totals
+        self._reports_pod_resources = status.allocated_resources is not None or status.resources is not None
+
+    def total(self, defaults: Mapping[str, Amount]) -> Amounts:
+        """Return the Pod's effective requests. `defaults` replace the requests that a container lacks."""
+        of_containers = largest(self._desired_total(defaults), *self._granted_totals(defaults))
+        with_pod_level = of_containers | self._effective_pod_level()
+        return added(with_pod_level, self.overhead)
+
+    def _desired_total(self, defaults: Mapping[str, Amount]) -> Amounts:
+        if self._is_resize_infeasible:
+            return {}
+        desired = peak_requests(self._containers, "desired", defaults)
+        return added(desired, self._device_requests)
+
+    def _granted_totals(self, defaults: Mapping[str, Amount]) -> list[Amounts]:
+        """Return the allocated and the actuated total, or nothing if they would only repeat the desired one."""
+        if self._reports_both_totals:
+            return self._reported_totals
+        if not self._is_resizing():
+            return []
+        allocated = peak_requests(self._containers, "allocated", defaults)
+        actuated = peak_requests(self._containers, "actuated", defaults)
+        # A container's actuated amounts include the extra resources of its devices already.
+        return [added(allocated, self._device_requests), actuated]
+
+    def _is_resizing(self) -> bool:
+        if self._is_resize_infeasible:
+            return True
+        for container in self._containers:
+            if container.allocated != container.desired or container.actuated != container.desired:
+                return True
+        return False
+
+    def _effective_pod_level(self) -> Amounts:
+        """Return the amounts that replace the containers' sum. There are none without a Pod-level request."""
+        if not self._pod_level or not self._reports_pod_resources:
+            return self._pod_level
+        desired = {} if self._is_resize_infeasible else self._pod_level
+        return _only_pod_level_resources(largest(desired, *self._reported_totals))
+
+    def sources(self) -> tuple[RequestSource, ...]:
+        """Return where most of each request comes from, if that could surprise the Pod's author."""
+        sources = []
+        for resource in (CPU, MEMORY, EPHEMERAL_STORAGE):
+            if resource in self._pod_level:
+                sources.append(RequestSource(resource, whole_units(resource, self._pod_level), "spec.resources"))
+                continue
+            source = surprising_source(self._containers, resource)
+            if source is not None:
+                sources.append(source)
+        return tuple(sources)
+
+
+def _is_resize_infeasible(status: PodStatus) -> bool:
+    for condition in status.conditions or ():
+        if condition.type == RESIZE_PENDING:
+            return condition.reason == INFEASIBLE
+    return False
+
+
+def _parse_pod_level_requests(resources: Any, containers: list[ContainerAmounts], faults: Faults) -> Amounts:
+    """Parse `spec.resources` of a Pod."""
+    requests = requests_of(resources, "spec.resources", faults)
+    stated = stated_requests(resources) or {}
+    for name in (CPU, MEMORY):
+        # The API server defaults a Pod-level request to the limit only if no container requests the resource.
+        is_from_limit = name in requests and name not in stated
+        if is_from_limit and any(name in container.desired for container in containers):
+            del requests[name]
+    return _only_pod_level_resources(requests)
+
+
+def _only_pod_level_resources(requests: Amounts) -> Amounts:
+    """Keep the resources that Kubernetes supports in `spec.resources`."""
+    return {name: amount for name, amount in requests.items() if name in (CPU, MEMORY) or name.startswith("hugepages-")}
+
+
+def _extra_requests_of_devices(status: PodStatus) -> Amounts:
+    """Return what the Pod's devices take of the Node's own resources. The entry without a container has the total."""
+    for entry in status.extra_node_allocatable_resources or ():
+        if not entry.container_name:
+            return status_amounts(entry.requests) or {}
+    return {}

@@ -1,0 +1,53 @@
+"""Lists the resources that Berth watches in order to place Pods.
+
+Berth also runs without the rights for some of them. `limitation` says what Berth cannot do if it may not list the
+resource. `writes` has the further rights that Berth needs, and `write_limitation` says what it cannot do without them.
+"""
+
+from typing import Final
+
+from berth_server.kinds.pod.model.objects import Namespace, Node, Pod
+from berth_server.kinds.pod.model.pod_selectors import WORKLOADS
+from berth_server.kinds.pod.model.volume_objects import CSINode, PersistentVolume, PersistentVolumeClaim
+from berth_server.objects.followed import Api, Followed, Role
+
+_NO_VOLUMES: Final = "Pods with persistent volume claims are not bound"
+_PATCH: Final = ("patch", "")
+"""A right is a verb and a subresource. This one has no subresource."""
+
+FOLLOWS: Final = (
+    Followed(
+        Api("Namespace", plural="namespaces", namespaced=False),
+        Namespace,
+        Role.RELATED,
+        metadata_only=True,
+        limitation="Pods that a required affinity term with a namespaceSelector affects are not bound",
+    ),
+    # Nodes need no heartbeat handling: a kubelet renews a Lease and writes the Node status only every five minutes.
+    # `moderation` is the pause, in seconds, between two reads of a busy watch.
+    Followed(Api("Node", plural="nodes", namespaced=False), Node, Role.CANDIDATE, moderation=0.04),
+    Followed(
+        Api("CSINode", "storage.k8s.io", "v1", "csinodes", namespaced=False, has_status=False),
+        CSINode,
+        Role.RELATED,
+        limitation="Pods with CSI volumes are not bound",
+    ),
+    Followed(
+        Api("PersistentVolume", plural="persistentvolumes", namespaced=False),
+        PersistentVolume,
+        Role.RELATED,
+        limitation=_NO_VOLUMES,
+        writes=(_PATCH,),
+        write_limitation="Pods whose claims need an existing volume are not bound",
+    ),
+    Followed(
+        Api("PersistentVolumeClaim", plural="persistentvolumeclaims"),
+        PersistentVolumeClaim,
+        Role.RELATED,
+        limitation=_NO_VOLUMES,
+        writes=(_PATCH,),
+        write_limitation="Pods whose claims need a new volume are not bound",
+    ),
+    *WORKLOADS,  # Services and controllers
+    Followed(Api("Pod", plural="pods", merges_conditions=True), Pod, Role.ITEM),
+)
