@@ -15,7 +15,7 @@ from benchmarks.node_worlds import ZONE
 from berth.plugins import ArrayScore, Candidate, Candidates, Filter, Item, Plugin, Reads, Score
 from berth_server.app.plugins import observe_plugins
 from berth_server.config.file import PluginConfig
-from berth_server.framework.custom.adapters import adapted
+from berth_server.framework.custom.adapters import create_adapter
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.kinds.pod.model.node import NODES
@@ -91,7 +91,7 @@ def _figure(name: str, state: ClusterState, work: Work, plugin: Plugin) -> Figur
 
 
 def _engine(custom: Sequence[Plugin]) -> Engine:
-    adapters = [adapted(type(each).__name__, each, each.reads, {}) for each in custom]
+    adapters = [create_adapter(type(each).__name__, each, each.reads, {}) for each in custom]
     names = [each.NAME for each in adapters]
     engine = Engine(build("default", map(PluginConfig, names), PLUGINS, adapters))
     observe_plugins({"default": {"Pod": engine}}, Metrics(CollectorRegistry(), plugins=names), structlog.get_logger())

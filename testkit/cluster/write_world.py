@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 
-from berth_server.placement.queueing.pending_rows import shown_row
+from berth_server.placement.queueing.pending_rows import pending_item_of_row
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.berth import Berth, serving, until
 from testkit.cluster.processes import Cluster
@@ -43,7 +43,7 @@ class WriteWorld:
         """Wait until the queue shows that the item was rejected for lack of capacity."""
 
         def waits() -> bool:
-            shown = (shown_row(berth.service.reader, row) for row in berth.service.queue.rows())
+            shown = (pending_item_of_row(berth.service.reader, row) for row in berth.service.queue.rows())
             rows = (row for row in shown if (row.namespace, row.name) == (self.namespace, name))
             return any({"InsufficientCapacity", "TooManyPods"} & set(row.reasons) for row in rows)
 

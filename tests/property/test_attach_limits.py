@@ -83,7 +83,7 @@ async def test_kept_counts_equal_new_ones(seed) -> None:
                 view = random_trial(random, state).view(item)
                 wanted = slots_of(view, item.terms)
                 want = list(counted_from_scratch(view, wanted))
-                assert limits.crowded(view, wanted).tolist() == want
+                assert limits.rows_over_attach_limit(view, wanted).tolist() == want
                 verdicts.update(want)
     assert min(verdicts[True], verdicts[False]) > 50
 

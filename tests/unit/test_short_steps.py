@@ -147,7 +147,9 @@ async def test_a_pod_keeps_its_turn_while_the_cluster_is_indexed(needs, slow, mo
     [
         pytest.param(0, "groups.algorithm.shapes.Shapes._find_or_add_shape", id="classifying members"),
         pytest.param(1, "kinds.pod.eligibility.PodEligibility.blockers", id="their caveats"),
-        pytest.param(1, "kinds.pod.plugins.node_volumes.crowded", id="every filter, up to the last bind"),
+        pytest.param(
+            1, "kinds.pod.plugins.node_volumes.rows_over_attach_limit", id="every filter, up to the last bind"
+        ),
     ],
 )
 async def test_a_slow_gang_yields_on_a_changing_cluster(disks, slow, monkeypatch) -> None:

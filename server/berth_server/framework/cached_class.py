@@ -22,9 +22,9 @@ from berth_server.framework.cycle import ALL, Cycle
 from berth_server.framework.cycle_state import (
     ActiveFilter,
     CycleState,
+    call_on_feasible_rows,
     guarded,
-    on_feasible,
-    shifted,
+    verdicts_to_codes,
 )
 from berth_server.framework.fast_paths import ArgmaxScore, RowArgmaxScore
 from berth_server.framework.profile import Profile
@@ -208,11 +208,11 @@ def _filter_rows(
         # Running a built-in filter on all rows is cheaper than selecting the feasible ones. Custom plugins are
         # promised only feasible rows.
         if codes is not None and plugin.NAME in custom:
-            verdict = on_feasible(plugin.filter, prepared, view, rows, codes)
+            verdict = call_on_feasible_rows(plugin.filter, prepared, view, rows, codes)
         else:
             verdict = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
         if offset:  # each filter numbers its reasons from 1, and the profile numbers them all in one sequence
-            verdict = shifted(verdict, offset)
+            verdict = verdicts_to_codes(verdict, offset)
         codes = verdict if codes is None else np.where(codes, codes, verdict)  # an earlier rejection stays
     return np.zeros(count, np.uint8) if codes is None else codes
 

@@ -22,7 +22,7 @@ _FEASIBLE: Final = 0
 """The filters' code for a row that no filter rejects."""
 
 
-def chosen(cycle: Cycle, top_scoring_row: int, feasible: Rows | None = None) -> int:
+def choose_final_row(cycle: Cycle, top_scoring_row: int, feasible: Rows | None = None) -> int:
     """Return the row that the item goes to. Both it and `top_scoring_row` are -1 if no row is feasible.
 
     Pass the `feasible` rows if only a part of the pool is allowed.
@@ -32,7 +32,7 @@ def chosen(cycle: Cycle, top_scoring_row: int, feasible: Rows | None = None) -> 
     if cycle.view.steers and not cycle.is_steered:
         best_row = _apply_steering(cycle, top_scoring_row, feasible)
 
-    refused_uids = avoided(cycle.item, cycle.view.index(Refusals))
+    refused_uids = candidates_that_refused(cycle.item, cycle.view.index(Refusals))
     if best_row == _NO_ROW:
         return _NO_ROW
     if not cycle.item.nominated and not refused_uids:
@@ -48,7 +48,7 @@ def chosen(cycle: Cycle, top_scoring_row: int, feasible: Rows | None = None) -> 
     return _best_row_avoiding(cycle, refused_rows, feasible)
 
 
-def avoided(item: Item, refusals: Refusals) -> list[str]:
+def candidates_that_refused(item: Item, refusals: Refusals) -> list[str]:
     """Return the UIDs of the candidates that have refused this item or a similar one. The latest refusal is last."""
     if not refusals:
         return []

@@ -28,7 +28,14 @@ from berth_server.framework.contracts import (
     Prepared,
     Score,
 )
-from berth_server.framework.cycle_state import ActiveFilter, CycleState, guarded, on_feasible, prepare, shifted
+from berth_server.framework.cycle_state import (
+    ActiveFilter,
+    CycleState,
+    call_on_feasible_rows,
+    guarded,
+    prepare,
+    verdicts_to_codes,
+)
 from berth_server.framework.profile import Profile
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.frozen import Frozen
@@ -109,7 +116,7 @@ class Cycle:
             verdicts = guarded(plugin.NAME, plugin.filter, prepared, self.view, feasible_rows)
             if not np.count_nonzero(verdicts):
                 continue
-            codes[feasible_positions] = shifted(verdicts, offset)
+            codes[feasible_positions] = verdicts_to_codes(verdicts, offset)
             # Later filters see only the rows that are still feasible, so each row keeps its first rejection.
             feasible_positions = np.flatnonzero(codes == FEASIBLE)
             feasible_rows = feasible_positions if isinstance(rows, slice) else rows[feasible_positions]
@@ -286,14 +293,14 @@ class Cycle:
                 verdicts = guarded(plugin.NAME, plugin.filter, prepared, self.view, rows)
             else:
                 verdicts = self._custom_verdicts(custom_filter, prepared, rows, earlier_codes=codes)
-            codes[index] = shifted(verdicts, offset)
+            codes[index] = verdicts_to_codes(verdicts, offset)
         return codes
 
     def _custom_verdicts(self, plugin: CustomFilter, prepared: Prepared, rows: slice, earlier_codes: Codes) -> Codes:
         """Return a custom filter's verdict on each row, given the codes of the filters that have run before it."""
         # The filter runs normally on the rows that no filter has rejected. The other rows get 0 for now.
         highest_codes = earlier_codes.max(axis=0)
-        verdicts = on_feasible(plugin.filter, prepared, self.view, rows, highest_codes)
+        verdicts = call_on_feasible_rows(plugin.filter, prepared, self.view, rows, highest_codes)
 
         # It runs with its failures ignored on the rows that only other items or other custom filters rule out.
         is_rejected = highest_codes != FEASIBLE

@@ -134,14 +134,14 @@ def _active_argmax_scores(profile: Profile, scores: list[PreparedScore]) -> list
     return found
 
 
-def shifted(verdict: Codes, offset: int) -> Codes:
+def verdicts_to_codes(verdict: Codes, offset: int) -> Codes:
     """Turn one filter's own codes into the profile's codes, by adding its offset. Feasible rows stay 0."""
     # On bytes, a multiplication takes half the time of `np.where`.
     codes: Codes = (verdict + np.uint8(offset)) * (verdict != FEASIBLE)
     return codes
 
 
-def on_feasible(
+def call_on_feasible_rows(
     call: Callable[..., NDArray[Any]], prepared: Prepared, view: View, rows: Rows | slice, rejected: NDArray[Any]
 ) -> NDArray[Any]:
     """Run a custom plugin's `filter` or `score` on the rows whose entry in `rejected` is 0. The others get 0."""

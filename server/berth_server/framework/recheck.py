@@ -31,7 +31,7 @@ Misfit = Ineligible | CandidateGone | Rejected
 """Why an item must not go to the candidate that was chosen for it."""
 
 
-def unjudged(kind: Kind, item: Item, view: View, profile: Profile) -> Ineligible | None:
+def not_judged_reason(kind: Kind, item: Item, view: View, profile: Profile) -> Ineligible | None:
     """Return NOT_JUDGED if the item has a constraint that Berth cannot evaluate, so that it must not be placed."""
     blockers = kind.eligibility.blockers(item, view, profile)
     if not blockers:
@@ -44,7 +44,7 @@ def recheck(kind: Kind, cycle: Cycle, candidate_uid: str, waived: Container[int]
 
     Rejections with a code in `waived` are ignored.
     """
-    not_judged = unjudged(kind, cycle.item, cycle.view, cycle.profile)
+    not_judged = not_judged_reason(kind, cycle.item, cycle.view, cycle.profile)
     if not_judged is not None:
         return not_judged
     return refilter(cycle, candidate_uid, waived)

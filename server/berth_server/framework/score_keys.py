@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.framework.contracts import Codes, Prepared, Score
-from berth_server.framework.cycle_state import guarded, on_feasible
+from berth_server.framework.cycle_state import call_on_feasible_rows, guarded
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.objects.frozen import Mutable
 from berth_server.state.pool import Int64s
@@ -93,7 +93,7 @@ def score_all_rows(scores: list[ActiveScore], view: View, codes: Codes, custom: 
 def _score_rows(plugin: Score, prepared: Prepared, view: View, rows: Any, codes: Codes, custom: Container[str]) -> Any:
     """Return one plugin's keys for `rows`. A custom plugin sees only the feasible ones."""
     if plugin.NAME in custom:
-        return on_feasible(plugin.score, prepared, view, rows, codes)
+        return call_on_feasible_rows(plugin.score, prepared, view, rows, codes)
     return guarded(plugin.NAME, plugin.score, prepared, view, rows)
 
 

@@ -18,7 +18,13 @@ import numpy as np
 
 from berth_server.framework.by_row import FEW, RowChain, RowScores, row_chain, row_scores
 from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes
-from berth_server.framework.cycle_state import ActiveFilter, CycleState, guarded, on_feasible, shifted
+from berth_server.framework.cycle_state import (
+    ActiveFilter,
+    CycleState,
+    call_on_feasible_rows,
+    guarded,
+    verdicts_to_codes,
+)
 from berth_server.framework.profile import Profile
 from berth_server.framework.score_keys import ActiveScore, Bounds, ScoreKeys, score_all_rows
 from berth_server.objects.frozen import Mutable
@@ -236,13 +242,13 @@ def merge_codes(
     merged = codes
     for plugin, offset, prepared in filters:
         if plugin.NAME in custom:
-            verdicts = on_feasible(plugin.filter, prepared, view, rows, merged)
+            verdicts = call_on_feasible_rows(plugin.filter, prepared, view, rows, merged)
         else:
             verdicts = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
         if not np.count_nonzero(verdicts):
             continue
 
-        new_codes = shifted(verdicts, offset) if offset else verdicts
+        new_codes = verdicts_to_codes(verdicts, offset) if offset else verdicts
         merged = _first_rejections(merged, new_codes) if np.count_nonzero(merged) else new_codes
     return merged
 

@@ -134,7 +134,7 @@ class StandingReservations(Alike):
         return Nearest(first_row, self.detail(prepared, view, first_row, code))
 
 
-def unkept(profile: Profile, view: View) -> Int64s:
+def capacity_not_kept(profile: Profile, view: View) -> Int64s:
     """Return the free capacity that no standing reservation keeps from the view's item. It can be negative."""
     if view.standings and _is_filter_enabled(profile):
         return view.free() - view.kept()

@@ -77,7 +77,7 @@ def _refresh_troubles(service: PlacementService) -> None:
 
     service.recovery.conflicts.check()  # sets the gauge of device conflicts, and logs the new ones
 
-    items_on_missing_candidates = list(rescue.lost(service.reader))
+    items_on_missing_candidates = list(rescue.find_lost_items(service.reader))
     metrics.scheduled_on_missing_pod.set(len(items_on_missing_candidates))
 
     for kind, view in service.ingest.views.items():

@@ -11,7 +11,7 @@ from berth_server.api.group_results import GroupState, GroupSummary
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, root_of
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import headcount
-from berth_server.groups.model.readiness import missing
+from berth_server.groups.model.readiness import describe_missing_members
 from berth_server.groups.status.conditions import INITIALLY_SCHEDULED, MIN_COUNT_SATISFIED, SCHEDULED_IN_V1ALPHA2
 from berth_server.objects.clock import SECOND
 from berth_server.objects.conditions import FALSE, TRUE, OwnCondition, read_conditions, transition_time
@@ -119,7 +119,7 @@ def _state_from_members(reader: Reader, group: Group, scheduled_once: OwnConditi
 
 def _state_without_bound_members(reader: Reader, group: Group, scheduled_once: OwnCondition) -> _StateWithMessage:
     # The tree may be waiting for members or groups that do not exist yet.
-    what_is_missing = missing(reader.state, group, lambda leaf: headcount(reader.state, leaf))
+    what_is_missing = describe_missing_members(reader.state, group, lambda leaf: headcount(reader.state, leaf))
     if what_is_missing:
         return _StateWithMessage(GroupState.INCOMPLETE, what_is_missing)
     if scheduled_once.status == FALSE:

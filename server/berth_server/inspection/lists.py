@@ -22,7 +22,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.queueing.pending_rows import shown_row
+from berth_server.placement.queueing.pending_rows import pending_item_of_row
 from berth_server.placement.service import PlacementService
 from berth_server.state.reservations import Reservation
 
@@ -161,7 +161,7 @@ class StateLister:
             if seen_count > end:
                 break
             if seen_count > start:
-                rows.append(shown_row(self._service.reader, queue.row(entry, position, pool_position)))
+                rows.append(pending_item_of_row(self._service.reader, queue.row(entry, position, pool_position)))
         return rows, seen_count
 
 

@@ -2,7 +2,7 @@
 
 A user's plugin evaluates one candidate, or in its array form several, and declares in `Reads` which values it needs.
 The engine expects the protocols of `framework.contracts`, which work on the rows of a pool. Each role has one adapter
-class here, and `adapted` combines those that a plugin needs.
+class here, and `create_adapter` combines those that a plugin needs.
 
 The prepared value and the class key are the same: the declared values of the item.
 """
@@ -169,7 +169,7 @@ class SortAdapter(Adapter):
         return sort_key_of(self._plugin.sort_key(self._views.item(values)))
 
 
-def adapted(name: str, plugin: plugins.Plugin, reads: plugins.Reads, arguments: dict[str, object]) -> Adapter:
+def create_adapter(name: str, plugin: plugins.Plugin, reads: plugins.Reads, arguments: dict[str, object]) -> Adapter:
     """Return an adapter with each role that the plugin has."""
     bases: list[type[Adapter]] = []
     if isinstance(plugin, plugins.Filter | plugins.ArrayFilter):

@@ -17,7 +17,7 @@ import msgspec
 
 from berth import plugins
 from berth_server.config.file import PLUGIN_GROUP, PluginConfig
-from berth_server.framework.custom.adapters import Adapter, adapted
+from berth_server.framework.custom.adapters import Adapter, create_adapter
 from berth_server.framework.custom.calls import problem_of
 from berth_server.framework.enabled_plugins import ProfileError
 from berth_server.objects.installed import entry_points
@@ -143,7 +143,7 @@ def _create_plugin(choice: PluginConfig, cls: Any) -> Adapter:
     if not isinstance(reads, plugins.Reads):
         raise ProfileError(f"{choice.path}: {cls.__name__}.reads must be a Reads, or a property that returns one")
     arguments = {key: getattr(plugin, field.name) for key, field in _fields_by_config_key(cls).items()}
-    return adapted(choice.name, plugin, reads, arguments)
+    return create_adapter(choice.name, plugin, reads, arguments)
 
 
 def _convert_arguments(choice: PluginConfig, cls: Any) -> dict[str, object]:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from berth_server.framework.cycle import Cycle
-from berth_server.groups.algorithm.bounds import copies, passing
+from berth_server.groups.algorithm.bounds import count_copies_by_capacity, rows_that_may_pass
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.layouts import GroupLayout, SearchSteps
 from berth_server.groups.algorithm.members import choose_claims, feasible_among, uids_best_first
@@ -187,7 +187,9 @@ class Backtracker:
         feasible = feasible_among(cycle, rows)
 
         usable = feasible if self._are_independent else _rows_that_may_become_feasible(cycle, rows)
-        copies_by_row = copies(cycle, member_class.unplaced_count)  # how many members the free capacity takes
+        copies_by_row = count_copies_by_capacity(
+            cycle, member_class.unplaced_count
+        )  # how many members the free capacity takes
         most_that_fit = min(member_class.unplaced_count, int(copies_by_row[usable].sum()))
         candidates = uids_best_first(cycle, feasible) if len(feasible) else []
         size = sum(amount for _resource, amount in cycle.item.requests)
@@ -211,7 +213,7 @@ class Backtracker:
 
 def _rows_that_may_become_feasible(cycle: Cycle, rows: Rows) -> Rows:
     """With affinity or spread, a later member can make a rejected row feasible. So an upper bound must include it."""
-    may_pass = passing(cycle, is_monotone=False)
+    may_pass = rows_that_may_pass(cycle, is_monotone=False)
     return rows[may_pass[rows]]
 
 

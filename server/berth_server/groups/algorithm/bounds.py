@@ -1,8 +1,8 @@
 """Rules out topology domains by counting, before any member is placed.
 
 Members with affinity or host ports must be placed one at a time, which is slow. So `evaluation` and `search` first ask
-`possible` for the domains that are worth a try. For example, a gang needs 8 members that use one host port. A rack of 6
-Nodes takes at most 6, however large the Nodes are.
+`places_worth_trying`. For example, a gang needs 8 members that use one host port. A rack of 6 Nodes takes at most 6,
+however large the Nodes are.
 
 The count is an upper bound on the members that fit, in any order. It uses free capacity, the filters, and *exclusions*:
 sets of members of which a Node or a domain takes only one, because of a host port or anti-affinity.
@@ -57,7 +57,7 @@ def _add_to_class(item: Item, classes: list[list[Item]]) -> None:
     classes.append([item])
 
 
-def copies(cycle: Cycle, most: int) -> Int64s:
+def count_copies_by_capacity(cycle: Cycle, most: int) -> Int64s:
     """Return for each row how many copies of the cycle's item its free capacity could take, up to `most`."""
     view = cycle.view
     capacity = view.columns.capacity
@@ -73,7 +73,7 @@ def copies(cycle: Cycle, most: int) -> Int64s:
     return counts
 
 
-def passing(cycle: Cycle, *, is_monotone: bool) -> Mask:
+def rows_that_may_pass(cycle: Cycle, *, is_monotone: bool) -> Mask:
     """Return a mask of the rows that may pass the filters for the cycle's item, now or after other members are placed.
 
     `is_monotone` says that placing a member can only take rows away from the others, so every rejection is final.
@@ -96,7 +96,7 @@ def passing(cycle: Cycle, *, is_monotone: bool) -> Mask:
     return mask
 
 
-async def possible(context: PlacementContext, group: Tree, places: Sequence[Region]) -> list[Region]:
+async def places_worth_trying(context: PlacementContext, group: Tree, places: Sequence[Region]) -> list[Region]:
     """Return the places in which counting does not rule out the group's minimum. Raises PluginError."""
     members = [item for leaf in leaves(group) for item in leaf.pending]
     # Capacity that is held for a member is free for that member alone, so a count for its class would be too low.
@@ -193,8 +193,8 @@ class _Counter(Frozen):
 
     def _copies_on_passing_rows(self, cycle: Cycle, most: int) -> Int64s:
         """Return how many copies of the cycle's item each row could take, with 0 where a filter rules that out."""
-        by_capacity = copies(cycle, most)
-        may_pass = passing(cycle, is_monotone=self._is_monotone)
+        by_capacity = count_copies_by_capacity(cycle, most)
+        may_pass = rows_that_may_pass(cycle, is_monotone=self._is_monotone)
         return np.where(may_pass, by_capacity, 0)
 
     def _exclusion_limit(self, view: View, exclusion: _Exclusion, label: str, *, unlimited: int) -> Int64s:

@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 
 import numpy as np
 
-from berth_server.framework.choice import avoided
+from berth_server.framework.choice import candidates_that_refused
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
@@ -119,13 +119,13 @@ class PlacementContext:
         have refused it. A hold counts against the other members only until this member is placed.
         """
         has_hold = item.nominated or self._state.holds.is_nominee(item.uid)
-        return bool(has_hold or avoided(item, self._refusals))
+        return bool(has_hold or candidates_that_refused(item, self._refusals))
 
     def count_refused(self, placed: Iterable[Placed]) -> int:
         """Count the members that are placed on a candidate that has earlier refused them, or a similar item."""
         if not self._refusals:
             return 0
-        return sum(1 for member in placed if member.candidate in avoided(member.item, self._refusals))
+        return sum(1 for member in placed if member.candidate in candidates_that_refused(member.item, self._refusals))
 
     async def steering_cost(self, placed: Sequence[Placed]) -> int:
         """Return how much these placements take from gangs that wait for the same candidates. 0 means nothing.

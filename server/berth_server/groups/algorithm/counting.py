@@ -16,7 +16,7 @@ from typing_extensions import override
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import ALL
 from berth_server.groups.algorithm.batch_placer import NO_ROW, BatchPlacer
-from berth_server.groups.algorithm.bounds import copies
+from berth_server.groups.algorithm.bounds import count_copies_by_capacity
 from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, Subject
 from berth_server.groups.algorithm.scores import Load
 from berth_server.groups.algorithm.shapes import Shapes
@@ -135,7 +135,9 @@ def count_fitting_members(shapes: Shapes, rows: Rows | slice) -> Int64s:
     """
     shapes.reset()
     member_count = len(shapes.of_member)
-    by_capacity = copies(shapes.distinct[0].cycle, member_count)[rows]  # how many members the free capacity takes
+    by_capacity = count_copies_by_capacity(shapes.distinct[0].cycle, member_count)[
+        rows
+    ]  # how many members the free capacity takes
     # `low` members are known to fit on each row, and more than `high` do not.
     low = np.zeros(len(by_capacity), np.int64)
     high = np.full(len(by_capacity), member_count, np.int64)

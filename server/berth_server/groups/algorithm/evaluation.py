@@ -21,7 +21,7 @@ from berth_server.groups.algorithm.filling import Explain, unexplained
 from berth_server.groups.algorithm.greedy import GreedyPass
 from berth_server.groups.algorithm.search import search as search_for
 from berth_server.groups.algorithm.shortfall import turn_into_failure
-from berth_server.groups.algorithm.surplus import merge_outcomes, remainder
+from berth_server.groups.algorithm.surplus import merge_outcomes, unplaced_remainder
 from berth_server.groups.model.outcome import EVERYWHERE, NOBODY, Outcome, OutcomeCode, SearchEnd
 from berth_server.groups.model.tree import Tree, pending_members
 
@@ -92,7 +92,7 @@ async def _search_after_failure(context: PlacementContext, root: Tree, greedy: G
         return replace(failure, search=result)
 
     # The search stops at the minimum and leaves it in the trial, so a greedy pass can add the other members.
-    surplus = await greedy.evaluate_group(remainder(result), EVERYWHERE, keep_in_trial=False)
+    surplus = await greedy.evaluate_group(unplaced_remainder(result), EVERYWHERE, keep_in_trial=False)
     return merge_outcomes(result, surplus)
 
 

@@ -10,7 +10,7 @@ placement if the members differ. It continues past the minimum and places as man
 from collections.abc import Callable
 from typing import Any, Final
 
-from berth_server.framework.choice import chosen
+from berth_server.framework.choice import choose_final_row
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.context import PlacementContext
@@ -90,7 +90,9 @@ def _choose_row(cycle: Cycle, rows: Rows, codes: Codes) -> int:
     feasible = rows[codes == 0]
     is_whole_pool = len(rows) == len(cycle.view.columns)  # `choose` has shortcuts, but needs a code for every row
     top_scoring = cycle.choose(codes) if is_whole_pool else cycle.score(feasible).best()
-    return chosen(cycle, top_scoring, feasible)  # a nomination, steering or an earlier refusal can override the scores
+    return choose_final_row(
+        cycle, top_scoring, feasible
+    )  # a nomination, steering or an earlier refusal can override the scores
 
 
 def _place_member(context: PlacementContext, item: Item, cycle: Cycle, row: int) -> Placed:

@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import Final
 
 from berth_server.groups.algorithm.best_place import PlaceResult, choose_best_place, drawbacks_of, summarize_places
-from berth_server.groups.algorithm.bounds import possible
+from berth_server.groups.algorithm.bounds import places_worth_trying
 from berth_server.groups.algorithm.context import CHUNK, PlacementContext
 from berth_server.groups.algorithm.counting import CountingEvaluator
 from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, MixedEvaluator, Subject
@@ -165,7 +165,7 @@ class GreedyPass:
         """Try the places that may have enough capacity, the most promising first, and stop at a sure winner."""
         context = self._context
         members = pending_members(group)
-        possible_places = await possible(context, group, places)
+        possible_places = await places_worth_trying(context, group, places)
         self._possible_places_by_group_id[id(group)] = possible_places
         ranked_places = await rank_places(context, members, possible_places, needs_all=is_all_or_nothing(group))
         can_stop_early = ranked_places is not None

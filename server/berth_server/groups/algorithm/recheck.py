@@ -15,7 +15,7 @@ from typing import Final
 import numpy as np
 
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.recheck import recheck, unjudged
+from berth_server.framework.recheck import not_judged_reason, recheck
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.counting import filter_after
 from berth_server.groups.algorithm.members import place_all
@@ -165,7 +165,7 @@ def _all_fit(context: PlacementContext, shapes: Shapes, region: Region, alike: S
     """Return True if all these members still fit their candidates. They must be alike and independent of each other."""
     kind = context.kinds.of(alike[0].item)
     view = context.trial.view(alike[0].item)
-    if any(unjudged(kind, member.item, view, context.profile_of(member.item)) for member in alike):
+    if any(not_judged_reason(kind, member.item, view, context.profile_of(member.item)) for member in alike):
         return False  # a member has a constraint that Berth cannot evaluate
 
     row_of_uid = shapes.view.columns.row_of_uid

@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from berth_server.groups.algorithm.backtracking import Backtracker
-from berth_server.groups.algorithm.bounds import classify, possible
+from berth_server.groups.algorithm.bounds import classify, places_worth_trying
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.feasibility import is_finished, is_unresolvable
 from berth_server.groups.algorithm.layouts import (
@@ -98,7 +98,7 @@ async def _places_of_root(context: PlacementContext, root: Tree, known: Sequence
     """Return the places in which to search: those that the caller has `known`, if they are usable."""
     # `allowed_places` has special rules for a root with too few members, and for one whose members have all succeeded.
     if known is None or is_unresolvable(root) or is_finished(root):
-        return await possible(context, root, allowed_places(context, root, EVERYWHERE))
+        return await places_worth_trying(context, root, allowed_places(context, root, EVERYWHERE))
     return known
 
 

@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 
 from berth_server.framework.contracts import Codes, Plugin, Prepared, Score
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.cycle_state import guarded, on_feasible
+from berth_server.framework.cycle_state import call_on_feasible_rows, guarded
 from berth_server.framework.fast_paths import ArgmaxScore, Comparable, IncrementalScore
 from berth_server.framework.steering import steering_of
 from berth_server.groups.algorithm.context import PlacementContext
@@ -203,7 +203,7 @@ class Shape:
         rejected = np.zeros(len(rows), np.uint8)
         for plugin, _, prepared in self.cycle.cycle_state.filters:
             if plugin.NAME in custom:  # a user's plugin may see only the rows that are still feasible
-                rejected |= on_feasible(plugin.filter, prepared, view, rows, rejected)
+                rejected |= call_on_feasible_rows(plugin.filter, prepared, view, rows, rejected)
             else:
                 rejected |= guarded(plugin.NAME, plugin.filter, prepared, view, rows)
         return rejected
@@ -213,7 +213,7 @@ class Shape:
         total = np.zeros(len(rows), np.int64)
         for plugin, weight, prepared in self._scores:
             if plugin.NAME in self.cycle.profile.custom:
-                total += on_feasible(plugin.score, prepared, self.cycle.view, rows, rejected) * weight
+                total += call_on_feasible_rows(plugin.score, prepared, self.cycle.view, rows, rejected) * weight
             elif not plugin.SCALED:
                 raw = guarded(plugin.NAME, plugin.score, prepared, self.cycle.view, rows)
                 total += guarded(plugin.NAME, plugin.scale, raw, 0, 0) * weight  # an unscaled score ignores the bounds

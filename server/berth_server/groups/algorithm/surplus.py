@@ -11,7 +11,7 @@ from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.tree import Leaf, Tree
 
 
-def remainder(outcome: Outcome) -> Tree:
+def unplaced_remainder(outcome: Outcome) -> Tree:
     """Return the outcome's tree as it will be once the placed members are assigned."""
     candidate_by_member_id = {id(member.item): member.candidate for member in outcome.placed}
     return _mark_as_scheduled(outcome.group, candidate_by_member_id)

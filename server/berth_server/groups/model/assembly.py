@@ -17,11 +17,11 @@ from enum import Enum
 from operator import attrgetter
 
 from berth_server.groups.model.faults import MAX_DEPTH, fault_of
-from berth_server.groups.model.readiness import describe_missing_task, missing
+from berth_server.groups.model.readiness import describe_missing_members, describe_missing_task
 from berth_server.groups.model.roster import Predicate, Roster
 from berth_server.groups.model.seats import seat_of
 from berth_server.groups.model.tree import Composite, Leaf, Tree
-from berth_server.groups.model.wave import Wave, short_tasks, task_of
+from berth_server.groups.model.wave import Wave, lacking_members_by_task, task_of
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
@@ -106,7 +106,7 @@ def assemble_from(state: ClusterState, root: Group, roster: Roster) -> ReadyTree
     if incomplete is not None:
         return incomplete
 
-    objects = {group.uid: group for group in below(state, root)}
+    objects = {group.uid: group for group in groups_below(state, root)}
     tree = _build_subtree(state, root, roster)  # this sets the members of other runs aside
     aside = tuple(sorted(roster.aside, key=attrgetter("uid")))
     return ReadyTree(tree, objects, aside, roster.pending_of_overlapping_runs())
@@ -114,7 +114,7 @@ def assemble_from(state: ClusterState, root: Group, roster: Roster) -> ReadyTree
 
 def _check_enough_members(state: ClusterState, root: Group, roster: Roster) -> IncompleteTree | None:
     """Return what the tree waits for, or None if it has enough members."""
-    message = missing(state, root, roster.wave)
+    message = describe_missing_members(state, root, roster.wave)
     if not message and root.tasks:  # only a declared gang has tasks, and such a group is always a root
         message = describe_missing_task(root, roster.wave(root))
     if not message:
@@ -185,7 +185,7 @@ def _select_required_members(
 
 def _required_by_tasks(group: Group, scheduled: list[Item], pending: list[Item]) -> set[str]:
     """Volcano's minTaskMember gives each task, such as "master" or "worker", a minimum of its own."""
-    lacking_by_task = short_tasks(group, scheduled)
+    lacking_by_task = lacking_members_by_task(group, scheduled)
     required = set()
     for item in pending:
         task = task_of(item)
@@ -195,15 +195,15 @@ def _required_by_tasks(group: Group, scheduled: list[Item], pending: list[Item])
     return required
 
 
-def below(state: ClusterState, group: Group, depth: int = MAX_DEPTH) -> Iterator[Group]:
+def groups_below(state: ClusterState, group: Group, depth: int = MAX_DEPTH) -> Iterator[Group]:
     """Yield a group and its descendants, parents first, down to `depth` levels."""
     yield group
     if depth <= 1:
         return
     for child in state.groups.children(group):
-        yield from below(state, child, depth - 1)
+        yield from groups_below(state, child, depth - 1)
 
 
 def members_below(state: ClusterState, group: Group) -> list[str]:
     """Return the UIDs of the members of a group and its descendants, in any order."""
-    return [uid for child in below(state, group) for uid in state.groups.linked(child)]
+    return [uid for child in groups_below(state, group) for uid in state.groups.linked(child)]

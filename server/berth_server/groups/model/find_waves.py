@@ -23,7 +23,7 @@ from berth_server.groups.model.gang_run import GangRun, Membership
 from berth_server.groups.model.leftovers import gone_owners, uids_of_finished_runs
 from berth_server.groups.model.runs import jobs_naming, runs_of
 from berth_server.groups.model.succeeded import MEMBERS_SUCCEEDED, has_succeeded, record_of
-from berth_server.groups.model.wave import Wave, count_wave, jobs_of_declared_gang, short_tasks
+from berth_server.groups.model.wave import Wave, count_wave, jobs_of_declared_gang, lacking_members_by_task
 from berth_server.objects.conditions import TRUE, transition_time
 from berth_server.objects.gang_owners import JOB, JobProgress
 from berth_server.objects.group import Group
@@ -209,7 +209,7 @@ def _wave_of_run(
         return wave
 
     # The run has lost members for good, so no task waits for its missing members either.
-    excused_by_task = wave.excused_by_task | short_tasks(group, pods.live)  # the larger count of each task
+    excused_by_task = wave.excused_by_task | lacking_members_by_task(group, pods.live)  # the larger count of each task
     absent_beyond_excused = max(absent - wave.excused, 0)  # a member that is done must not count as absent too
     return replace(wave, excused_by_task=excused_by_task, absent=absent_beyond_excused)
 

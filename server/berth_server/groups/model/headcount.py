@@ -9,7 +9,7 @@ does one that is *leaving*: terminating, cancelled, or on a candidate that is go
 
 from berth_server.groups.model.find_waves import waves_of
 from berth_server.groups.model.seats import is_leaving
-from berth_server.groups.model.wave import Wave, short_tasks
+from berth_server.groups.model.wave import Wave, lacking_members_by_task
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Stage
@@ -77,7 +77,7 @@ def _count_members(state: ClusterState, group: Group) -> Headcount:
     # With Volcano's minTaskMember, spare workers do not make up for a missing master. So raise the minimum by what the
     # tasks lack.
     minimum = group.minimum
-    lacking_by_task = short_tasks(group, scheduled) - wave.excused_by_task
+    lacking_by_task = lacking_members_by_task(group, scheduled) - wave.excused_by_task
     if lacking_by_task:
         minimum = max(minimum, len(scheduled) + succeeded + lacking_by_task.total())
 

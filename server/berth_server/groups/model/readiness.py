@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, Protocol
 
 from berth_server.groups.model.absent import is_operated
 from berth_server.groups.model.declared import field_of_minimum
-from berth_server.groups.model.wave import Wave, short_tasks
+from berth_server.groups.model.wave import Wave, lacking_members_by_task
 from berth_server.objects.declarations import TASK
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import is_waiting
@@ -39,7 +39,7 @@ class UpperBound(NamedTuple):
     absent: int = 0
 
 
-def missing(state: ClusterState, root: Group, count_members: Callable[[Group], Count]) -> str:
+def describe_missing_members(state: ClusterState, root: Group, count_members: Callable[[Group], Count]) -> str:
     """Describe what a valid tree is waiting for, or return "" if it is ready. `count_members` counts a PodGroup."""
     count = _count_toward_minimum(state, root, count_members)
     if count.size >= root.minimum:
@@ -101,7 +101,9 @@ def _field_to_lower(state: ClusterState, group: Group) -> str:
 
 def describe_missing_task(group: Group, wave: Wave) -> str:
     """Describe the first task, such as "master", that has fewer members than its own minimum. "" if there is none."""
-    lacking_by_task = short_tasks(group, wave.live) - wave.excused_by_task  # succeeded members make up for some
+    lacking_by_task = (
+        lacking_members_by_task(group, wave.live) - wave.excused_by_task
+    )  # succeeded members make up for some
     if not lacking_by_task:
         return ""
     task = next(iter(lacking_by_task))

@@ -127,7 +127,7 @@ def task_of(item: Item) -> str:
     return item.declaration.task if item.declaration else ""
 
 
-def short_tasks(group: Group, members: Iterable[Item]) -> Counter[str]:
+def lacking_members_by_task(group: Group, members: Iterable[Item]) -> Counter[str]:
     """Return, for each task, how many members it lacks for its minimum if it has only these `members`."""
     if not group.tasks:
         return Counter()

@@ -43,7 +43,7 @@ Wanted = Iterator[tuple[Group, list[OwnCondition]]]
 """Groups, each with the conditions to set. Their other conditions are left unchanged."""
 
 
-def invalid(groups: Iterable[Group], message: str, condition_types: Mapping[str, str]) -> Wanted:
+def conditions_of_invalid_tree(groups: Iterable[Group], message: str, condition_types: Mapping[str, str]) -> Wanted:
     """Yield a False InitiallyScheduled condition for each group of an invalid tree.
 
     `condition_types` has the type of that condition for each kind of group.
@@ -52,7 +52,7 @@ def invalid(groups: Iterable[Group], message: str, condition_types: Mapping[str,
         yield group, [OwnCondition(condition_types[group.kind], FALSE, INVALID[group.kind], message, final=True)]
 
 
-def wanted(
+def wanted_conditions(
     state: ClusterState,
     root: Group,
     failures: Mapping[str, GroupFailure],

@@ -37,7 +37,7 @@ from berth_server.objects.timestamps import instant
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
-from berth_server.placement.cycle.dry_run import answered, dry_run
+from berth_server.placement.cycle.dry_run import build_plan_result, dry_run
 from berth_server.placement.cycle.evaluation import RESERVED, Evaluation
 from berth_server.placement.cycle.left_to_callers import is_left_to_caller
 from berth_server.placement.cycle.nearest_miss import with_nearest_miss
@@ -170,7 +170,7 @@ class Explainer:
         """Return the answer for a stored item on which `explain` raised `error`."""
         message = f"{item.title} cannot be evaluated, because plugin {error.plugin} fails."
         verdict = Verdict(VerdictCode.FAILED, SCHEDULER_ERROR, message)
-        plan = answered(self._reader, self._reader.new_cycle(item), EMPTY_DIAGNOSIS, Unschedulable(), verdict)
+        plan = build_plan_result(self._reader, self._reader.new_cycle(item), EMPTY_DIAGNOSIS, Unschedulable(), verdict)
         return ExplainResult(
             reason=SCHEDULER_ERROR,
             message=message,

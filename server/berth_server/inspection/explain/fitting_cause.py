@@ -41,7 +41,7 @@ class FittingCauseFinder:
 
         # An evaluation is blind if Berth may not list the Nodes, or all Pods on them.
         if item.kind == POD and unjudged_verdict and evaluation.is_blind:
-            cause = stalls.without_candidates(item, evaluation.cycle.view)
+            cause = stalls.cause_without_listed_nodes(item, evaluation.cycle.view)
             return WaitCause((cause.reason,), cause.summary, verdict=verdict, cause=cause)
 
         if isinstance(ineligibility, Ineligible):
@@ -62,7 +62,7 @@ class FittingCauseFinder:
     def find_silent_scheduler(self, item: Item) -> Cause | None:
         """Return a cause if the item's scheduler is another process, and that seems not to have looked at the item."""
         if self._is_scheduled_by_another_process(item):
-            return stalls.unserved(item)
+            return stalls.cause_of_silent_scheduler(item)
         return None
 
     def _is_scheduled_by_another_process(self, item: Item) -> bool:

@@ -14,7 +14,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
-from berth_server.placement.queueing.pending_rows import shown_row
+from berth_server.placement.queueing.pending_rows import pending_item_of_row
 from berth_server.queue.listing import ListedEntry
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import PREEMPTION_LEAD, Wait
@@ -82,7 +82,7 @@ class QueueView:
         if item.uid not in self._reader.state.items or key != self.key_of(item):
             return None
 
-        row = shown_row(self._reader, self._queue.row(*found.listed))
+        row = pending_item_of_row(self._reader, self._queue.row(*found.listed))
         # Of a preemptor's message, keep only the part about preemption. Any other message stays whole.
         _rejections, _, wait_detail = row.message.rpartition(PREEMPTION_LEAD)
         return QueuePlace(row, found.count_in_state, found.count_in_state_and_pool, wait_detail=wait_detail)

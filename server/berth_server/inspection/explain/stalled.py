@@ -103,7 +103,7 @@ def _missing_replicas_of(controller: Related) -> MissingReplicas:
 
 def _describe_controllers(reader: Reader, controllers: Sequence[Related]) -> list[Stalled]:
     """Return an entry for each controller. It names the top owner, such as the Deployment of a ReplicaSet."""
-    causes = stalls.uncreated(controllers, reader.state.related)
+    causes = stalls.causes_of_uncreated_pods(controllers, reader.state.related)
     entries = []
     for controller, cause in zip(controllers, causes, strict=True):
         missing = _missing_replicas_of(controller)

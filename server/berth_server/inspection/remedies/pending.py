@@ -185,7 +185,7 @@ class RemedyFinder:
         if topology_key is None:
             return []
         fits = await self._fits_without_topology_keys(pending_set)
-        return autoscaling.of_topology_key(topology_key, pending_set.members, fits_without_key=fits)
+        return autoscaling.warn_about_topology_key(topology_key, pending_set.members, fits_without_key=fits)
 
     async def _fits_without_topology_keys(self, pending_set: PendingSet) -> bool:
         """Whether each pending member has a place if topology keys are ignored, which is what an autoscaler asks.

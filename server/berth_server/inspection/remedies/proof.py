@@ -33,7 +33,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.workload import controller_name, revision_name
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.groups.verdict import if_unjudged
+from berth_server.placement.groups.verdict import find_not_judged_verdict
 from berth_server.state.trial import Trial
 
 
@@ -181,7 +181,7 @@ async def place_on_trial(
     pending_count = sum(len(leaf.pending) for leaf in leaves(tree))
     if pending_set.must_place_all and len(outcome.placed) < pending_count:
         return None
-    if await if_unjudged(reader, outcome.placed, profile, pause):
+    if await find_not_judged_verdict(reader, outcome.placed, profile, pause):
         return None  # a member with a constraint that Berth cannot evaluate would stay Pending
 
     candidate_names = []

@@ -16,7 +16,7 @@ from berth_server.inspection.simulate.forecast.templates import pod_manifest
 from berth_server.kinds.pod.controllers.base import ControllerModel, OwnedPod
 from berth_server.kinds.pod.controllers.census import Census
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.simulation.admission.values import entries
+from berth_server.kinds.pod.simulation.admission.values import objects_in_list
 from berth_server.objects.advice import Remedy, RemedyKind
 from berth_server.objects.item import Item
 from berth_server.objects.plural import counted
@@ -146,7 +146,7 @@ class CurrentRollout:
         if self.unplaced_count <= 1:
             return False
         for stored in self._census.stored.values():
-            for template in entries(stored.spec.volume_claim_templates):
+            for template in objects_in_list(stored.spec.volume_claim_templates):
                 template_name = at(template, "metadata").get("name")
                 if claim_name == f"{template_name}-{item.name}":
                     return True

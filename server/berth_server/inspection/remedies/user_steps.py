@@ -12,7 +12,7 @@ from berth_server.framework.advice import Proposal
 from berth_server.inspection.remedies.pending_set import PendingSet, is_manifest
 from berth_server.inspection.remedies.rollouts import CurrentRollout
 from berth_server.kinds.pod.controllers.census import OwnerKey
-from berth_server.kinds.pod.plugins.culprits import listed
+from berth_server.kinds.pod.plugins.culprits import join_first_few
 from berth_server.objects.advice import Remedy, RemedyKind
 from berth_server.objects.updates import REPLICA_SETS
 
@@ -102,4 +102,4 @@ def _add_resumption_if_paused(remedy: Remedy, rollout: CurrentRollout) -> Remedy
 
 
 def _list_pods(names: Sequence[str]) -> str:
-    return listed(f"pod/{name}" for name in names)
+    return join_first_few(f"pod/{name}" for name in names)

@@ -15,7 +15,7 @@ import numpy as np
 
 from berth_server.api.decisions import Basis, Decision, Placement, Preempted, Result
 from berth_server.api.results import Diagnosis
-from berth_server.framework.choice import chosen
+from berth_server.framework.choice import choose_final_row
 from berth_server.groups.algorithm.context import never
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree
@@ -185,7 +185,7 @@ def _decide_item(service: PlacementService, decision: Decision) -> Result:
     candidates_by_code = np.bincount(codes, minlength=1).tolist()
     diagnosis = summarize(cycle, candidates_by_code, kind)
     top_scoring = cycle.choose(codes)
-    row = chosen(cycle, top_scoring)  # applies what overrides the scores, such as a nomination
+    row = choose_final_row(cycle, top_scoring)  # applies what overrides the scores, such as a nomination
     return decision_results.of_cycle(cycle, row, diagnosis)
 
 

@@ -69,7 +69,7 @@ def of_failed_create(refusal: Report, namespace: str, state: ClusterState) -> Ca
 
     name = deleted_claim[1]
     stored = state.related.get((POD, PersistentVolumeClaim.kind, namespace, name))
-    facts_about_finalizers = volumes.of_deleted_claim(name, stored.value if stored else None)
+    facts_about_finalizers = volumes.describe_deleted_claim(name, stored.value if stored else None)
     command = f"kubectl get pvc/{name} -n {namespace} -o yaml"
     advice = f"The claim is created again once its metadata.finalizers are empty: see `{command}`."
     return Cause(NOT_CREATED, f"claim {name} is being deleted", [*facts_about_finalizers, advice])
@@ -92,4 +92,4 @@ def scheduler_writes_only_events(pod: Item) -> bool:
     """
     if routing_of(pod).is_ours or pod.gates:
         return False  # Berth is its scheduler, or no scheduler has tried it yet
-    return stalls.unserved(pod) is not None
+    return stalls.cause_of_silent_scheduler(pod) is not None

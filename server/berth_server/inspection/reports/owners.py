@@ -17,7 +17,7 @@ from berth_server.inspection.reports.events import plain_text
 from berth_server.inspection.reports.reading import Reading
 from berth_server.kinds.pod.advice.unready import has_trouble
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.plugins.culprits import listed
+from berth_server.kinds.pod.plugins.culprits import join_first_few
 from berth_server.objects.reports import INTERMEDIATE_APIS, WORKLOAD_APIS, Conditioned
 from berth_server.objects.workload import top_owner
 from berth_server.state.cluster import ClusterState
@@ -193,13 +193,15 @@ def _contains_name(title: str, name: str) -> bool:
 def _notes(workload: str, guessed: list[str], left_out: list[str]) -> list[str]:
     notes = []
     if guessed:
+        names = join_first_few(map(plain_text, guessed))
         notes.append(
-            f"Berth takes {listed(map(plain_text, guessed))} for a part of {plain_text(workload)} only by its name,"
+            f"Berth takes {names} for a part of {plain_text(workload)} only by its name,"
             " because it could not read its owner."
         )
     if left_out:
+        names = join_first_few(map(plain_text, left_out))
         notes.append(
-            f"The Pods of {listed(map(plain_text, left_out))} are left out, because Berth cannot see whether they"
+            f"The Pods of {names} are left out, because Berth cannot see whether they"
             f" belong to {plain_text(workload)}. Ask about them by that name."
         )
     return notes

@@ -13,7 +13,7 @@ from berth_server.kinds.pod.devices.reasons import INVALID_REQUEST
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins import PLUGINS
-from berth_server.kinds.pod.plugins.culprits import culprit
+from berth_server.kinds.pod.plugins.culprits import describe_culprit
 from berth_server.objects.changes import ChangeKind
 
 
@@ -102,5 +102,5 @@ MESSAGES: Final = Messages(
     },
     remedies=REMEDIES,
     # Names the Pod's constraint that is at fault, such as the label that the Nodes lack.
-    culprit=lambda item, view, rows, reason: culprit(needs_of(item), view, rows, reason),
+    culprit=lambda item, view, rows, reason: describe_culprit(needs_of(item), view, rows, reason),
 )

@@ -29,7 +29,7 @@ def tolerates_taint(item: Item, schedulers: Collection[str]) -> bool:
     return tolerated(own_taint(schedulers), needs_of(item).tolerations)
 
 
-def tainting(candidate: Candidate, own: Taint, *, present: bool) -> PatchObject | None:
+def build_taint_patch(candidate: Candidate, own: Taint, *, present: bool) -> PatchObject | None:
     """Return the patch that adds the taint `own` to a Node if `present`, or else removes it. None if none is needed."""
     if present:
         return _patch_adding_taint(candidate, own)

@@ -28,7 +28,13 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.placement.binding.assign import assign
 from berth_server.placement.binding.bind_errors import internal_bind_error, outcome_unknown, write_failed
-from berth_server.placement.binding.failures import UNREACHABLE, BindFailure, is_transient, refused, status_of
+from berth_server.placement.binding.failures import (
+    UNREACHABLE,
+    BindFailure,
+    is_transient,
+    status_of,
+    wait_after_refused_bind,
+)
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER, CycleResult, Done
@@ -200,7 +206,7 @@ class AssignmentWriter:
             self._count_refusal(reservation, BindFailure(status, "the admission webhooks and the API server"), error)
             if was_refused_before:
                 # A webhook that fails closed gives a 500 each time. So from the second one on, the key backs off.
-                return CycleResult(refused(status), answer, cause=status, detail=str(error))
+                return CycleResult(wait_after_refused_bind(status), answer, cause=status, detail=str(error))
         # The key waits until the reservation ends, just as if another owner had reserved the item.
         return CycleResult(RESERVED_FOR_OTHER, answer)
 
@@ -240,7 +246,7 @@ class AssignmentWriter:
         if isinstance(error, RefusedError):
             cause = self._cause_of_refusal(reservation.item, error)
             self._count_refusal(reservation, cause, error)
-            return CycleResult(refused(cause.status), answer, cause=cause.status, detail=str(error))
+            return CycleResult(wait_after_refused_bind(cause.status), answer, cause=cause.status, detail=str(error))
         if isinstance(error, ThrottledError):
             retry_at = self._reader.clock.monotonic() + error.retry_after
             return CycleResult(Wait(WaitReason.ERROR, str(error), retry_at), answer)

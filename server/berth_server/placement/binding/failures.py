@@ -82,7 +82,7 @@ def is_transient(error: KubeError) -> bool:
     return not isinstance(error, NotFoundError)
 
 
-def refused(status: str, what: str = "the assignment") -> Wait:
+def wait_after_refused_bind(status: str, what: str = "the assignment") -> Wait:
     """Return how the queue key waits after a refused bind. `status` is the result of `status_of`."""
     if status == UNREACHABLE.status:
         return Wait(WaitReason.BIND_REFUSED, "the API server could not be reached")

@@ -15,7 +15,7 @@ from berth_server.api import results
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import TransferRequest
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.recheck import unjudged
+from berth_server.framework.recheck import not_judged_reason
 from berth_server.kinds.pod.devices.reserved import reserve_preferring
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.item import Item
@@ -202,7 +202,7 @@ class Transfers:
         ineligibility = self._reader.ineligibility(item)
         if ineligibility:
             raise not_eligible(item, ineligibility)
-        unsupported_constraint = unjudged(self._reader.kind(item), item, cycle.view, cycle.profile)
+        unsupported_constraint = not_judged_reason(self._reader.kind(item), item, cycle.view, cycle.profile)
         if unsupported_constraint:
             raise not_eligible(item, unsupported_constraint)
 

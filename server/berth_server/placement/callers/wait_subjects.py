@@ -19,7 +19,7 @@ from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.descriptions import check_owner, not_eligible
-from berth_server.placement.groups.holds import GroupHolds, foreign_member
+from berth_server.placement.groups.holds import GroupHolds, find_foreign_member_error
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import Reservation
 
@@ -117,7 +117,7 @@ class WaitSubjects:
         if not waiting and self._is_placed(root, waiter.member):
             message = f"{root.title} is already placed."
             raise PlacementError(Reason.NOT_ELIGIBLE, message, metadata={"why": "AlreadyAssigned"})
-        if error := foreign_member(self._reader, waiting):  # a member belongs to another scheduler
+        if error := find_foreign_member_error(self._reader, waiting):  # a member belongs to another scheduler
             raise error
 
         has_open_call = root.uid in self._reader.waiters.present

@@ -34,7 +34,7 @@ def dry_run(
     verdict = evaluation.verdict()
     ineligibility = _ineligibility(reader, evaluation)
     if ineligibility is not None:
-        return answered(reader, cycle, EMPTY_DIAGNOSIS, ineligibility, verdict)
+        return build_plan_result(reader, cycle, EMPTY_DIAGNOSIS, ineligibility, verdict)
 
     held = reservations.of_item(evaluation.item.uid)
     row = evaluation.row
@@ -49,7 +49,7 @@ def dry_run(
         outcome = results.Fits(candidate_at(cycle, row), reservation, group)
         diagnosis = evaluation.diagnosis()
     best = best_rows(cycle, evaluation.ranked, BEST_ROWS)
-    return answered(reader, cycle, diagnosis, outcome, verdict, best)
+    return build_plan_result(reader, cycle, diagnosis, outcome, verdict, best)
 
 
 def _ineligibility(reader: Reader, evaluation: Evaluation) -> Settled | None:
@@ -60,7 +60,7 @@ def _ineligibility(reader: Reader, evaluation: Evaluation) -> Settled | None:
     return eligibility.delayed(evaluation.item, wall=reader.clock.wall(), monotonic=reader.clock.monotonic())
 
 
-def answered(
+def build_plan_result(
     reader: Reader,
     cycle: Cycle,
     diagnosis: results.Diagnosis,

@@ -16,13 +16,13 @@ import numpy as np
 
 from berth_server.api.results import Diagnosis
 from berth_server.api.verdict import FITS, InvalidField, Verdict, VerdictCode
-from berth_server.framework.choice import chosen
+from berth_server.framework.choice import choose_final_row
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle, Ranked
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid, Settled
 from berth_server.framework.engine import Choice, Engine
 from berth_server.framework.kind import Kind
-from berth_server.framework.recheck import unjudged
+from berth_server.framework.recheck import not_judged_reason
 from berth_server.framework.steering import ranking
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
@@ -124,7 +124,7 @@ class Evaluation:
 
     def if_unjudged(self) -> Verdict | None:
         """Return NOT_JUDGED if the item has a constraint that keeps Berth from placing it."""
-        why = unjudged(self.kind, self.item, self.cycle.view, self.cycle.profile)
+        why = not_judged_reason(self.kind, self.item, self.cycle.view, self.cycle.profile)
         return None if why is None else verdict_of_settled(self.item, why)
 
     def caveats(self) -> tuple[str, ...]:
@@ -154,8 +154,8 @@ class Evaluation:
     def row(self) -> int:
         """The row of the candidate that the item would go to, or NO_ROW if none is feasible."""
         best = self.ranked.best() if self._engine is None else self._choice_of(self._engine).row
-        # `chosen` may override the scores, for example for the item's nominated Node.
-        return chosen(self.cycle, best)
+        # `choose_final_row` may override the scores, for example for the item's nominated Node.
+        return choose_final_row(self.cycle, best)
 
     def summary(self) -> Diagnosis:
         """Count the rejections, without the nearest misses that `diagnosis` adds."""

@@ -4,8 +4,8 @@ The label says that a controller, the *caller*, places the item through the API.
 these functions. The result depends on the caller's turn in the queue (see `context.waiters`):
 
 - No caller waits: the attempt leaves the key alone. See `why_left_to_caller`.
-- A caller has a call open: the attempt reserves for that caller, and binds nothing. See `handed_to`.
-- The caller is between two calls: the attempt only keeps the places until it is back. See `kept_for_expected`.
+- A caller has a call open: the attempt reserves for that caller, and binds nothing. See `hand_over_to_caller`.
+- The caller is between two calls: the attempt only keeps the places until it is back. See `keep_for_expected_caller`.
 """
 
 from collections.abc import Iterable, Sequence
@@ -81,13 +81,15 @@ def is_left_to_caller(wait: Wait | None) -> bool:
     return wait is not None and WAITING_FOR_CALLER in wait.reasons
 
 
-def left_alone(title: str, wait: Wait) -> CycleResult[Any]:
+def result_left_to_caller(title: str, wait: Wait) -> CycleResult[Any]:
     """Return the result of an attempt on a key that is left to a caller."""
     error = PlacementError(Reason.RESERVED_BY_OTHER, f"{title} {wait.message}.", metadata={"why": WAITING_FOR_CALLER})
     return CycleResult(wait, error)
 
 
-def handed_to(context: ContextParts, waiter: Waiter, attempt_id: str, subject: Item | Group) -> CycleResult[Any]:
+def hand_over_to_caller(
+    context: ContextParts, waiter: Waiter, attempt_id: str, subject: Item | Group
+) -> CycleResult[Any]:
     """Wake the caller for whom an attempt has reserved, and return the attempt's result."""
     own_reservation = context.reservations.of_item(subject.uid)
     reserved = [own_reservation] if own_reservation else context.reservations.of_group(subject.uid)
@@ -101,7 +103,9 @@ def handed_to(context: ContextParts, waiter: Waiter, attempt_id: str, subject: I
         # A tree may have members beyond those that were reserved, and no event would wake its key for them.
         until = context.reader.clock.monotonic() + RESERVED_RETRY_SECONDS
     reason = WaitReason.RESERVED_FOR_OTHER
-    return left_alone(subject.title, Wait(reason, "is reserved for its caller", until, reasons=(reason.value,)))
+    return result_left_to_caller(
+        subject.title, Wait(reason, "is reserved for its caller", until, reasons=(reason.value,))
+    )
 
 
 def over_quota(context: ContextParts, error: PlacementError, subject: Item | Group) -> CycleResult[Any]:
@@ -111,10 +115,10 @@ def over_quota(context: ContextParts, error: PlacementError, subject: Item | Gro
     """
     until = context.reader.clock.monotonic() + RESERVED_RETRY_SECONDS
     message = f"waits because {error.message.removesuffix('.')}"
-    return left_alone(subject.title, Wait(WaitReason.NOT_ELIGIBLE, message, until, reasons=(TOO_MANY_HELD,)))
+    return result_left_to_caller(subject.title, Wait(WaitReason.NOT_ELIGIBLE, message, until, reasons=(TOO_MANY_HELD,)))
 
 
-def kept_for_expected(
+def keep_for_expected_caller(
     context: ContextParts, quota: Quota, subject: Item | Group, placed: Sequence[Placed]
 ) -> CycleResult[Any] | None:
     """If the key's caller is between two calls, keep the places until it is back, and return the attempt's result.

@@ -25,7 +25,7 @@ from berth_server.framework.eligibility import (
     Invalid,
     Member,
 )
-from berth_server.framework.recheck import unjudged
+from berth_server.framework.recheck import not_judged_reason
 from berth_server.groups.model.assembly import IncompleteReason
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
@@ -38,13 +38,13 @@ from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.descriptions import check_owner, group_not_found, not_eligible, reservation_info
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
-from berth_server.placement.cycle.dry_run import answered, dry_run
+from berth_server.placement.cycle.dry_run import build_plan_result, dry_run
 from berth_server.placement.cycle.evaluation import MEMBER_OF_GROUP, Evaluation, unschedulable, verdict_of_settled
 from berth_server.placement.cycle.left_to_callers import (
-    handed_to,
-    kept_for_expected,
-    left_alone,
+    hand_over_to_caller,
+    keep_for_expected_caller,
     over_quota,
+    result_left_to_caller,
     why_left_to_caller,
 )
 from berth_server.placement.cycle.parts import CycleParts
@@ -222,9 +222,9 @@ class Planner:
         if held := self._reservations.of_item(item.uid):
             return self._already_reserved(cycle, held, request)
         if request.attempt_id and (wait := why_left_to_caller(self._reader, [item])):
-            return left_alone(item.title, wait)
+            return result_left_to_caller(item.title, wait)
         # The item may have a constraint that Berth cannot evaluate.
-        if why := unjudged(self._reader.kind(item), item, cycle.view, cycle.profile):
+        if why := not_judged_reason(self._reader.kind(item), item, cycle.view, cycle.profile):
             return self._ineligible(cycle, why)
         return None
 
@@ -241,7 +241,7 @@ class Planner:
         if waiter := self._reader.waiters.present.get(item.uid):
             return self._reserve_for(waiter, cycle, row, diagnosis, request)
         # If such a caller is between two calls, the place is only kept until the caller is back.
-        return kept_for_expected(self._context, self._quota, item, placed)
+        return keep_for_expected_caller(self._context, self._quota, item, placed)
 
     def _snapshot(self, item: Item, profile: str) -> Cycle:
         with self._telemetry.tracer.span("snapshot"):
@@ -253,7 +253,7 @@ class Planner:
             return self._member_without_group(cycle.item, why)
 
         verdict = verdict_of_settled(cycle.item, why)
-        answer = answered(self._reader, cycle, EMPTY_DIAGNOSIS, why, verdict)
+        answer = build_plan_result(self._reader, cycle, EMPTY_DIAGNOSIS, why, verdict)
         match why:
             case Ineligible():
                 return _result_of_ineligible(why, answer)
@@ -280,7 +280,7 @@ class Planner:
         if request.attempt_id:
             self._reservations.adopt(held, request.attempt_id)  # the attempt will learn how the reservation ends
         outcome = results.AlreadyReserved(reservation_info(self._reader.clock, held))
-        return CycleResult(Done.RESERVED, answered(self._reader, cycle, EMPTY_DIAGNOSIS, outcome, PLACED))
+        return CycleResult(Done.RESERVED, build_plan_result(self._reader, cycle, EMPTY_DIAGNOSIS, outcome, PLACED))
 
     def _filter_and_score(self, cycle: Cycle, profile: str) -> tuple[int, results.Diagnosis]:
         """Return the chosen row, or NO_ROW if none is feasible, and a diagnosis that counts the rejections."""
@@ -302,7 +302,7 @@ class Planner:
 
         kind = self._reader.kind(item)
         verdict = unschedulable(kind, diagnosis)
-        answer = answered(self._reader, cycle, diagnosis, results.Unschedulable(), verdict)
+        answer = build_plan_result(self._reader, cycle, diagnosis, results.Unschedulable(), verdict)
 
         reasons = tuple(counted.reason for counted in diagnosis.reasons)
         if not reasons:
@@ -320,7 +320,7 @@ class Planner:
             return over_quota(self._context, error, cycle.item)
         if result.code is not Done.RESERVED:
             return result
-        return handed_to(self._context, waiter, request.attempt_id, cycle.item)
+        return hand_over_to_caller(self._context, waiter, request.attempt_id, cycle.item)
 
     def _reserve(self, cycle: Cycle, row: int, diagnosis: results.Diagnosis, request: PlanRequest) -> _Result:
         with self._telemetry.tracer.span("reserve"):
@@ -330,7 +330,7 @@ class Planner:
         held = result.answer
         self._telemetry.tracer.annotate("decision_id", held.decision_id)
         outcome = results.Reserved(reservation_info(self._reader.clock, held))
-        return CycleResult(result.outcome, answered(self._reader, cycle, diagnosis, outcome, FITS))
+        return CycleResult(result.outcome, build_plan_result(self._reader, cycle, diagnosis, outcome, FITS))
 
 
 def _result_of_ineligible(ineligible: Ineligible, answer: results.PlanResult) -> _Result:

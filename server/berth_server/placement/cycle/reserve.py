@@ -14,7 +14,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import PlanRequest, ReadOptions, ReleaseRequest, ReserveRequest
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
-from berth_server.framework.recheck import unjudged
+from berth_server.framework.recheck import not_judged_reason
 from berth_server.objects.candidate import CandidateRef
 from berth_server.placement.context import decision_results
 from berth_server.placement.context.attempts import Attempts
@@ -73,8 +73,10 @@ class Reserver:
         """Create or renew a reservation, using a fresh cycle. On PlacementError, nothing new is reserved."""
         item = cycle.item
         self._attempts.of(request.attempt_id, item.uid)  # raises if the attempt is over
-        # `unjudged` objects to an item with a constraint that Berth cannot evaluate.
-        why = self._reader.ineligibility(item) or unjudged(self._reader.kind(item), item, cycle.view, cycle.profile)
+        # `not_judged_reason` objects to an item with a constraint that Berth cannot evaluate.
+        why = self._reader.ineligibility(item) or not_judged_reason(
+            self._reader.kind(item), item, cycle.view, cycle.profile
+        )
         if why is not None:
             raise not_eligible(item, why)
 

@@ -208,7 +208,7 @@ def _error_metadata(group: Group) -> dict[str, str]:
     return {"kind": group.kind, "namespace": group.namespace, "name": group.name}
 
 
-def foreign_member(reader: Reader, members: Iterable[Item]) -> PlacementError | None:
+def find_foreign_member_error(reader: Reader, members: Iterable[Item]) -> PlacementError | None:
     """Return NOT_ELIGIBLE if a waiting member belongs to another scheduler, because its bind would be refused."""
     for item in members:
         if reader.kind(item).eligibility.is_ours(item):

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.placement.context.cycle_result import CycleResult
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, left_alone, why_left_to_caller
-from berth_server.placement.groups.holds import foreign_member
+from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, result_left_to_caller, why_left_to_caller
+from berth_server.placement.groups.holds import find_foreign_member_error
 from berth_server.placement.groups.results import GroupCycleResult, list_pending
 from berth_server.placement.groups.trees import Trees
 from berth_server.queue.wait import Wait, WaitReason
@@ -27,7 +27,7 @@ class TreeOwnership:
 
     def refuse_if_foreign(self, ready: ReadyTree) -> GroupCycleResult | None:
         """Refuse a tree with a waiting member that belongs to another scheduler."""
-        error = foreign_member(self._reader, list_pending(ready))
+        error = find_foreign_member_error(self._reader, list_pending(ready))
         if error is None:
             return None
         wait = Wait(WaitReason.NOT_ELIGIBLE, error.message, reasons=(error.metadata["why"],))
@@ -43,7 +43,7 @@ class TreeOwnership:
         if wait is None:
             return None
         root = ready.objects[ready.tree.uid]
-        return left_alone(root.title, wait)
+        return result_left_to_caller(root.title, wait)
 
     def _refuse_if_caller_wants_other_run(self, ready: ReadyTree) -> GroupCycleResult | None:
         waiter = self._reader.waiters.get(ready.tree.uid)
@@ -56,4 +56,4 @@ class TreeOwnership:
         message = f"its caller waits for the run of {waiter.member.title}, which has no member to place"
         wait = Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(WAITING_FOR_CALLER,))
         root = ready.objects[ready.tree.uid]
-        return left_alone(root.title, wait)
+        return result_left_to_caller(root.title, wait)

@@ -50,7 +50,7 @@ from berth_server.placement.groups.results import (
 )
 from berth_server.placement.groups.trees import ANY_RUN, Trees
 from berth_server.placement.groups.turns import try_each_run
-from berth_server.placement.groups.verdict import if_any_unjudged, if_unjudged
+from berth_server.placement.groups.verdict import find_not_judged_verdict, find_not_judged_verdict_of_items
 from berth_server.queue.wait import Wait, WaitReason
 
 TRIES: Final = 4
@@ -222,13 +222,13 @@ class GroupPlacer:
         ready = decision.ready
         outcome = decision.outcome
         profile = decision.request.read.profile
-        if verdict := await if_unjudged(self._reader, outcome.placed, profile, pause):
+        if verdict := await find_not_judged_verdict(self._reader, outcome.placed, profile, pause):
             return self._report_not_judged(ready, verdict.message)
 
         if attempt is None or outcome.verdict is not OutcomeCode.UNSCHEDULABLE:
             return None
         # More capacity would only get a rejected tree as far as the check above. No autoscaler must add a Node for it.
-        if verdict := await if_any_unjudged(self._reader, members, profile, pause):
+        if verdict := await find_not_judged_verdict_of_items(self._reader, members, profile, pause):
             return self._report_not_judged(ready, verdict.message, rejections.reasons(ready, outcome))
         return None
 
@@ -314,7 +314,7 @@ class GroupPlacer:
         outcome = await evaluate(self._trees.context(_OWN_PROFILES, pause), ready.tree, skip=True)
         if not outcome.fits:
             return False
-        return not await if_unjudged(self._reader, outcome.placed, _OWN_PROFILES, pause)
+        return not await find_not_judged_verdict(self._reader, outcome.placed, _OWN_PROFILES, pause)
 
 
 def _give_up_after_conflicts(

@@ -24,7 +24,7 @@ from berth_server.placement.groups.describer import GroupDescriber, outcome_of
 from berth_server.placement.groups.inline_group import Draft, check_size
 from berth_server.placement.groups.nearest_miss import MemberRefusal, refusal_of
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.groups.verdict import if_unjudged, left_out, verdict_of_tree
+from berth_server.placement.groups.verdict import find_not_judged_verdict, left_out, verdict_of_tree
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows
 
@@ -74,7 +74,7 @@ class GroupPlanner:
     async def verdict(self, ready: ReadyTree, outcome: Outcome, profile: str, pause: Pause) -> Verdict:
         """Return the verdict on an evaluated tree, assuming that the API server admits its objects."""
         # A placed member with a constraint that Berth cannot evaluate overrides the outcome.
-        not_judged = await if_unjudged(self._reader, outcome.placed, profile, pause)
+        not_judged = await find_not_judged_verdict(self._reader, outcome.placed, profile, pause)
         return not_judged or self.briefly(ready, outcome).verdict
 
     def not_evaluated(self, tree: IncompleteTree | InvalidTree) -> PlanGroupResult:

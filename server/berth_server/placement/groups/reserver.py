@@ -22,8 +22,8 @@ from berth_server.placement.context.cycle_result import CycleResult, Done
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.left_to_callers import (
     RESERVED_RETRY_SECONDS,
-    handed_to,
-    kept_for_expected,
+    hand_over_to_caller,
+    keep_for_expected_caller,
     over_quota,
 )
 from berth_server.placement.cycle.parts import CycleParts
@@ -117,7 +117,7 @@ class GroupReserver:
         waiter = present_waiters.get(root.uid)
         if waiter is None:
             # If a caller is between two calls, the places are kept until it is back.
-            return kept_for_expected(self._context, self._cycle.quota, root, decision.outcome.placed)
+            return keep_for_expected_caller(self._context, self._cycle.quota, root, decision.outcome.placed)
 
         callers_request = replace(decision.request, owner=waiter.owner, hold=waiter.hold, attempt_id="")
         try:
@@ -130,7 +130,7 @@ class GroupReserver:
             self._context.reservations.drop_all(held or (), End.RELEASED)
             return build_conflict(ready, plan)
         self._report_outcome(ready, decision.outcome)
-        return handed_to(self._context, waiter, decision.request.attempt_id, root)
+        return hand_over_to_caller(self._context, waiter, decision.request.attempt_id, root)
 
     async def _commit(self, decision: GroupDecision, pause: Pause) -> list[Reservation] | None:
         """Reserve the placed members, and return the reservations. Return None if the decision is no longer valid.

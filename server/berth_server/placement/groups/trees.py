@@ -21,7 +21,7 @@ from berth_server.groups.model.assembly import (
     ReadyTree,
     assemble,
     assemble_from,
-    below,
+    groups_below,
     members_below,
     root_of,
 )
@@ -255,7 +255,7 @@ class Trees:
 
     def below(self, group: Group) -> Iterator[Group]:
         """Yield a group and its descendants, down to the maximum depth of a tree."""
-        return below(self._reader.state, group)
+        return groups_below(self._reader.state, group)
 
     def check_followed(self) -> None:
         """Raise PlacementError INVALID_FIELD if this server has no source of groups."""

@@ -45,12 +45,16 @@ def verdict_of_tree(ready: ReadyTree | None, outcome: GroupOutcome, reason: str,
     return Verdict(code, reason, message if reason else "", invalid)
 
 
-async def if_unjudged(reader: Reader, members: Sequence[Placed], profile: str, pause: Pause) -> Verdict | None:
-    """Like `if_any_unjudged`, for the members of a placement. One such member keeps the whole tree from starting."""
-    return await if_any_unjudged(reader, [placed.item for placed in members], profile, pause)
+async def find_not_judged_verdict(
+    reader: Reader, members: Sequence[Placed], profile: str, pause: Pause
+) -> Verdict | None:
+    """Return the verdict if Berth cannot evaluate a member of a placement. The whole tree then cannot start."""
+    return await find_not_judged_verdict_of_items(reader, [placed.item for placed in members], profile, pause)
 
 
-async def if_any_unjudged(reader: Reader, members: Sequence[Item], profile: str, pause: Pause) -> Verdict | None:
+async def find_not_judged_verdict_of_items(
+    reader: Reader, members: Sequence[Item], profile: str, pause: Pause
+) -> Verdict | None:
     """Return the verdict NOT_JUDGED if one of the items has a constraint that Berth cannot evaluate, or else None."""
     views: dict[PoolKey, View] = {}
     for item in members:

@@ -25,7 +25,7 @@ from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.preemption.bind_check import BindCheck
 from berth_server.placement.preemption.evictor import EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
-from berth_server.placement.preemption.ongoing import Ongoing, eviction_of, subject_of
+from berth_server.placement.preemption.ongoing import Ongoing, build_unit_eviction, subject_of
 from berth_server.placement.preemption.ongoing_table import DryRun, OngoingTable
 from berth_server.placement.preemption.plan_writer import PlanWriter, TryResult
 from berth_server.placement.preemption.reviewer import PlaceReviewer
@@ -107,7 +107,7 @@ class Actuator:
         inherits_victims = self._end_earlier_preemptions(preemptor, plan)
         self._nominate_members(preemptor, candidate_names, message)
 
-        evictions = [eviction_of(self._reader, unit, preemptor, plan, cause) for unit in plan.victims]
+        evictions = [build_unit_eviction(self._reader, unit, preemptor, plan, cause) for unit in plan.victims]
         for eviction in evictions:
             self._evictor.begin(eviction)
         self._limits.take(len(plan.items), self._reader.clock.monotonic())

@@ -81,7 +81,7 @@ class Ongoing(Mutable, eq=False):
         return [member for member in self.plan.placed if member.item.uid in self.waiting]
 
 
-def eviction_of(
+def build_unit_eviction(
     reader: Reader, unit: Unit, preemptor: Item | ReadyTree, plan: Preemption, cause: EvictionCause
 ) -> Eviction:
     """Return the eviction of one of a plan's victim units, with its writes and its charge to the budgets."""

@@ -14,7 +14,7 @@ from typing import Final
 
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.groups.algorithm.context import Pause
-from berth_server.groups.algorithm.surplus import remainder
+from berth_server.groups.algorithm.surplus import unplaced_remainder
 from berth_server.groups.model.assembly import ReadyTree, root_of
 from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.tree import Leaf, leaves
@@ -72,7 +72,7 @@ class PreemptionPlanner:
             return POLICY_NEVER
         request = PreemptionRequest(ready.tree, root.priority, profile, self._pause_or_default(pause))
         if after is not None:
-            request = replace(request, tree=remainder(after), fitting=after.placed)
+            request = replace(request, tree=unplaced_remainder(after), fitting=after.placed)
         return await self._plan(request)
 
     async def for_resize(self, item: Item) -> Preemption | NoPreemption:

@@ -30,7 +30,7 @@ from berth_server.placement.cycle.evaluation import ASSIGNED, Evaluation
 from berth_server.placement.groups.inline_group import check_size
 from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.groups.verdict import if_unjudged
+from berth_server.placement.groups.verdict import find_not_judged_verdict
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
 from berth_server.placement.preemption.summary import NO_BUDGETS, EvictionSummary
@@ -125,7 +125,7 @@ class Previewer:
         if len(outcome.placed) < len(members):
             plan = await self._planner.for_tree(ready, profile=profile, pause=self._steps, after=outcome)
         if verdict.is_negative and isinstance(plan, Preemption):
-            verdict = await if_unjudged(self._reader, plan.placed, profile, self._steps) or FITS
+            verdict = await find_not_judged_verdict(self._reader, plan.placed, profile, self._steps) or FITS
         return await self._describe(replace(result, verdict=verdict), members, outcome.placed, plan)
 
     def _empty_result(self, title: str, priority: int = 0) -> PreviewResult:

@@ -20,7 +20,7 @@ from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
 from berth_server.placement.preemption.evictor import Eviction, EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
-from berth_server.placement.preemption.ongoing import eviction_of
+from berth_server.placement.preemption.ongoing import build_unit_eviction
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.resize_reporter import ResizeReporter
 from berth_server.placement.preemption.search.resize import shortage
@@ -137,7 +137,7 @@ class Resizes:
     def _begin_evictions(self, plan: Preemption) -> list[Eviction]:
         item = plan.placed[0].item  # the plan's only member is the resizing item
         cause = EvictionCause(f"Preempted by {item.kind.lower()} {item.uid} on node {item.assigned_name}")
-        evictions = [eviction_of(self._reader, unit, item, plan, cause) for unit in plan.victims]
+        evictions = [build_unit_eviction(self._reader, unit, item, plan, cause) for unit in plan.victims]
         for eviction in evictions:
             self._evictor.begin(eviction)
         self._limits.take(len(plan.items), self._reader.clock.monotonic())

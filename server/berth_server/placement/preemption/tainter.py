@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from berth_server.api.ports import KubeError
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.preemption_taint import own_taint, tainting
+from berth_server.kinds.pod.preemption_taint import build_taint_patch, own_taint
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import sleep
 from berth_server.objects.resources import Identity
@@ -140,7 +140,7 @@ class Tainter:
         candidate = self._reader.state.candidates.get(uid)
         if candidate is None or candidate.pool != NODES:
             return None
-        return tainting(candidate, own_taint(self._reader.kinds[POD].schedulers), present=present)
+        return build_taint_patch(candidate, own_taint(self._reader.kinds[POD].schedulers), present=present)
 
     async def _confirm(self, uid: str) -> bool:
         """Add or remove a candidate's taint if that is needed. Return whether it is as wanted now."""

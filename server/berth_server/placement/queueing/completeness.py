@@ -15,7 +15,7 @@ from berth_server.groups.model.absent import is_operated
 from berth_server.groups.model.assembly import IncompleteReason, InvalidTree, members_below, root_of
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import next_wave
-from berth_server.groups.model.readiness import Count, UpperBound, missing
+from berth_server.groups.model.readiness import Count, UpperBound, describe_missing_members
 from berth_server.groups.model.wave import most_done
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, Stage, is_waiting
@@ -96,7 +96,9 @@ class TreeCompleteness:
 
         if root is not top or fault_of(self._state, top):
             return None  # the tree is invalid, which its attempt reports
-        lack_of_members = missing(self._state, top, self._most_members) or self._why_more_may_arrive(top)
+        lack_of_members = describe_missing_members(self._state, top, self._most_members) or self._why_more_may_arrive(
+            top
+        )
         if lack_of_members:
             return WhyIncomplete(IncompleteReason.WAITING_FOR_MEMBERS.value, lack_of_members)
         return None

@@ -14,7 +14,7 @@ PodGroup.
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from berth_server.groups.model.assembly import below
+from berth_server.groups.model.assembly import groups_below
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.rank import rank_of
 from berth_server.objects.candidate import PoolKey
@@ -130,7 +130,7 @@ class GroupKeys:
     def _pools_of_tree(self, top: Group, members: Sequence[Item]) -> list[PoolKey]:
         """Return the pools whose events can wake the tree."""
         pools = {item.pool for item in members}
-        has_topology_key = any(group.key for group in below(self._state, top))
+        has_topology_key = any(group.key for group in groups_below(self._state, top))
         if has_topology_key:
             # Changes of a Node's topology labels are events for the whole kind, not for one pool.
             pools |= {PoolKey(pool.kind, "", "") for pool in pools}
@@ -147,7 +147,7 @@ class GroupKeys:
             return None  # the tree is gone or invalid
         if any(self._retry_delays.is_delayed(item.uid) for item in members):
             return None
-        if why_left_to_caller(self._reader, [*below(self._state, top), *members]):
+        if why_left_to_caller(self._reader, [*groups_below(self._state, top), *members]):
             return None
         return signature_of_tree(self._reader, top, members)
 

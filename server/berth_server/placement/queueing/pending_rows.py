@@ -14,7 +14,7 @@ from berth_server.queue.key import PendingRow
 from berth_server.queue.wait import WaitReason
 
 
-def shown_row(reader: Reader, row: PendingRow) -> results.PendingItem:
+def pending_item_of_row(reader: Reader, row: PendingRow) -> results.PendingItem:
     """Return a queue row as a PendingItem, with its remaining backoff as of now."""
     uid = row.key.uid
     clock = reader.clock

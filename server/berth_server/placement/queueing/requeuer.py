@@ -14,7 +14,7 @@ from typing import Final
 from berth_server.api.ports import KubeError
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Stage
-from berth_server.placement.binding.failures import refused
+from berth_server.placement.binding.failures import wait_after_refused_bind
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.cycle_result import CONFLICT, FAILED_BINDS, Done
@@ -136,7 +136,7 @@ class Requeuer:
         if longest.reason is WaitReason.CONFLICT:
             return self._wait_after_conflict(failed)
         if longest.reason is WaitReason.BIND_REFUSED:
-            longest = refused(failed[0].result.cause, f"to assign {len(failed)} of {size} members")
+            longest = wait_after_refused_bind(failed[0].result.cause, f"to assign {len(failed)} of {size} members")
         return replace(longest, size=size)
 
     def _abort_unfinished(self, attempt: Attempt) -> Wait:

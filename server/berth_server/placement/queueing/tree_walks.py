@@ -3,7 +3,7 @@
 The *top* of a tree is its root, or the topmost existing group while a parent is missing. A *leaf* is a PodGroup.
 """
 
-from berth_server.groups.model.assembly import below
+from berth_server.groups.model.assembly import groups_below
 from berth_server.groups.model.faults import MAX_DEPTH
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
@@ -28,4 +28,4 @@ def top_above(state: ClusterState, start: Group) -> Group:
 
 def leaves_below(state: ClusterState, top: Group) -> list[Group]:
     """Return the PodGroups of a subtree. For a PodGroup, that is the group itself."""
-    return [group for group in below(state, top) if group.kind == POD_GROUP]
+    return [group for group in groups_below(state, top) if group.kind == POD_GROUP]

@@ -26,7 +26,7 @@ The watch of candidates may lag behind the watch of items, or an operator may be
 REASON: Final = "CandidateGone"
 
 
-def lost(reader: Reader) -> Iterator[Item]:
+def find_lost_items(reader: Reader) -> Iterator[Item]:
     """Yield the items that are assigned to a missing candidate and have not started.
 
     The cost grows with the number of candidates, not of items.
@@ -71,7 +71,7 @@ class Rescuer:
     def check(self) -> None:
         """Unassign the items that have been lost for at least PATIENCE_SECONDS."""
         now = self._reader.clock.monotonic()
-        lost_items = list(lost(self._reader))
+        lost_items = list(find_lost_items(self._reader))
         self._lost_since = {item.uid: self._lost_since.get(item.uid, now) for item in lost_items}
         if not self._reader.replica.leader:
             return

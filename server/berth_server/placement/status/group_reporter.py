@@ -16,7 +16,12 @@ from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.relatives import all_below, top_of
 from berth_server.groups.model.succeeded import condition_for, has_succeeded
-from berth_server.groups.status.conditions import INITIALLY_SCHEDULED, SCHEDULED_IN_V1ALPHA2, invalid, wanted
+from berth_server.groups.status.conditions import (
+    INITIALLY_SCHEDULED,
+    SCHEDULED_IN_V1ALPHA2,
+    conditions_of_invalid_tree,
+    wanted_conditions,
+)
 from berth_server.groups.status.failures import GroupFailure, failures
 from berth_server.objects.conditions import OwnCondition
 from berth_server.objects.group import POD_GROUP, Group
@@ -150,11 +155,11 @@ class GroupReporter:
         if isinstance(root, IncompleteTree):
             return ()
         if isinstance(root, InvalidTree):
-            return invalid(all_below(state, top), root.message, self._condition_names)
+            return conditions_of_invalid_tree(all_below(state, top), root.message, self._condition_names)
         fault = fault_of(state, root) or self._fault_of_mixed_schedulers(root)
         if fault:
-            return invalid(all_below(state, root), fault, self._condition_names)
-        return wanted(state, root, self._failures, self._condition_names)
+            return conditions_of_invalid_tree(all_below(state, root), fault, self._condition_names)
+        return wanted_conditions(state, root, self._failures, self._condition_names)
 
     def _succeeded_condition(self, group: Group) -> list[OwnCondition]:
         """Return the condition that records a PodGroup's succeeded members, if it needs an update."""

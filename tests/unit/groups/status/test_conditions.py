@@ -8,7 +8,7 @@ from berth_server.groups.status.conditions import (
     INITIALLY_SCHEDULED,
     MIN_COUNT_SATISFIED,
     SCHEDULED_IN_V1ALPHA2,
-    wanted,
+    wanted_conditions,
 )
 from berth_server.groups.status.failures import GroupFailure
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
@@ -41,7 +41,7 @@ async def found(
     assert root is not None
     return {
         group.name: {each.type: f"{each.status} {each.reason}" for each in conditions}
-        for group, conditions in wanted(state, root, failures or {}, **more)
+        for group, conditions in wanted_conditions(state, root, failures or {}, **more)
     }
 
 

@@ -24,7 +24,7 @@ from berth_server.kinds.pod.controllers.stateful_set import StatefulSetModel
 from berth_server.kinds.pod.messages import REMEDIES
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import ClaimUse
-from berth_server.kinds.pod.plugins.culprits import listed
+from berth_server.kinds.pod.plugins.culprits import join_first_few
 from berth_server.objects.item import Item
 from berth_server.placement.cycle.admission import EXCEEDED_QUOTA
 
@@ -43,7 +43,7 @@ def of_refusal(problem: str, fix: str) -> StepForecast:
     return _stuck("UpdateRefused", f"the API server refuses the update: {problem}", fix)
 
 
-def of_controller(rehearsal: Rehearsal, owner: Participant) -> StepForecast:
+def explain_stuck_controller(rehearsal: Rehearsal, owner: Participant) -> StepForecast:
     """Explain why a controller does not have the available Pods that it wants."""
     model = owner.model
     if owner.refusal is not None:  # the API server refuses to create its Pods
@@ -133,13 +133,13 @@ def _with_advice_on_new_node(verdict: Verdict, zones: set[str]) -> StepForecast:
         fix = f"the Pod needs {REMEDIES[verdict.reason]}" if is_tied_by_volume else _RELAX
         return StepForecast(Completion.STUCK, verdict, f"{fix}; one more Node like the present ones would not help")
     anywhere = f"add a Node that the Pod fits on, or {_RELAX}"
-    in_zone = f"add a Node in zone {listed(sorted(zones), ' or ')}, or {_RELAX}"
+    in_zone = f"add a Node in zone {join_first_few(sorted(zones), ' or ')}, or {_RELAX}"
     fix = anywhere if NO_ZONE in zones else in_zone
     # A caller who may not list Nodes gets `public_fix`, which names no zone.
     return StepForecast(Completion.STUCK, verdict, fix, public_fix=anywhere)
 
 
-def of_first_hook(result: StepResult, survey: Survey, pod: Item) -> StepResult:
+def with_fix_for_early_hook(result: StepResult, survey: Survey, pod: Item) -> StepResult:
     """Correct the fix of a pre-upgrade hook that fails only because the release's other objects come after it.
 
     For example, a migration Job mounts a claim that the same release creates. Helm runs the Job before it creates the
@@ -211,7 +211,7 @@ def of_eviction(rehearsal: Rehearsal, pod: OwnedPod, budgets: Sequence[BudgetMod
 def _of_exhausted_budget(rehearsal: Rehearsal, owner: Participant, budget: BudgetModel, message: str) -> StepForecast:
     """Explain a budget with too few ready Pods. If it only waits for another Pod, the fix is for that Pod."""
     if owner.refusal is not None:
-        cause = of_controller(rehearsal, owner)
+        cause = explain_stuck_controller(rehearsal, owner)
         return _stuck(_BUDGET, f"{message}; a Pod is missing, and {cause.verdict.message}", cause.fix)
 
     unavailable_pods = [pod for pod in budget.pods if not pod.is_available]

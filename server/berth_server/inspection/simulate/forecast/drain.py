@@ -184,7 +184,7 @@ class DrainRehearsal:
 
         must_be_available = min(workload.available_before, owner.model.wanted)
         if self._unplaced_count(workload) > 0 or _count_available(owner.model.pods) < must_be_available:
-            return blockers.of_controller(self._rehearsal, owner)
+            return blockers.explain_stuck_controller(self._rehearsal, owner)
         return blockers.COMPLETES
 
     def _unplaced_count(self, workload: _DrainedWorkload) -> int:

@@ -15,7 +15,7 @@ from berth_server.inspection.simulate.forecast.survey import Survey
 from berth_server.kinds.pod.model.disks import ZONE
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.plugins.nodes import selected
+from berth_server.kinds.pod.plugins.nodes import nodes_selected_by
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.state.fork import Fork
@@ -46,7 +46,7 @@ def zones_for_new_node(survey: Survey, pod: Item) -> set[str]:
 def _one_of_each_sort(fork: Fork, pod: Item) -> list[Candidate]:
     """Return one Node for each zone, set of taints and size, among the Nodes that the Pod selects."""
     view = fork.view(pod)
-    selected_rows = np.flatnonzero(selected(view, needs_of(pod)))
+    selected_rows = np.flatnonzero(nodes_selected_by(view, needs_of(pod)))
     first_of_sort: dict[tuple[object, ...], Candidate] = {}
     for row in selected_rows:
         node = fork.candidates[view.columns.uids[row]]

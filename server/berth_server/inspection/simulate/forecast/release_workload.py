@@ -70,7 +70,7 @@ class ReleaseWorkload:
         if self.owner.model.is_complete:
             self.set_forecast(blockers.COMPLETES)
         else:
-            self.set_forecast(blockers.of_controller(rehearsal, self.owner))
+            self.set_forecast(blockers.explain_stuck_controller(rehearsal, self.owner))
 
     def set_forecast(self, forecast: StepForecast) -> None:
         """Store a forecast, together with how far the rollout has got."""

@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.api.simulation import StepResult
-from berth_server.framework.choice import chosen
+from berth_server.framework.choice import choose_final_row
 from berth_server.framework.steering import ranking
 from berth_server.groups.model.outcome import Placed
 from berth_server.inspection.simulate.forecast.participant import UNKNOWN_ROW
@@ -79,7 +79,7 @@ class RehearsedScheduler:
         scores = ranking(evaluation.cycle, scored_rows).merit()
         tied_rows = scored_rows[scores == scores.max()]
         best_row = self._chance.one_of(tied_rows.tolist())
-        return chosen(evaluation.cycle, best_row)  # applies what overrides the scores, such as a nomination
+        return choose_final_row(evaluation.cycle, best_row)  # applies what overrides the scores, such as a nomination
 
     def _rows_to_score(self, item: Item, feasible_rows: NDArray[np.intp]) -> NDArray[np.intp]:
         """Berth scores all feasible Nodes. kube-scheduler may score only 100 consecutive ones, from any start."""

@@ -12,7 +12,7 @@ from berth_server.kinds.pod.controllers.base import OwnedPod
 from berth_server.kinds.pod.controllers.census import Census
 from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.plugins.nodes import selected
+from berth_server.kinds.pod.plugins.nodes import nodes_selected_by
 
 
 class ExclusiveVolumes:
@@ -67,7 +67,7 @@ class ExclusiveVolumes:
             return False
         if needs.affinities.required:
             return False  # Pod affinity may keep the Pods together
-        selected_node_count = selected(view, needs).sum()
+        selected_node_count = nodes_selected_by(view, needs).sum()
         if selected_node_count <= 1:
             return False
         stay_together = self._chance.assumes("whether the Pods that share a new volume go to the same Node")

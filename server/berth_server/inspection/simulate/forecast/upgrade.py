@@ -96,7 +96,7 @@ class UpgradeRehearsal:
         # A hook may have failed only because it needs an object that the release creates later. Its result says so.
         for hook in hooks:
             if hook.early_result is not None:
-                hook.early_result = blockers.of_first_hook(hook.early_result, self._survey, hook.new_pod)
+                hook.early_result = blockers.with_fix_for_early_hook(hook.early_result, self._survey, hook.new_pod)
 
     async def _start_hook_without_waiting(self, hook: ReleaseWorkload) -> None:
         """Start a pre-upgrade hook that is neither a Job nor a Pod, so that Helm does not wait for it.

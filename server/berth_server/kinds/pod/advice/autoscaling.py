@@ -22,7 +22,7 @@ def may_be_autoscaled(nodes: Sequence[Candidate], *, runs_autoscaler: bool) -> b
     return any(is_autoscaled(node, has_autoscaler=has_autoscaler) for node in nodes)
 
 
-def of_topology_key(key: str, members: Iterable[Item], *, fits_without_key: bool) -> list[str]:
+def warn_about_topology_key(key: str, members: Iterable[Item], *, fits_without_key: bool) -> list[str]:
     """Return the warning and its advice, for the pending members of a group that needs one value of the label `key`.
 
     `fits_without_key` says whether the members would fit on the existing Nodes in several domains. If they would not,

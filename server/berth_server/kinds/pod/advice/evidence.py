@@ -15,7 +15,7 @@ from berth_server.kinds.pod.advice.node_groups import nodes_with_shared_defect
 from berth_server.kinds.pod.advice.pods_in_the_way import find_pod_in_the_way
 from berth_server.kinds.pod.advice.rejections import CAPACITY, OF_CLAIMS, SELECTION, TAINT, NodeRejections
 from berth_server.kinds.pod.advice.request_origins import describe_request_origins
-from berth_server.kinds.pod.advice.volumes import describe_unusable_volumes, of_deleted_claim
+from berth_server.kinds.pod.advice.volumes import describe_deleted_claim, describe_unusable_volumes
 from berth_server.kinds.pod.devices.claim_patches import FINALIZER
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.model.finalizers import deletion_of, held_by
@@ -66,7 +66,7 @@ def _describe_rejection(rejections: NodeRejections, state: ClusterState, row: in
         yield from describe_unusable_volumes(rejections.item, rejections.view, state.related.values())
     elif reason == "ClaimDeleting":
         for use in rejections.needs.claims:
-            yield from of_deleted_claim(use.name, claim_of(rejections.view, use))
+            yield from describe_deleted_claim(use.name, claim_of(rejections.view, use))
     elif reason == "ResourceClaimDeleting":
         yield from _describe_deleted_resource_claims(rejections)
     elif reason in CAPACITY:

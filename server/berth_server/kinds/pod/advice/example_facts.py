@@ -40,7 +40,7 @@ from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import PODS
 from berth_server.kinds.pod.model.taints import TaintRole
-from berth_server.kinds.pod.plugins.culprits import culprit, listed
+from berth_server.kinds.pod.plugins.culprits import describe_culprit, join_first_few
 from berth_server.kinds.pod.plugins.spread_filter import domain_counts
 from berth_server.objects.candidate import Candidate
 from berth_server.state.view import View
@@ -63,7 +63,7 @@ def facts_of_cause(rejections: NodeRejections, cause: RuledOut, row: int) -> Ite
     if _does_spread_matter(rejections, reason):
         yield from _describe_spread(rejections)
 
-    other_obstacles = listed(_other_obstacles(rejections, reason, row), "; ")
+    other_obstacles = join_first_few(_other_obstacles(rejections, reason, row), "; ")
     if other_obstacles:
         node = rejections.view.pool.candidates()[row]
         yield f"Also in the way on {node.name}: {other_obstacles}."
@@ -91,7 +91,7 @@ def _describe_example(rejections: NodeRejections, cause: RuledOut, row: int) -> 
     elif reason == "InsufficientStorage":
         yield f"{node.name} comes nearest."
     elif reason == "NodeAffinity":
-        miss = culprit(rejections.needs, rejections.view, np.array([row]), reason)
+        miss = describe_culprit(rejections.needs, rejections.view, np.array([row]), reason)
         if miss is not None and miss.row != NO_ROW:
             yield f"{node.name} comes nearest, and {miss.note}."
 
@@ -124,7 +124,7 @@ def _sufficient_extended_resources(rejections: NodeRejections, row: int) -> Iter
 
 
 def _list_taints(rejections: NodeRejections, row: int) -> str:
-    return listed(str(taint) for taint in rejections.taints(row))
+    return join_first_few(str(taint) for taint in rejections.taints(row))
 
 
 def _platform_of(node: Candidate) -> str:
@@ -170,7 +170,7 @@ def _describe_spread(rejections: NodeRejections) -> Iterator[str]:
         pods_by_domain = domain_counts(spread, rejections.item, rejections.view)
         emptiest_first = sorted((count, domain) for domain, count in pods_by_domain.items())
         phrases = (f"{domain} has {count}" for count, domain in emptiest_first)
-        sentence = f"Matching Pods by {spread.topology_key}: {listed(phrases, most=8)}."
+        sentence = f"Matching Pods by {spread.topology_key}: {join_first_few(phrases, most=8)}."
         if len(pods_by_domain) < spread.min_domains:
             sentence += f" minDomains is {spread.min_domains}."
         yield sentence
@@ -189,7 +189,7 @@ def _other_obstacles(rejections: NodeRejections, cause_reason: str, row: int) ->
             # A cordon has a reason of its own, so its taint is skipped.
             taints = [str(taint) for taint in rejections.taints(row) if taint.role is not TaintRole.CORDON]
             if taints and cause_reason not in _CAUSES_ABOUT_TAINTS:
-                yield f"the taint {listed(taints)}"
+                yield f"the taint {join_first_few(taints)}"
         elif reason != cause_reason:
             yield _summarize_rejection(rejections, reason, row)
 

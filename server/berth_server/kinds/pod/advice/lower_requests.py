@@ -26,7 +26,7 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import EPHEMERAL_STORAGE, MEMORY, PODS
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.simulation.admission.policies import LimitRange, Policies
-from berth_server.kinds.pod.simulation.admission.values import entries, parsed
+from berth_server.kinds.pod.simulation.admission.values import objects_in_list, parse_quantities
 from berth_server.objects.advice import Remedy, RemedyKind
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import parse_quantity
@@ -187,9 +187,9 @@ def _limit_range_minimums(pod: Item, view: View) -> _Amounts:
 
     minimums: dict[str, int] = {}
     for limit_range in view.index(Policies).of(LimitRange, pod.namespace).values():
-        for rule in entries(at(limit_range, "spec").get("limits")):
+        for rule in objects_in_list(at(limit_range, "spec").get("limits")):
             factor = factor_by_type.get(str(rule.get("type")), 0)
-            for resource, amount in parsed(at(rule, "min")).items():
+            for resource, amount in parse_quantities(at(rule, "min")).items():
                 minimums[resource] = max(minimums.get(resource, 0), ceil(amount) * factor)
     return minimums
 

@@ -19,7 +19,7 @@ from berth_server.kinds.pod.advice.selector_fixes import propose_selector_fixes
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.taints import LASTING, TaintRole
-from berth_server.kinds.pod.plugins.culprits import listed
+from berth_server.kinds.pod.plugins.culprits import join_first_few
 from berth_server.objects.advice import Remedy, RemedyKind
 from berth_server.objects.candidate import Candidate
 
@@ -73,7 +73,7 @@ def _propose_repair(nodes: Sequence[Candidate]) -> Proposal:
 
 def _build_remedy(kind: RemedyKind, nodes: Sequence[Candidate], verb: str) -> Remedy:
     names = [node.name for node in nodes]
-    subject = f"Node {names[0]}" if len(names) == 1 else f"{len(names)} Nodes ({listed(names)})"
+    subject = f"Node {names[0]}" if len(names) == 1 else f"{len(names)} Nodes ({join_first_few(names)})"
     return Remedy(kind, f"{subject} {verb}", nodes=names)
 
 

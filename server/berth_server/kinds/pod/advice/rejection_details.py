@@ -15,7 +15,7 @@ from berth_server.kinds.pod.messages import PHRASES
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.taints import TaintRole
-from berth_server.kinds.pod.plugins.culprits import culprit, listed
+from berth_server.kinds.pod.plugins.culprits import describe_culprit, join_first_few
 from berth_server.kinds.pod.volumes.facts import claim_of
 from berth_server.kinds.pod.volumes.templates import existing_claims
 from berth_server.state.view import Rows
@@ -32,19 +32,19 @@ def describe_fault(rejections: NodeRejections, ruled: RuledOut, row: int) -> str
     if reason == INSUFFICIENT:
         return " and ".join(_format_request(lack.resource, lack.needs) for lack in rejections.lacks(row))
     if reason == TAINT:
-        return listed(str(taint) for taint in rejections.taints(row) if taint.role is TaintRole.DEDICATED)
+        return join_first_few(str(taint) for taint in rejections.taints(row) if taint.role is TaintRole.DEDICATED)
     if reason == UNHEALTHY:
-        return listed(taint.condition for taint in rejections.taints(row) if taint.role is TaintRole.CONDITION)
+        return join_first_few(taint.condition for taint in rejections.taints(row) if taint.role is TaintRole.CONDITION)
     if reason == "ClaimNotFound":
-        return listed(use.name for use in existing_claims(rejections.item) if claim_of(view, use) is None)
+        return join_first_few(use.name for use in existing_claims(rejections.item) if claim_of(view, use) is None)
     if reason in VOLUME_REACH:
-        return listed(volumes.describe_volume_locations(rejections.item, view), "; ")
+        return join_first_few(volumes.describe_volume_locations(rejections.item, view), "; ")
     if reason == "MissingTopologyLabel":
         topology_keys = [spread.topology_key for spread in needs.spreads]
-        return listed(key for key in topology_keys if not view.domains(key).present[row])
+        return join_first_few(key for key in topology_keys if not view.domains(key).present[row])
     if reason == "MissingFeature":
         node = view.pool.candidates()[row]
-        return listed(sorted(needs.features - facts_of(node).features))
+        return join_first_few(sorted(needs.features - facts_of(node).features))
     return _note_of_filter(rejections, row, reason)
 
 
@@ -74,6 +74,6 @@ def miss_of_node(rejections: NodeRejections, row: int, reason: str) -> Nearest |
 
 def find_nearest_miss(rejections: NodeRejections, rows: Rows, code: int) -> Nearest | None:
     """Return the nearest miss among `rows`, which are rejected with this code. None if the filter reports none."""
-    # `culprit` names the Pod's constraint that is at fault. If it has nothing to say, the filter is asked.
-    miss_of_constraint = culprit(rejections.needs, rejections.view, rows, rejections.reason(code))
+    # `describe_culprit` names the Pod's constraint that is at fault. If it has nothing to say, the filter is asked.
+    miss_of_constraint = describe_culprit(rejections.needs, rejections.view, rows, rejections.reason(code))
     return miss_of_constraint or rejections.cycle.nearest(rows, code)

@@ -15,7 +15,7 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.simulation.admission.limits import defaults_of
 from berth_server.kinds.pod.simulation.admission.policies import LimitRange, Policies
-from berth_server.kinds.pod.simulation.admission.values import parsed
+from berth_server.kinds.pod.simulation.admission.values import parse_quantities
 from berth_server.objects.item import Item
 
 
@@ -43,7 +43,7 @@ def _default_requests(rejections: NodeRejections, resource: str) -> dict[str, in
     default_requests = {}
     for name, limit_range in limit_ranges.items():
         _limits, requests = defaults_of(limit_range)
-        amounts = parsed(requests)
+        amounts = parse_quantities(requests)
         if resource in amounts:
             default_requests[name] = ceil(amounts[resource])
     return default_requests

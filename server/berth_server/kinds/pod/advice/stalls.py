@@ -16,8 +16,8 @@ from berth_server.kinds.pod.model.controllers import SUSPENDED
 from berth_server.kinds.pod.model.disks import DRIVER_OF_PLUGIN
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, ClaimUse, needs_of
-from berth_server.kinds.pod.plugins.culprits import listed, term_text
-from berth_server.kinds.pod.plugins.nodes import selected, tolerated
+from berth_server.kinds.pod.plugins.culprits import join_first_few, term_text
+from berth_server.kinds.pod.plugins.nodes import nodes_selected_by, tolerated
 from berth_server.kinds.pod.simulation.admission.policies import JSON, Policies, ResourceQuota
 from berth_server.kinds.pod.simulation.changes import daemon_candidates
 from berth_server.kinds.pod.volumes.claims import refusal, waiting_class
@@ -33,7 +33,7 @@ SCHEDULER_SILENT: Final = "SchedulerSilent"
 SCHEDULER_MESSAGE: Final = "SchedulerMessage"
 
 
-def unserved(item: Item) -> Cause | None:
+def cause_of_silent_scheduler(item: Item) -> Cause | None:
     """Return a cause if the Pod names a custom scheduler that does not seem to run, or else None.
 
     A scheduler that runs either binds a Pod, or gives it the condition PodScheduled within moments.
@@ -47,7 +47,7 @@ def unserved(item: Item) -> Cause | None:
     return Cause(SCHEDULER_SILENT, summary, [fact], summary=summary)
 
 
-def without_candidates(item: Item, view: View) -> Cause:
+def cause_without_listed_nodes(item: Item, view: View) -> Cause:
     """Return the best cause that can be given if Berth may not list the Nodes, or all Pods on them.
 
     A Pod's claims are in its own namespace, so they can still be checked. If they are fine, the cause quotes the
@@ -83,7 +83,7 @@ def _cause_of_resource_claims(item: Item, view: View, facts: list[str]) -> Cause
     return Cause(reason, outcome.message, facts, summary=outcome.message)
 
 
-def uncreated(controllers: Sequence[Related], related: Mapping[RelatedKey, Related]) -> list[Cause]:
+def causes_of_uncreated_pods(controllers: Sequence[Related], related: Mapping[RelatedKey, Related]) -> list[Cause]:
     """Return why each controller has fewer Pods than it wants."""
     if not controllers:
         return []  # this saves the search for quotas
@@ -102,7 +102,9 @@ def _cause_of_missing_pods(controller: Related, policies: Policies) -> Cause:
 
     # The other controllers report a refusal only as an Event. A quota is the usual reason.
     quotas = policies.of(ResourceQuota, controller.namespace)
-    clause = f"ResourceQuota {listed(quotas, ' or ')} may refuse them" if quotas else "they have not been created"
+    clause = (
+        f"ResourceQuota {join_first_few(quotas, ' or ')} may refuse them" if quotas else "they have not been created"
+    )
     command = f"kubectl describe {controller.kind.lower()}/{controller.name} -n {controller.namespace}"
     return Cause(
         missing.reason, clause, [*_describe_quota_usage(quotas), f"`{command}` shows the refusals of the API server."]
@@ -115,7 +117,7 @@ def _describe_quota_usage(quotas: Mapping[str, JSON]) -> Iterator[str]:
         used = at(quota, "status", "used")
         limits = [f"{used.get(key, 0)} of {hard} {key}" for key, hard in at(quota, "spec", "hard").items()]
         if limits:
-            yield f"ResourceQuota {name} has used {listed(limits, most=8)}."
+            yield f"ResourceQuota {name} has used {join_first_few(limits, most=8)}."
 
 
 def skipped_nodes(daemon: Item, view: View) -> Iterator[str]:
@@ -125,7 +127,7 @@ def skipped_nodes(daemon: Item, view: View) -> Iterator[str]:
     """
     needs = needs_of(daemon)
     total = len(view.columns)
-    is_selected = selected(view, needs)
+    is_selected = nodes_selected_by(view, needs)
 
     unselected_count = np.count_nonzero(~is_selected)
     if unselected_count:
@@ -141,10 +143,10 @@ def _describe_selection(pod: Item) -> str:
     """List the labels of the Pod's node selector, and the terms of its required node affinity."""
     needs = needs_of(pod)
     rules = [f"{key}={value}" for key, value in needs.selector]
-    node_affinity = listed((term_text(term) for term in needs.nodes or ()), " or ")
+    node_affinity = join_first_few((term_text(term) for term in needs.nodes or ()), " or ")
     if node_affinity:
         rules.append(node_affinity)
-    return listed(rules) or "an empty term"
+    return join_first_few(rules) or "an empty term"
 
 
 def wants_no_node(daemon: Item, view: View) -> bool:

@@ -15,7 +15,7 @@ from berth_server.kinds.pod.model.node_masks import any_term
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
-from berth_server.kinds.pod.plugins.culprits import listed, term_text
+from berth_server.kinds.pod.plugins.culprits import join_first_few, term_text
 from berth_server.kinds.pod.simulation.changes import NAME_LABELS
 from berth_server.kinds.pod.volumes.facts import (
     NO_PROVISIONER,
@@ -75,7 +75,7 @@ def _describe_nearest_volume(
         yield f"PersistentVolume {name} matches claim {use.name}, but needs a Node with {location}."
 
 
-def of_deleted_claim(name: str, claim: ClaimFacts | None) -> Iterator[str]:
+def describe_deleted_claim(name: str, claim: ClaimFacts | None) -> Iterator[str]:
     """Yield sentences about the finalizers that keep a claim, if it is being deleted."""
     if claim is None or claim.deletion is None:
         return
@@ -107,12 +107,12 @@ def _describe_location(volume: VolumeFacts, view: View) -> str:
 
 
 def _describe_node_affinity(volume: VolumeFacts) -> str:
-    return listed((term_text(term) for term in volume.nodes or ()), " or ")
+    return join_first_few((term_text(term) for term in volume.nodes or ()), " or ")
 
 
 def _describe_zones(volume: VolumeFacts) -> str:
-    labels = [f"{key}={listed(sorted(values), ' or ')}" for key, values in volume.zones]
-    return listed(labels, " and ")
+    labels = [f"{key}={join_first_few(sorted(values), ' or ')}" for key, values in volume.zones]
+    return join_first_few(labels, " and ")
 
 
 def advise_on_lost_nodes(item: Item, view: View) -> Iterator[str]:
@@ -192,7 +192,7 @@ def _mismatches(volume: VolumeFacts, use: ClaimUse, claim: ClaimFacts) -> Iterat
         yield f"has {rounded(POD, 'storage', offer.size)} of the {needed(POD, 'storage', request.size)} that are needed"
     missing_modes = request.access_modes - offer.access_modes
     if missing_modes:
-        yield f"lacks the access mode {listed(sorted(missing_modes))}"
+        yield f"lacks the access mode {join_first_few(sorted(missing_modes))}"
     if offer.volume_mode != request.volume_mode:
         yield f"has the volume mode {offer.volume_mode}"
     if not claim.volume and not claim.selector.matches(volume.labels):

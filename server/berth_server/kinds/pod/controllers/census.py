@@ -29,7 +29,7 @@ from berth_server.kinds.pod.model import revisions
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.stored import StoredController
-from berth_server.kinds.pod.plugins.nodes import selected
+from berth_server.kinds.pod.plugins.nodes import nodes_selected_by
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related
 from berth_server.objects.selectors import Selector
@@ -236,7 +236,7 @@ def _row_of_daemon(item: Item, node_name: str, state: ClusterState) -> int:
     if node_name:
         return view.columns.row_of_name.get(node_name, NO_SLOT)
     # A pending Pod of a DaemonSet names its Node in its node affinity.
-    selected_rows = np.flatnonzero(selected(view, needs_of(item)))
+    selected_rows = np.flatnonzero(nodes_selected_by(view, needs_of(item)))
     return int(selected_rows[0]) if len(selected_rows) else NO_SLOT
 
 

@@ -7,7 +7,7 @@ forecast from a bare manifest tries both.
 
 from typing import Any, Final
 
-from berth_server.kinds.pod.simulation.admission.values import containers, entries
+from berth_server.kinds.pod.simulation.admission.values import containers, objects_in_list
 from berth_server.objects.template import JSON, at
 
 _RULES: Final = (
@@ -30,10 +30,10 @@ def _keep_omitted_containers(spec: JSON, running: JSON) -> list[str]:
     """Add the running containers that `spec` lacks, and the resources that its own containers lack."""
     additions = []
     manifest_containers = {str(container.get("name")): container for container in containers(spec)}
-    for running_container in entries(running.get("containers")):
+    for running_container in objects_in_list(running.get("containers")):
         name = str(running_container.get("name"))
         if name not in manifest_containers:
-            spec["containers"] = [*entries(spec.get("containers")), running_container]
+            spec["containers"] = [*objects_in_list(spec.get("containers")), running_container]
             additions.append(f"container {name}")
         elif _fill_in(manifest_containers[name], "resources", running_container.get("resources")):
             additions.append(f"resources of {name}")

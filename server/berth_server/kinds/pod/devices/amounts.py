@@ -30,7 +30,7 @@ def format_amount(amount: Amount) -> str:
     return f"{milli}m" if milli.denominator == 1 else f"{ceil(amount * 10**9)}n"
 
 
-def qualified(name: str, driver: str) -> str:
+def qualify_with_driver(name: str, driver: str) -> str:
     """Return the full name of an attribute or capacity.
 
     A name without a domain is in the driver's domain: `memory` of the driver gpu.example.com is

@@ -15,7 +15,7 @@ from berth_server.kinds.pod.devices.cost_limit import first_limitation, is_overs
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.pod_claims import is_hypothetical, pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
-from berth_server.kinds.pod.devices.resources import unlisted, unwritable
+from berth_server.kinds.pod.devices.resources import unlisted_resource, why_claims_unwritable
 from berth_server.kinds.pod.devices.stored import DeviceClass, ResourceClaimTemplate
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
@@ -26,7 +26,7 @@ _ALLOCATION_IS_OFF: Final = "device allocation is off: set kinds.pod.allocateDev
 _NOT_GA: Final = "a claim or class uses a field that is not GA"
 
 
-def unevaluable(index: DeviceIndex, claims: Iterable[Claim]) -> dict[Claim, str]:
+def find_unevaluable_claims(index: DeviceIndex, claims: Iterable[Claim]) -> dict[Claim, str]:
     """Return those of a Pod's claims for which Berth cannot search devices, each with the reason."""
     pending = [claim for claim in claims if claim.allocation is None]
     if is_oversized(selectors_of(pending, index.classes)):
@@ -46,7 +46,7 @@ def device_blockers(item: Item, view: View) -> Iterator[str]:
 
 def _blocking_reason(item: Item, view: View) -> str:
     """Return the first reason why Berth cannot evaluate or allocate the Pod's claims, or ""."""
-    if missing := unlisted(view):
+    if missing := unlisted_resource(view):
         return f"cannot list {missing}"
     claims = pod_claims(item, view)
     if isinstance(claims, DeviceRefusal):
@@ -55,7 +55,7 @@ def _blocking_reason(item: Item, view: View) -> str:
     if not claims:
         return ""
 
-    reasons = unevaluable(view.index(DeviceIndex), [pod_claim.claim for pod_claim in claims])
+    reasons = find_unevaluable_claims(view.index(DeviceIndex), [pod_claim.claim for pod_claim in claims])
     if reasons:
         first_reason, *_ = reasons.values()
         return first_reason
@@ -84,7 +84,7 @@ def _needs_forbidden_templates(item: Item, view: View) -> bool:
 
 def _needs_devices(item: Item, view: View) -> bool:
     """Whether the Pod has claims, or extended resources that Berth serves with devices."""
-    return bool(needs_of(item).resource_claims or extended.delegated(item, view))
+    return bool(needs_of(item).resource_claims or extended.delegated_resources(item, view))
 
 
 def _has_unsupported_devices(view: View) -> bool:
@@ -97,7 +97,7 @@ def _why_extended_resources_are_unserved(item: Item, view: View) -> Iterator[str
     """Yield the reasons why Berth cannot serve a request such as `example.com/gpu: 1` with devices."""
     if view.is_forbidden(DeviceClass.kind):
         # A class could only matter on a Node that does not advertise the resource itself.
-        if any(extended.lacking(view, request.resource).any() for request in needs_of(item).extended):
+        if any(extended.nodes_lacking_resource(view, request.resource).any() for request in needs_of(item).extended):
             yield "cannot list deviceclasses"
         return
     # These classes provide the Pod's extended resources on the Nodes that do not advertise them.
@@ -107,7 +107,7 @@ def _why_extended_resources_are_unserved(item: Item, view: View) -> Iterator[str
 
 
 def _why_class_cannot_serve(device_class: Class, item: Item, view: View) -> str:
-    if missing := unlisted(view):
+    if missing := unlisted_resource(view):
         return f"cannot list {missing}"
     if reason := _why_class_is_unevaluable(device_class, request_selectors=()):
         return reason
@@ -141,4 +141,4 @@ def _why_allocation_is_barred(item: Item, view: View) -> str:
         return _ALLOCATION_IS_OFF
     # An old API version is no obstacle for another scheduler's Pod: that scheduler can write the served version.
     is_allocated_by_berth = routing.holds_devices
-    return unwritable(view) if is_allocated_by_berth else ""
+    return why_claims_unwritable(view) if is_allocated_by_berth else ""

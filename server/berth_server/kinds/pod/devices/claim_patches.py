@@ -60,13 +60,13 @@ def set_consumers(claim: Claim, consumers: Sequence[Consumer]) -> ObjectWrite:
     return ExactPatch(*_target(claim), body, subresource="status", path=_RESERVED_FOR_PATH, values=values)
 
 
-def deallocated(claim: Claim) -> ObjectWrite:
+def deallocation_write(claim: Claim) -> ObjectWrite:
     """Return the write that frees a claim's devices."""
     # In a merge patch, None removes a field.
     return _patch_status(claim, {"allocation": None, "reservedFor": None, "devices": None})
 
 
-def deleted(claim: Claim) -> list[ObjectWrite]:
+def deletion_writes(claim: Claim) -> list[ObjectWrite]:
     """Return the writes that remove the finalizer from a claim for extended resources, and delete the claim."""
     writes = []
     if FINALIZER in claim.finalizers:

@@ -23,8 +23,8 @@ from berth_server.kinds.pod.devices.allocation import as_status, chosen_options
 from berth_server.kinds.pod.devices.claim_patches import (
     FINALIZER,
     create_extended_claim,
-    deallocated,
-    deleted,
+    deallocation_write,
+    deletion_writes,
     set_consumers,
     store_allocation,
 )
@@ -32,7 +32,7 @@ from berth_server.kinds.pod.devices.claims import Claim, allocation_of
 from berth_server.kinds.pod.devices.conditions import awaited_condition, failed_device, unready_devices
 from berth_server.kinds.pod.devices.extended import ExtendedClaim
 from berth_server.kinds.pod.devices.index import DeviceIndex
-from berth_server.kinds.pod.devices.layout import selected
+from berth_server.kinds.pod.devices.layout import nodes_matching_selector
 from berth_server.kinds.pod.devices.objects import Allocation, Consumer
 from berth_server.kinds.pod.devices.picks import PickStack
 from berth_server.kinds.pod.devices.pod_claims import PodClaim, group_of, pod_claims
@@ -136,7 +136,7 @@ class _DevicePreBind(Frozen):
         if claim.allocation is None:
             return self._allocate(claim, assumption, consumer)
 
-        usable_nodes = selected(claim.allocation.node_selector, self.view)
+        usable_nodes = nodes_matching_selector(claim.allocation.node_selector, self.view)
         if not usable_nodes[self.row]:
             return Fail(f"{claim.title} was allocated for other Nodes in the meantime")
         if failure := failed_device(claim, claim.allocation, self.view.index(DeviceIndex)):
@@ -218,9 +218,9 @@ def roll_back(item: Item, assumed: Assumptions, view: View) -> Iterator[ObjectWr
         if claim is None or not claim.is_meant_by(devices_of(assumption).uid):
             continue  # the claim is gone, or another of the same name has replaced it
         if claim.stored.extended and claim.stored.controller == item.uid:
-            yield from deleted(claim)
+            yield from deletion_writes(claim)
         elif is_idle(item, claim, view) and FINALIZER in claim.finalizers:  # a scheduler has allocated the claim
-            yield deallocated(claim)
+            yield deallocation_write(claim)
         elif any(consumer.uid == item.uid for consumer in claim.consumers):
             other_consumers = [consumer for consumer in claim.consumers if consumer.uid != item.uid]
             yield set_consumers(claim, other_consumers)

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from berth_server.kinds.pod.devices.claims import Claim, Class, Option
 from berth_server.kinds.pod.devices.inventory import DevicePool, Extent, Properties, entries_of
-from berth_server.kinds.pod.devices.selectors import CompiledSelector, Selectors, compiled, limitation
+from berth_server.kinds.pod.devices.selectors import CompiledSelector, Selectors, compile_device_selector, limitation
 
 MAX_SELECTORS: Final = 100
 """The most different selectors of one Pod. With more, their results would push each other out of a device's cache."""
@@ -61,7 +61,9 @@ class SelectorCostLimit:
         return f"{_name_first_use(problem.expression, claims, classes)}: {problem.message}"
 
     def _find_problem(self, selector_lists: frozenset[Selectors]) -> _CostProblem | None:
-        selectors = {expression: compiled(expression) for expression in sorted(_expressions_in(selector_lists))}
+        selectors = {
+            expression: compile_device_selector(expression) for expression in sorted(_expressions_in(selector_lists))
+        }
         steps_per_evaluation = {}
         for expression, selector in selectors.items():
             steps = selector.steps(self._devices.largest_extent)

@@ -21,7 +21,7 @@ from berth_server.kinds.pod.devices.claims import Claim
 from berth_server.kinds.pod.devices.conditions import failed_device
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.inventory import DeviceId, Site
-from berth_server.kinds.pod.devices.layout import selected, skipping_nodes
+from berth_server.kinds.pod.devices.layout import nodes_matching_selector, skipping_nodes
 from berth_server.kinds.pod.devices.objects import Allocation
 from berth_server.kinds.pod.devices.picks import Pick
 from berth_server.kinds.pod.devices.pod_claims import released_claims
@@ -126,7 +126,7 @@ class Demand:
         """Return the Nodes on which an allocated claim can be used."""
         if failed_device(claim, allocation, self.index):
             return np.zeros(len(self.view.columns), np.bool_)
-        nodes = selected(allocation.node_selector, self.view)
+        nodes = nodes_matching_selector(allocation.node_selector, self.view)
         # A device with `skipNodeOperations` needs a Node whose kubelet supports that.
         if any(result.skip_node_operations for result in allocation.results):
             return nodes & skipping_nodes(self.view)

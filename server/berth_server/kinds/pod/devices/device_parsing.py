@@ -7,7 +7,7 @@ that Berth does not implement only marks the one device as unsupported.
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from berth_server.kinds.pod.devices.amounts import amount_of, qualified
+from berth_server.kinds.pod.devices.amounts import amount_of, qualify_with_driver
 from berth_server.kinds.pod.devices.inventory import (
     AttributeValue,
     Capacity,
@@ -44,10 +44,10 @@ def parse_device(
 
     attributes = {}
     for name, raw_attribute in (spec.attributes or {}).items():
-        attributes[qualified(name, driver)] = _parse_attribute(raw_attribute)
+        attributes[qualify_with_driver(name, driver)] = _parse_attribute(raw_attribute)
     capacity = {}
     for name, raw_capacity in (spec.capacity or {}).items():
-        capacity[qualified(name, driver)] = _parse_capacity(name, raw_capacity)
+        capacity[qualify_with_driver(name, driver)] = _parse_capacity(name, raw_capacity)
 
     has_unknown_attribute = any(value is None for value in attributes.values())
     taints = [*(spec.taints or ()), *rule_taints(rules, device_id)]

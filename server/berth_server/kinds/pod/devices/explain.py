@@ -16,7 +16,7 @@ from berth_server.kinds.pod.devices.claims import MAX_DEVICES, Claim, Option
 from berth_server.kinds.pod.devices.conditions import failed_device
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS, Site
-from berth_server.kinds.pod.devices.layout import selected
+from berth_server.kinds.pod.devices.layout import nodes_matching_selector
 from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
 from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows
@@ -175,7 +175,7 @@ def _describe_unavailable_claim(demand: Demand, row: int) -> str:
     )
     if failure := failed_device(claim, allocation, demand.index):
         return failure
-    selected_nodes = selected(allocation.node_selector, demand.view)
+    selected_nodes = nodes_matching_selector(allocation.node_selector, demand.view)
     if not selected_nodes[row]:
         pools = dict.fromkeys(f"{result.driver}/{result.pool}" for result in allocation.results)
         return f"{claim.title} is allocated from pool {', '.join(pools)}, for other Nodes"

@@ -19,7 +19,7 @@ from berth_server.kinds.pod.devices.claims import Claim, Class, Requests, reques
 from berth_server.kinds.pod.devices.cost_limit import first_limitation
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.objects import DeviceClaim, DeviceRequest, ExactRequest
-from berth_server.kinds.pod.devices.resources import unlisted, unwritable, without_extended
+from berth_server.kinds.pod.devices.resources import unlisted_resource, why_claims_unwritable, why_extended_unsupported
 from berth_server.kinds.pod.devices.stored import to_json
 from berth_server.kinds.pod.model.device_needs import ExtendedRequest
 from berth_server.kinds.pod.model.node_masks import Mask
@@ -61,7 +61,7 @@ class _ContainerUse(NamedTuple):
     request: ExtendedRequest
 
 
-def lacking(view: View, resource: str) -> Mask:
+def nodes_lacking_resource(view: View, resource: str) -> Mask:
     """Return the mask of the Nodes whose allocatable amount of a resource is zero or missing."""
     resource_index = view.columns.resources.get(resource)
     if resource_index is None:  # no Node has the resource
@@ -77,23 +77,23 @@ def backing_classes(item: Item, view: View) -> dict[str, Class]:
     classes = {}
     for resource in sorted(resources):
         device_class = index.backing_class(resource)
-        if device_class is not None and lacking(view, resource).any():
+        if device_class is not None and nodes_lacking_resource(view, resource).any():
             classes[resource] = device_class
     return classes
 
 
 def why_unavailable(view: View) -> str:
     """Return why this cluster cannot serve extended resources with claims, or "" if it can."""
-    if reason := unwritable(view):
+    if reason := why_claims_unwritable(view):
         return reason
     # With its feature gate off, the API server drops `extendedResourceName`, and also the Pod's status that names the
     # claim. Only the implicit name of a class would then get this far, and its Pod could never be bound.
     if view.index(DeviceIndex).has_extended_resource_name():
         return ""  # the gate must be on
-    return without_extended(view)
+    return why_extended_unsupported(view)
 
 
-def delegated(item: Item, view: View) -> Mapping[str, Class]:
+def delegated_resources(item: Item, view: View) -> Mapping[str, Class]:
     """Return the Pod's extended resources for which Berth allocates devices, each with its class.
 
     NodeResourcesFit leaves these resources to DynamicResources on the Nodes that lack them.
@@ -104,7 +104,7 @@ def delegated(item: Item, view: View) -> Mapping[str, Class]:
     classes = backing_classes(item, view)
     if not classes:
         return {}
-    if unlisted(view) or why_unavailable(view):
+    if unlisted_resource(view) or why_unavailable(view):
         return {}  # Berth cannot list the devices, or the cluster cannot take such a claim
     return {resource: device_class for resource, device_class in classes.items() if _can_evaluate(device_class)}
 
@@ -114,7 +114,7 @@ def _can_evaluate(device_class: Class) -> bool:
     return not device_class.alpha and not first_limitation(device_class.selectors)
 
 
-def existing(index: DeviceIndex, item: Item) -> Claim | None:
+def find_extended_claim(index: DeviceIndex, item: Item) -> Claim | None:
     """Return the claim that a scheduler has created for the Pod's extended resources, or None."""
     for claim in index.linked(item.uid):
         if claim.stored.extended and claim.stored.controller == item.uid:
@@ -145,7 +145,7 @@ def _group_nodes_by_lack(view: View, classes: Mapping[str, Class]) -> dict[tuple
     for resource, device_class in classes.items():
         # Each resource splits every group in two: the Nodes that have the resource, and those that lack it.
         backed = _BackedResource(resource, device_class.name)
-        lacks_resource = lacking(view, resource)
+        lacks_resource = nodes_lacking_resource(view, resource)
         with_resource = {lacked: rows & ~lacks_resource for lacked, rows in groups.items()}
         without_resource = {(*lacked, backed): rows & lacks_resource for lacked, rows in groups.items()}
         halves = with_resource | without_resource

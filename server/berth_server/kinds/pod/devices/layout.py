@@ -142,7 +142,7 @@ class Layout:
         self._results.clear()
 
 
-def selected(selector: Any, view: View) -> NDArray[np.bool_]:
+def nodes_matching_selector(selector: Any, view: View) -> NDArray[np.bool_]:
     """Return the mask of the Nodes that the `nodeSelector` of a slice, device or allocation selects.
 
     None selects all.
@@ -189,7 +189,7 @@ def _rows_that_reach(reach: Reach, view: View) -> Iterable[int]:
         return () if row is None else (row,)
     if not reach.all_nodes and reach.node_selector is None:
         return ()
-    rows: list[int] = np.flatnonzero(selected(reach.node_selector, view)).tolist()
+    rows: list[int] = np.flatnonzero(nodes_matching_selector(reach.node_selector, view)).tolist()
     return rows
 
 

@@ -6,7 +6,7 @@ consumes of a device that several claims can use at once.
 
 from collections.abc import Mapping, Sequence
 
-from berth_server.kinds.pod.devices.amounts import Amount, qualified
+from berth_server.kinds.pod.devices.amounts import Amount, qualify_with_driver
 from berth_server.kinds.pod.devices.claims import Class, Option
 from berth_server.kinds.pod.devices.inventory import Device
 from berth_server.kinds.pod.devices.selectors import first_objection
@@ -28,7 +28,7 @@ def selector_verdict(option: Option, device: Device, classes: Mapping[str, Class
 def share_of(option: Option, device: Device, other_shares: Sequence[Share] = ()) -> Share | None:
     """Return what the option would consume of each capacity, or None if that does not fit beside the other shares."""
     driver, _, _ = device.id
-    requested = {qualified(name, driver): amount for name, amount in option.capacity}
+    requested = {qualify_with_driver(name, driver): amount for name, amount in option.capacity}
     for name, amount in requested.items():
         if name not in device.capacity or device.capacity[name].total < amount:
             return None

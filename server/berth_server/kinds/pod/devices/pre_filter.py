@@ -6,13 +6,13 @@ owner would get there. Otherwise another Pod could take the GPU that a preemptor
 """
 
 from berth_server.kinds.pod.devices import extended
-from berth_server.kinds.pod.devices.caveats import unevaluable
+from berth_server.kinds.pod.devices.caveats import find_unevaluable_claims
 from berth_server.kinds.pod.devices.claims import Claim
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.pod_claims import freed_by, pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
-from berth_server.kinds.pod.devices.resources import unlisted
+from berth_server.kinds.pod.devices.resources import unlisted_resource
 from berth_server.kinds.pod.devices.site_search import DeviceSolution
 from berth_server.kinds.pod.holds import Assumed, with_held_claims
 from berth_server.kinds.pod.model.pod import routing_of
@@ -29,7 +29,9 @@ def demand_of(item: Item, view: View, assumed: Assumed | None = None) -> Demand 
     chosen. By default those are the allocations of all reservations, and of the holds that count against this Pod.
     """
     index = view.index(DeviceIndex)
-    extended_classes = extended.delegated(item, view)  # the classes that provide resources such as example.com/gpu
+    extended_classes = extended.delegated_resources(
+        item, view
+    )  # the classes that provide resources such as example.com/gpu
     claims = _evaluable_claims(item, view, index)
     if isinstance(claims, DeviceRefusal):
         return Demand(item, view, {}, refusal=claims)
@@ -53,13 +55,13 @@ def _evaluable_claims(item: Item, view: View, index: DeviceIndex) -> list[Claim]
     """Return the Pod's claims that Berth can evaluate, or the reason why the claims rule out every Node."""
     if not needs_of(item).resource_claims:
         return []
-    if unlisted(view):
+    if unlisted_resource(view):
         return []  # Berth cannot list a resource that allocation needs
     found = pod_claims(item, view)
     if isinstance(found, DeviceRefusal):
         return found
     claims = [pod_claim.claim for pod_claim in found]
-    skipped = unevaluable(index, claims)
+    skipped = find_unevaluable_claims(index, claims)
     return [claim for claim in claims if claim not in skipped]
 
 
@@ -71,7 +73,7 @@ def _has_leftover_claim(item: Item, index: DeviceIndex) -> bool:
     routing = routing_of(item)
     if not routing.allocates:
         return False
-    return bool(routing.extended_claim or extended.existing(index, item))
+    return bool(routing.extended_claim or extended.find_extended_claim(index, item))
 
 
 def _allocations_of_others(item: Item, view: View, own_claims: set[ClaimKey]) -> Assumed:

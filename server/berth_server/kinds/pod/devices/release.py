@@ -7,11 +7,11 @@ now out of CPU, the Pod fits nowhere until the claim is deallocated. kube-schedu
 from collections.abc import Callable, Sequence
 
 from berth_server.kinds.pod.devices import extended
-from berth_server.kinds.pod.devices.claim_patches import deallocated, deleted
+from berth_server.kinds.pod.devices.claim_patches import deallocation_write, deletion_writes
 from berth_server.kinds.pod.devices.claim_writes import is_idle
 from berth_server.kinds.pod.devices.claims import Claim
 from berth_server.kinds.pod.devices.demand import Demand
-from berth_server.kinds.pod.devices.resources import unwritable
+from berth_server.kinds.pod.devices.resources import why_claims_unwritable
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.objects.writes import ObjectWrite
 from berth_server.state.view import Rows
@@ -27,20 +27,20 @@ def release(demand: Demand, reached: Callable[[], Rows]) -> Sequence[ObjectWrite
     item = demand.item
     if not routing_of(item).allocates:
         return ()  # the configuration turns device allocation off
-    if unwritable(demand.view):
+    if why_claims_unwritable(demand.view):
         return ()  # the cluster serves claims only in an API version that Berth does not write
 
-    extended_claim = extended.existing(demand.index, item)
+    extended_claim = extended.find_extended_claim(demand.index, item)
     if extended_claim:
-        deletion_writes = deleted(extended_claim)
+        writes = deletion_writes(extended_claim)
         # There are no writes once the claim is being deleted and has lost the scheduler's finalizer.
-        if deletion_writes:
-            return deletion_writes
+        if writes:
+            return writes
 
     claim = _find_restricting_claim(demand, reached)
     if claim is None:
         return ()
-    return [deallocated(claim)]
+    return [deallocation_write(claim)]
 
 
 def _find_restricting_claim(demand: Demand, reached: Callable[[], Rows]) -> Claim | None:

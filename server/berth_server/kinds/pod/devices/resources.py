@@ -76,7 +76,7 @@ def device_resources(*, allocates: bool) -> tuple[Followed, ...]:
     return (*_INVENTORY, claims, _TEMPLATES)
 
 
-def unlisted(view: View) -> str:
+def unlisted_resource(view: View) -> str:
     """Name the first resource that an allocation needs and that Berth cannot list, such as `resourceslices`, or ""."""
     for followed in (*_INVENTORY, _CLAIMS):
         if not view.is_forbidden(followed.kind):
@@ -90,7 +90,7 @@ def unlisted(view: View) -> str:
     return ""
 
 
-def unwritable(view: View) -> str:
+def why_claims_unwritable(view: View) -> str:
     """Return why the cluster is too old for Berth to allocate claims, or ""."""
     older = view.older_api(ResourceClaim.kind)
     if older is None:
@@ -98,7 +98,7 @@ def unwritable(view: View) -> str:
     return f"the cluster serves resourceclaims as {older.version}, and allocation needs {_VERSION}"
 
 
-def without_extended(view: View) -> str:
+def why_extended_unsupported(view: View) -> str:
     """Return why the cluster is too old to back extended resources with devices by default, or ""."""
     older = view.older_api(DeviceClass.kind)
     if older is None or older.minor >= _EXTENDED_SINCE:

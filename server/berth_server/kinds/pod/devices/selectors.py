@@ -94,7 +94,7 @@ def _evaluate_in_order(selectors: Selectors, device: Properties) -> Objection:
 
 def verdict(expression: str, device: Properties) -> Verdict:
     """Return whether the expression selects the device, or the message of its error."""
-    selector = compiled(expression)
+    selector = compile_device_selector(expression)
     # Devices often differ only in attributes that the expression does not read, such as a UUID.
     # Without those attributes they are one object, and so share a cache.
     reduced_device = device if selector.names is None else device.only(selector.names)
@@ -114,10 +114,10 @@ def _cache_result(device: Properties, key: str | Selectors, result: Verdict | Ob
 
 def limitation(expression: str) -> str:
     """Return NO_LIBRARY or UNKNOWN_FUNCTION if Berth cannot evaluate an expression that may be valid, or else ""."""
-    return compiled(expression).limitation
+    return compile_device_selector(expression).limitation
 
 
-def compiled(expression: str) -> CompiledSelector:
+def compile_device_selector(expression: str) -> CompiledSelector:
     """Compile an expression. A program is hundreds of times larger than its text, so fewer long ones are cached."""
     if len(expression) <= _MAX_SHORT_LENGTH:
         return _short_selectors(expression)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from typing import cast
 
-from berth_server.kinds.pod.devices.amounts import amount_of, qualified
+from berth_server.kinds.pod.devices.amounts import amount_of, qualify_with_driver
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
 from berth_server.kinds.pod.devices.inventory import DeviceId, PoolId
 from berth_server.kinds.pod.devices.objects import AllocatedDevice, Allocation
@@ -140,6 +140,6 @@ def _consumed_share(result: AllocatedDevice) -> Share | None:
         return None
     consumed = result.consumed_capacity or {}
     try:
-        return {qualified(name, result.driver): amount_of(amount) for name, amount in consumed.items()}
+        return {qualify_with_driver(name, result.driver): amount_of(amount) for name, amount in consumed.items()}
     except ValueError:
         return None

@@ -70,7 +70,7 @@ class VariantBuilder(Frozen):
         ExtendedClaim as JSON.
         """
         # An earlier attempt may have created a claim for the Pod's extended resources.
-        existing_claim = extended.existing(self.index, self.item)
+        existing_claim = extended.find_extended_claim(self.index, self.item)
         if existing_claim is not None and not _can_reuse(existing_claim, needed_claim):
             return Variant(rows, leftover_claim=existing_claim)
 

@@ -22,7 +22,7 @@ from berth_server.kinds.pod.devices.inventory import Site
 from berth_server.kinds.pod.devices.layout import ALL_DEVICES, COLD, FIRST_FREE
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
-from berth_server.kinds.pod.devices.selectors import Selectors, compiled
+from berth_server.kinds.pod.devices.selectors import Selectors, compile_device_selector
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.item import Item
 from berth_server.state.view import View
@@ -56,7 +56,7 @@ def _extra_claims(item: Item, view: View) -> list[Claim | None]:
 
     An extended resource, such as `example.com/gpu`, needs a claim on the Nodes that do not advertise it.
     """
-    extended_classes = extended.delegated(item, view)
+    extended_classes = extended.delegated_resources(item, view)
     if not extended_classes:
         return [None]
     return [claim for _rows, claim, _json in extended.variants(item, view, extended_classes)]
@@ -110,11 +110,11 @@ def _all_options(shape: Sequence[Requests]) -> list[Option]:
 
 def _compile_selectors(selector_lists: Collection[Selectors]) -> Iterator[None]:
     if any(selector_lists):
-        compiled("true")  # loads the library, which must not count as this Pod's work
+        compile_device_selector("true")  # loads the library, which must not count as this Pod's work
     distinct_expressions = frozenset().union(*selector_lists)
     for expression in distinct_expressions:
         yield
-        compiled(expression)
+        compile_device_selector(expression)
 
 
 def _devices_that_end_the_search(shape: Sequence[Requests], options: Sequence[Option]) -> float:

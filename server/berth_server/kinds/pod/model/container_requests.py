@@ -12,7 +12,7 @@ from berth_server.kinds.pod.model.reports import shortened
 from berth_server.kinds.pod.model.requests import (
     Amount,
     Amounts,
-    added,
+    add_amounts,
     largest,
     parse_amount,
     requests_of,
@@ -113,12 +113,12 @@ def peak_requests(containers: Sequence[ContainerAmounts], step: ResizeStep, defa
             requests = {**defaults, **requests}
 
         if container.is_sidecar:
-            running_total = added(running_total, requests)
-            sidecar_total = added(sidecar_total, requests)
+            running_total = add_amounts(running_total, requests)
+            sidecar_total = add_amounts(sidecar_total, requests)
         elif container.is_init:
-            init_peak = largest(init_peak, added(requests, sidecar_total))
+            init_peak = largest(init_peak, add_amounts(requests, sidecar_total))
         else:
-            running_total = added(running_total, requests)
+            running_total = add_amounts(running_total, requests)
     return largest(running_total, init_peak)
 
 

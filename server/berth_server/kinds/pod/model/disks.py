@@ -118,7 +118,7 @@ def _ceph_monitors(raw: Mapping[str, Any]) -> frozenset[str]:
     return frozenset(monitor for monitor in monitors if isinstance(monitor, str))
 
 
-def migrated(spec: PersistentVolumeSpec, labels: Mapping[str, str]) -> tuple[Migration, str] | None:
+def migration_and_handle(spec: PersistentVolumeSpec, labels: Mapping[str, str]) -> tuple[Migration, str] | None:
     """Return the migration and the CSI volume handle of an in-tree PersistentVolume, or None for any other."""
     for source, migration in _MIGRATIONS.items():
         raw = getattr(spec, source)

@@ -13,7 +13,7 @@ from typing import Final
 
 from berth_server.kinds.pod.model.objects import NODE, POD, Node, NodeSpec, NodeStatus
 from berth_server.kinds.pod.model.reports import is_starting, time_of, unhealthy_conditions
-from berth_server.kinds.pod.model.requests import TALLIED, amounts, is_counted
+from berth_server.kinds.pod.model.requests import TALLIED, is_counted, parse_resource_list
 from berth_server.kinds.pod.model.taints import Taint, parse_taints
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.faults import Fault, Faults
@@ -102,7 +102,7 @@ def candidate_of(node: Node) -> Candidate:
 
 def _parse_capacity(status: NodeStatus, faults: Faults) -> dict[str, int]:
     """Return the allocatable amount, in whole units, of each resource that a Node can run out of."""
-    allocatable = amounts(status.allocatable, "status.allocatable", faults)
+    allocatable = parse_resource_list(status.allocatable, "status.allocatable", faults)
     return {name: min(ceil(amount), MAX_UNITS) for name, amount in allocatable.items() if is_counted(name)}
 
 

@@ -51,8 +51,8 @@ class NodeRequirement(Frozen):
             case NodeOperator.DOES_NOT_EXIST:
                 return value is None
             case _:  # Gt and Lt
-                number = integer(value)
-                bound = integer(self.values[0])
+                number = parse_int64(value)
+                bound = parse_int64(self.values[0])
                 if number is None or bound is None:
                     return False
                 return number > bound if self.operator is NodeOperator.GT else number < bound
@@ -93,7 +93,7 @@ def _selects_by_name(term: NodeTerm, host_label: str) -> bool:
     return any(must_equal for _name, must_equal in term.names)
 
 
-def integer(text: str | None) -> int | None:
+def parse_int64(text: str | None) -> int | None:
     """Parse a decimal int64, or return None if the text is not a valid int64."""
     if text is None or not _INTEGER.fullmatch(text):
         return None

@@ -12,7 +12,7 @@ from typing import Final
 
 from berth_server.kinds.pod.model.finalizers import deletion_of
 from berth_server.kinds.pod.model.limit_ranger import LIMIT_RANGER, defaulted_resources
-from berth_server.kinds.pod.model.node_selectors import integer
+from berth_server.kinds.pod.model.node_selectors import parse_int64
 from berth_server.kinds.pod.model.objects import RESIZE_PENDING, PodCondition, PodStatus
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.readiness import obstacles_of, restarts_of
@@ -94,7 +94,7 @@ def build_routing(needs: PodNeeds, metadata: PodMeta, status: PodStatus, schedul
 
     annotations = metadata.annotations
     if annotations and _DELETION_COST in annotations:
-        routing = replace(routing, deletion_cost=integer(annotations[_DELETION_COST]) or 0)
+        routing = replace(routing, deletion_cost=parse_int64(annotations[_DELETION_COST]) or 0)
     # Only the explanation of a Pod that has not started mentions the defaults of a LimitRange.
     if annotations and LIMIT_RANGER in annotations and status.phase != "Running":
         routing = replace(routing, defaulted=_defaulted_requests(annotations[LIMIT_RANGER]))

@@ -31,10 +31,10 @@ from berth_server.kinds.pod.model.requests import (
     PODS,
     Amount,
     Amounts,
-    added,
-    amounts,
+    add_amounts,
     is_counted,
     largest,
+    parse_resource_list,
     requests_of,
     stated_requests,
     status_amounts,
@@ -123,7 +123,7 @@ class _PodAmounts:
         self._is_resize_infeasible = is_infeasible
         self._containers = [*containers, *init_containers]
         self._pod_level = _parse_pod_level_requests(spec.resources, self._containers, faults)
-        self.overhead = amounts(spec.overhead, "spec.overhead", faults)
+        self.overhead = parse_resource_list(spec.overhead, "spec.overhead", faults)
         self._device_requests = _extra_requests_of_devices(status)
 
         # Since 1.36, kubelets also report the allocated and the actuated total of the whole Pod.
@@ -137,13 +137,13 @@ class _PodAmounts:
         """Return the Pod's effective requests. `defaults` replace the requests that a container lacks."""
         of_containers = largest(self._desired_total(defaults), *self._granted_totals(defaults))
         with_pod_level = of_containers | self._effective_pod_level()
-        return added(with_pod_level, self.overhead)
+        return add_amounts(with_pod_level, self.overhead)
 
     def _desired_total(self, defaults: Mapping[str, Amount]) -> Amounts:
         if self._is_resize_infeasible:
             return {}
         desired = peak_requests(self._containers, "desired", defaults)
-        return added(desired, self._device_requests)
+        return add_amounts(desired, self._device_requests)
 
     def _granted_totals(self, defaults: Mapping[str, Amount]) -> list[Amounts]:
         """Return the allocated and the actuated total, or nothing if they would only repeat the desired one."""
@@ -154,7 +154,7 @@ class _PodAmounts:
         allocated = peak_requests(self._containers, "allocated", defaults)
         actuated = peak_requests(self._containers, "actuated", defaults)
         # A container's actuated amounts include the extra resources of its devices already.
-        return [added(allocated, self._device_requests), actuated]
+        return [add_amounts(allocated, self._device_requests), actuated]
 
     def _is_resizing(self) -> bool:
         if self._is_resize_infeasible:

@@ -48,16 +48,16 @@ def requests_of(resources: Any, path: str, faults: Faults) -> Amounts:
         faults.unsupported(path, resources)
         return {}
 
-    requests = amounts(resources.get("requests"), f"{path}.requests", faults)
+    requests = parse_resource_list(resources.get("requests"), f"{path}.requests", faults)
     raw_limits = resources.get("limits")
     if not isinstance(raw_limits, dict):
         return requests
     # The API server defaults a missing request to the limit. Do the same for manifests that were never submitted.
-    limits = amounts(raw_limits, f"{path}.limits", faults)
+    limits = parse_resource_list(raw_limits, f"{path}.limits", faults)
     return limits | requests
 
 
-def amounts(raw: Any, path: str, faults: Faults) -> Amounts:
+def parse_resource_list(raw: Any, path: str, faults: Faults) -> Amounts:
     """Parse a ResourceList, with cpu in millicores. Null is empty. Malformed and negative quantities are reported."""
     if raw is None:
         return {}
@@ -98,7 +98,7 @@ def status_amounts(raw: Any) -> Amounts | None:
     """Parse a ResourceList in a status, or return None if it is absent. Users cannot fix it, so errors are ignored."""
     if raw is None:
         return None
-    return amounts(raw, "status", Faults())
+    return parse_resource_list(raw, "status", Faults())
 
 
 def stated_requests(resources: Any) -> Amounts | None:
@@ -108,7 +108,7 @@ def stated_requests(resources: Any) -> Amounts | None:
     return status_amounts(resources.get("requests"))
 
 
-def added(one: Amounts, other: Mapping[str, Amount]) -> Amounts:
+def add_amounts(one: Amounts, other: Mapping[str, Amount]) -> Amounts:
     """Return the sum of two sets of amounts, by resource."""
     result = dict(one)
     for name, amount in other.items():

@@ -10,7 +10,7 @@ from dataclasses import field
 from enum import Enum, auto
 from typing import Any, Final
 
-from berth_server.kinds.pod.model.node_selectors import integer
+from berth_server.kinds.pod.model.node_selectors import parse_int64
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.read_only import read_only
@@ -147,7 +147,7 @@ class Toleration(Frozen):
 
 def _strict_integer(text: str) -> int | None:
     """Parse an integer without a plus sign or a leading zero. Return None for any other text."""
-    return integer(text) if _DECIMAL.fullmatch(text) else None
+    return parse_int64(text) if _DECIMAL.fullmatch(text) else None
 
 
 UNSCHEDULABLE: Final = Taint("node.kubernetes.io/unschedulable", "", NO_SCHEDULE)

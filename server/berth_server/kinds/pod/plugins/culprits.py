@@ -22,7 +22,7 @@ _MAX_NOTE_LENGTH: Final = 400
 _SIGNS: Final = {NodeOperator.IN: "=", NodeOperator.NOT_IN: "!=", NodeOperator.GT: ">", NodeOperator.LT: "<"}
 
 
-def culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> Nearest | None:
+def describe_culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> Nearest | None:
     """Name the Pod's constraint for which `rows` are rejected, or return None to leave that to the filter."""
     if reason == "NodeAffinity":
         row, note = _missing_labels(needs, view, rows)
@@ -41,15 +41,15 @@ def _describe_constraint(needs: PodNeeds, view: View, row: int, reason: str) -> 
     """Describe the ports, spread constraints or inter-pod terms behind a reason. Return "" if there is no note."""
     match reason:
         case "PortsTaken":
-            ports = listed(_ports_in_use(needs.host_ports, view, row))
+            ports = join_first_few(_ports_in_use(needs.host_ports, view, row))
             return f"host port {ports} is in use" if ports else ""
         case "MissingTopologyLabel" if needs.spreads:  # otherwise a default constraint of the profile rejects it
             keys = [spread.topology_key for spread in needs.spreads]
             missing_keys = [key for key in keys if not view.domains(key).present[row]]
-            return f"lacks the topology label {listed(missing_keys)}"
+            return f"lacks the topology label {join_first_few(missing_keys)}"
         case "TopologySpread" if needs.spreads:
             limits = [f"maxSkew {spread.max_skew} over {spread.topology_key}" for spread in needs.spreads]
-            return f"would exceed {listed(limits, ' or ')}"
+            return f"would exceed {join_first_few(limits, ' or ')}"
         case "PodAffinity":
             return f"needs {_describe_pod_terms(needs.affinities.required)}"
         case "PodAntiAffinity":
@@ -71,7 +71,7 @@ def _describe_pod_terms(terms: Iterable[Term]) -> str:
     for term in terms:
         where = "on the same Node" if term.topology_key == HOSTNAME else f"in the same {term.topology_key}"
         texts.append(f"a Pod with {term.selector} {where}")
-    return listed(texts, " and ")
+    return join_first_few(texts, " and ")
 
 
 # --- node selectors and node affinity. A *condition* is a NodeTerm with a single requirement or name. ----------------
@@ -102,7 +102,7 @@ def _missing_labels(needs: PodNeeds, view: View, rows: Rows) -> tuple[int, str]:
     if met_nowhere:
         return NO_ROW, _describe_met_nowhere(met_nowhere, view)
     texts = [_describe_condition(unmet.condition) for unmet in closest.unmet]
-    return closest.row, f"lacks {listed(texts)}"
+    return closest.row, f"lacks {join_first_few(texts)}"
 
 
 def _alternatives(needs: PodNeeds) -> Iterator[list[NodeTerm]]:
@@ -134,17 +134,17 @@ def _find_closest_node(conditions: list[NodeTerm], view: View, rows: Rows) -> _C
 
 def _describe_met_nowhere(conditions: list[NodeTerm], view: View) -> str:
     """Say that no Node meets the conditions. For a single label, list its real values, which shows a typing error."""
-    note = f"no Node has {listed(map(_describe_condition, conditions), ' or ')}"
+    note = f"no Node has {join_first_few(map(_describe_condition, conditions), ' or ')}"
     if len(conditions) > 1 or not conditions[0].requirements:
         return note
     key = conditions[0].requirements[0].key
     values = sorted(view.domains(key).values)
-    return f"{note} (Nodes have {listed(values)})" if values else note
+    return f"{note} (Nodes have {join_first_few(values)})" if values else note
 
 
 def term_text(term: NodeTerm) -> str:
     """Describe the Nodes that a term selects: `zone=a and disk=ssd`."""
-    return listed(map(_describe_condition, _split_into_conditions(term)), " and ")
+    return join_first_few(map(_describe_condition, _split_into_conditions(term)), " and ")
 
 
 def _split_into_conditions(term: NodeTerm) -> list[NodeTerm]:
@@ -166,10 +166,10 @@ def _describe_condition(condition: NodeTerm) -> str:
         return f"!{rule.key}"
     if len(rule.values) == 1:
         return f"{rule.key}{_SIGNS[rule.operator]}{rule.values[0]}"
-    return f"{rule.key} {rule.operator.lower()} ({listed(rule.values)})"
+    return f"{rule.key} {rule.operator.lower()} ({join_first_few(rule.values)})"
 
 
-def listed(texts: Iterable[str], separator: str = ", ", most: int = _MAX_LISTED) -> str:
+def join_first_few(texts: Iterable[str], separator: str = ", ", most: int = _MAX_LISTED) -> str:
     """Join the first `most` distinct texts, followed by "..." if there are more."""
     distinct = list(dict.fromkeys(texts))
     if len(distinct) > most:

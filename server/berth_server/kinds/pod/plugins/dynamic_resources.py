@@ -185,6 +185,6 @@ def _requests_of_own_unallocated_claims(item: Item, view: View) -> tuple[Hashabl
         is_own = claim.stored.controller == item.uid
         if claim.allocation or not is_own:
             return None
-    if extended.existing(view.index(DeviceIndex), item):
+    if extended.find_extended_claim(view.index(DeviceIndex), item):
         return None  # an earlier attempt has created a claim for the extended resources
     return tuple(claim.requests for claim in claims)

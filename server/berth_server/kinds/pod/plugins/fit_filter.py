@@ -13,7 +13,7 @@ from typing import Final
 import numpy as np
 
 from berth_server.framework.contracts import FEASIBLE, Codes, Lack
-from berth_server.kinds.pod.devices.extended import lacking
+from berth_server.kinds.pod.devices.extended import nodes_lacking_resource
 from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from berth_server.kinds.pod.plugins.cpu_and_memory import NO_COLUMN
 from berth_server.kinds.pod.plugins.usage_cache import cached_by_row
@@ -138,7 +138,7 @@ class RequestCheck:
                 free[position] = capacities[request.column] - view.used[request.column]
             if request.is_delegated:
                 # Where DynamicResources checks the resource instead, exactly the requested amount counts as free.
-                free[position] = np.where(lacking(view, request.name), request.amount, free[position])
+                free[position] = np.where(nodes_lacking_resource(view, request.name), request.amount, free[position])
         return free
 
 

@@ -20,7 +20,7 @@ from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
 from berth_server.kinds.pod.plugins.arguments import parse_argument
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import NODE_CHANGED
-from berth_server.kinds.pod.plugins.nodes import selected
+from berth_server.kinds.pod.plugins.nodes import nodes_selected_by
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
@@ -106,7 +106,7 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
         if self._only_names:
             return _reject_all_but(_nodes_named_by(view, needs.nodes or ()))
 
-        codes = _reject_all_but(selected(view, needs))
+        codes = _reject_all_but(nodes_selected_by(view, needs))
         if self._added_required is not None:
             # kube-scheduler checks the added affinity first, so its code wins.
             codes[~any_term(view, self._added_required)] = _ADDED_AFFINITY
@@ -121,7 +121,7 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
             return None  # the filter ignores labels
         needs = needs_of(item)
         is_tied_by_name = HOSTNAME in dict(needs.selector) or names_its_nodes(needs.nodes, HOSTNAME)
-        if not is_tied_by_name or selected(view, needs).any():
+        if not is_tied_by_name or nodes_selected_by(view, needs).any():
             return None
         return Refusal("NodeAffinity", "no Node has the name and the labels that it selects")
 

@@ -11,7 +11,7 @@ from berth_server.framework.fast_paths import Excluding
 from berth_server.kinds.pod.model.spec import HostPort, needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import POD_REMOVED
-from berth_server.kinds.pod.plugins.nodes import Mask, conflicting
+from berth_server.kinds.pod.plugins.nodes import Mask, nodes_with_conflict
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
@@ -33,7 +33,7 @@ class NodePorts(Flat, Filter, Excluding):
         wanted = needs_of(item).host_ports
         if not wanted:
             return None
-        return conflicting(view, HostPort, lambda port: any(map(port.conflicts, wanted)))
+        return nodes_with_conflict(view, HostPort, lambda port: any(map(port.conflicts, wanted)))
 
     @override
     def class_key(self, item: Item) -> Hashable:

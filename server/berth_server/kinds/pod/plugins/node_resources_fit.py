@@ -20,7 +20,7 @@ from berth_server.framework.contracts import (
     Nearest,
 )
 from berth_server.framework.fast_paths import RowFilter, RowScore
-from berth_server.kinds.pod.devices.extended import delegated
+from berth_server.kinds.pod.devices.extended import delegated_resources
 from berth_server.kinds.pod.model.requests import PODS
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.arguments import ScoringStrategy, parse_argument
@@ -93,7 +93,7 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
         requests = item.requests
         if self._ignored_names or self._ignored_groups:
             requests = tuple((name, amount) for name, amount in requests if not self.ignores(name))
-        check = RequestCheck(requests, delegated(item, view), view)
+        check = RequestCheck(requests, delegated_resources(item, view), view)
         return _Prepared(check, self._scorer.prepare(item, view))
 
     @override

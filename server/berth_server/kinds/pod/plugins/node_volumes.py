@@ -30,10 +30,10 @@ from berth_server.kinds.pod.plugins.bound_volumes import (
 )
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import VOLUMES_FREED
-from berth_server.kinds.pod.plugins.nodes import Mask, conflicting
+from berth_server.kinds.pod.plugins.nodes import Mask, nodes_with_conflict
 from berth_server.kinds.pod.volumes.claims import UNBOUND_IMMEDIATE, VolumeRefusal, refusal
 from berth_server.kinds.pod.volumes.facts import claim_of
-from berth_server.kinds.pod.volumes.limits import crowded, missing_drivers
+from berth_server.kinds.pod.volumes.limits import missing_drivers, rows_over_attach_limit
 from berth_server.kinds.pod.volumes.slots import planned_slots, slots_of
 from berth_server.kinds.pod.volumes.taken_slots import index_volumes
 from berth_server.kinds.pod.volumes.templates import existing_claims
@@ -153,7 +153,7 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
         # The claims that would be created for the Pod count against the limits too.
         slots = existing_slots | planned_slots(item, view)
         if self._is_enabled("TooManyVolumes"):
-            yield _FailedCheck("TooManyVolumes", crowded(view, slots))
+            yield _FailedCheck("TooManyVolumes", rows_over_attach_limit(view, slots))
         for driver, rows in missing_drivers(view, slots).items():
             yield _FailedCheck("DriverNotInstalled", rows, cause=driver)
 
@@ -229,7 +229,7 @@ def _check_sharing(item: Item, view: View) -> Iterator[_FailedCheck]:
 
     disks = needs_of(item).disks
     if disks:
-        has_conflict = conflicting(view, InlineDisk, lambda disk: any(map(disk.conflicts, disks)))
+        has_conflict = nodes_with_conflict(view, InlineDisk, lambda disk: any(map(disk.conflicts, disks)))
         yield _FailedCheck("DiskConflict", has_conflict)
 
 

@@ -69,7 +69,7 @@ def _compute_tolerated(view: View, tolerations: tuple[Toleration, ...]) -> Mask:
     return evaluate_taints(view, are_all_tolerated).astype(np.bool_)
 
 
-def selected(view: View, needs: PodNeeds) -> Mask:
+def nodes_selected_by(view: View, needs: PodNeeds) -> Mask:
     """Return the rows that the Pod's node selector and required node affinity select."""
     mask = np.ones(len(view.columns), np.bool_)
     for key, value in needs.selector:
@@ -81,7 +81,7 @@ def selected(view: View, needs: PodNeeds) -> Mask:
     return mask
 
 
-def conflicting(view: View, term_type: type[T], conflicts: Callable[[T], bool]) -> Mask:
+def nodes_with_conflict(view: View, term_type: type[T], conflicts: Callable[[T], bool]) -> Mask:
     """Return the rows on which a placed Pod or the owner of a hold has a term for which `conflicts` is true.
 
     Only the entries of `Item.terms` of the type `term_type` are checked, such as host ports or inline disks.

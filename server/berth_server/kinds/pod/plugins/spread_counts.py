@@ -7,7 +7,7 @@ import numpy as np
 from berth_server.kinds.pod.model.spec import PodNeeds
 from berth_server.kinds.pod.model.spread import Spread
 from berth_server.kinds.pod.model.taints import IGNORES_PREEMPTING
-from berth_server.kinds.pod.plugins.nodes import Mask, selected, tolerated
+from berth_server.kinds.pod.plugins.nodes import Mask, nodes_selected_by, tolerated
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import Selector
 from berth_server.state.pool import Int64s
@@ -29,7 +29,7 @@ def nodes_with_all_keys(spreads: Sequence[Spread], view: View) -> Mask:
 
 def nodes_included_by_policies(spread: Spread, needs: PodNeeds, view: View) -> Mask:
     """Return the Nodes whose Pods count under the constraint's `nodeAffinityPolicy` and `nodeTaintsPolicy`."""
-    is_included = selected(view, needs) if spread.honors_affinity else np.ones(len(view.columns), np.bool_)
+    is_included = nodes_selected_by(view, needs) if spread.honors_affinity else np.ones(len(view.columns), np.bool_)
     if spread.honors_taints:
         # The taint with which Berth guards a Node during a preemption does not remove the Node from the counts.
         is_included &= tolerated(view, (*needs.tolerations, IGNORES_PREEMPTING))

@@ -21,7 +21,7 @@ from berth_server.kinds.pod.eligibility import Ownership, with_routing
 from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.node import NodeFacts, facts_of
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.model.requests import amounts, is_counted
+from berth_server.kinds.pod.model.requests import is_counted, parse_resource_list
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import (
     CONTROL_PLANE_KEYS,
@@ -30,11 +30,11 @@ from berth_server.kinds.pod.model.taints import (
     UNSCHEDULABLE,
     Toleration,
 )
-from berth_server.kinds.pod.plugins.nodes import selected, tolerated
+from berth_server.kinds.pod.plugins.nodes import nodes_selected_by, tolerated
 from berth_server.kinds.pod.related import NAMESPACE
 from berth_server.kinds.pod.simulation.admission.chain import admit, admit_group, admit_related
 from berth_server.kinds.pod.simulation.admission.policies import ResourceQuota, with_usage
-from berth_server.kinds.pod.simulation.admission.values import entries
+from berth_server.kinds.pod.simulation.admission.values import objects_in_list
 from berth_server.kinds.pod.volumes.capacity import replica_reports
 from berth_server.kinds.pod.volumes.facts import CSI_NODE
 from berth_server.kinds.pod.volumes.templates import with_new_claims
@@ -120,7 +120,7 @@ class PodSimulation(KindSimulation):
     @override
     def units(self, resource: str, quantity: str) -> int | None:
         """Parse a quantity to whole units, or millicores for cpu. None if malformed, or if no Node can lack it."""
-        amount = amounts({resource: quantity}, "", Faults()).get(resource)
+        amount = parse_resource_list({resource: quantity}, "", Faults()).get(resource)
         if amount is None or not is_counted(resource):
             return None
         return ceil(amount)
@@ -165,7 +165,7 @@ def pinned_manifest(manifest: bytes) -> bytes:
     node_name = spec.pop("nodeName")
     terms = _terms_restricted_to(node_name, spec)
     spec["affinity"] = {"nodeAffinity": {_REQUIRED: {"nodeSelectorTerms": terms}}}
-    spec["tolerations"] = [*entries(spec.get("tolerations")), {"operator": "Exists", "effect": "NoSchedule"}]
+    spec["tolerations"] = [*objects_in_list(spec.get("tolerations")), {"operator": "Exists", "effect": "NoSchedule"}]
     spec["preemptionPolicy"] = "Never"
     spec.pop("topologySpreadConstraints", None)
     return msgspec.json.encode(pod)
@@ -174,13 +174,13 @@ def pinned_manifest(manifest: bytes) -> bytes:
 def _terms_restricted_to(node_name: str, spec: JSON) -> list[JSON]:
     """Return the terms of the Pod's required node affinity, each with the added condition that it names the Node."""
     required = at(spec, "affinity", "nodeAffinity", _REQUIRED)
-    terms = entries(required.get("nodeSelectorTerms"))
+    terms = objects_in_list(required.get("nodeSelectorTerms"))
     if not terms:
         terms = [{}]
 
     # Terms are ORed, so each term must name the Node.
     name_condition = {"key": "metadata.name", "operator": "In", "values": [node_name]}
-    return [term | {"matchFields": [*entries(term.get("matchFields")), name_condition]} for term in terms]
+    return [term | {"matchFields": [*objects_in_list(term.get("matchFields")), name_condition]} for term in terms]
 
 
 def applied_over(new: Related, before: Related) -> Related:
@@ -207,6 +207,6 @@ def daemon_candidates(item: Item, view: View, *, is_running: bool = False) -> li
     if is_running:
         # A NoSchedule taint prevents a new Pod, but removes none that runs.
         tolerations = (Toleration(key="", operator="Exists", value="", effect=NO_SCHEDULE), *tolerations)
-    is_eligible = selected(view, needs) & tolerated(view, tolerations)
+    is_eligible = nodes_selected_by(view, needs) & tolerated(view, tolerations)
     rows: list[int] = np.flatnonzero(is_eligible).tolist()
     return rows

@@ -14,7 +14,7 @@ from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.facts import ClaimFacts, VolumeFacts
 from berth_server.kinds.pod.volumes.index import FreeVolumes, StorageIndex, meets_request
-from berth_server.kinds.pod.volumes.sites import cached, pairs, reaching
+from berth_server.kinds.pod.volumes.sites import cached, rows_reaching_site, site_row_pairs
 from berth_server.kinds.pod.volumes.waiting import WaitingClaim
 from berth_server.objects.frozen import Frozen
 from berth_server.state.pool import Int64s
@@ -58,7 +58,7 @@ def only_volume(view: View, name: str, volume: VolumeFacts | None) -> VolumeByRo
         is_reachable = np.zeros(len(view.columns), np.bool_)
         size = 0
     else:
-        is_reachable = reaching(view, volume.nodes)
+        is_reachable = rows_reaching_site(view, volume.nodes)
         size = volume.offer.size
     return VolumeByRow(names=[name], sizes=np.array([size], np.int64), positions=np.where(is_reachable, 0, _NO_VOLUME))
 
@@ -91,7 +91,9 @@ def smallest_free_volumes(
     suitable_positions = _suitable_positions(free, claim, reserved_names)
 
     # There is one offer for each pair of a site and a row that reaches the site. It is the site's smallest volume.
-    offer_sites, offer_rows = cached(view, ("volumes", claim.storage_class), free, lambda: pairs(view, free.sites))
+    offer_sites, offer_rows = cached(
+        view, ("volumes", claim.storage_class), free, lambda: site_row_pairs(view, free.sites)
+    )
     offers = _smallest_of_each_site(free, suitable_positions)[offer_sites]
     if earlier:
         _skip_taken_volumes(offers, offer_rows, earlier, _next_of_same_site(free, suitable_positions))

@@ -51,7 +51,7 @@ def missing_drivers(view: View, wanted: dict[Slot, bool]) -> dict[str, Mask]:
     return rows_by_driver
 
 
-def crowded(view: View, wanted: dict[Slot, bool]) -> Mask:
+def rows_over_attach_limit(view: View, wanted: dict[Slot, bool]) -> Mask:
     """Return the rows on which the Pod's volumes would exceed a driver's attach limit."""
     wanted_counts = Counter(slot.driver for slot in wanted)
     limits = {driver: by_csi_node(view, _attach_limit, driver, default=_NO_LIMIT) for driver in wanted_counts}

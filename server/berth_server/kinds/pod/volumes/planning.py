@@ -31,7 +31,7 @@ from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
 from berth_server.kinds.pod.volumes.provisioning import ClassProvisioning
 from berth_server.kinds.pod.volumes.rejections import VolumeRejections
 from berth_server.kinds.pod.volumes.scoring import storage_scores
-from berth_server.kinds.pod.volumes.sites import reaching
+from berth_server.kinds.pod.volumes.sites import rows_reaching_site
 from berth_server.kinds.pod.volumes.waiting import WaitingClaim, waiting_claims
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
 from berth_server.objects.frozen import Frozen
@@ -178,7 +178,7 @@ class VolumePlan:
         allowed_topologies = claim.storage_class.nodes
         if allowed_topologies is None:
             return
-        is_allowed = reaching(self._view, allowed_topologies)
+        is_allowed = rows_reaching_site(self._view, allowed_topologies)
         text = f"the Node is outside the allowedTopologies for {claim.title}"
         self._rejections.reject_for_no_volume(rows & ~is_allowed, text)
 

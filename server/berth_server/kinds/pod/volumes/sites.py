@@ -34,14 +34,14 @@ def cached(view: View, name: Hashable, version: object, compute: Callable[[], T]
     return value
 
 
-def reaching(view: View, site: Site) -> Mask:
+def rows_reaching_site(view: View, site: Site) -> Mask:
     """Return a new mask of the Nodes that a site selects. The site None selects all Nodes."""
     if site is None:
         return np.ones(len(view.columns), np.bool_)
     return any_term(view, site)
 
 
-def pairs(view: View, sites: Sequence[Site]) -> tuple[Rows, Rows]:
+def site_row_pairs(view: View, sites: Sequence[Site]) -> tuple[Rows, Rows]:
     """Return every pair of a site's index and one of its rows, as two arrays, ordered by site.
 
     If site 0 has the rows 2 and 5, and site 1 has row 3, the result is [0, 0, 1] and [2, 5, 3].
@@ -63,7 +63,7 @@ def _rows_of_site(view: View, site: Site) -> Rows | list[int]:
             # such sites, so look the value up in a cached table, and avoid a pass over all Nodes for each.
             rows_by_value = view.facet(("rows by label", key), lambda nodes: _group_rows_by_label(nodes, key))
             return rows_by_value.get(value, [])
-    return np.flatnonzero(reaching(view, site))
+    return np.flatnonzero(rows_reaching_site(view, site))
 
 
 def _group_rows_by_label(nodes: Sequence[Candidate], key: str) -> dict[str | None, list[int]]:

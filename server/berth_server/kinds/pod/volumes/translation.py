@@ -175,7 +175,7 @@ def _volume_source(
         return _VolumeSource(spec.csi.driver, spec.csi.volume_handle)
 
     # CSI migration passes an in-tree volume, such as `awsElasticBlockStore`, to the driver that replaces its plugin.
-    migrated = disks.migrated(spec, labels)
+    migrated = disks.migration_and_handle(spec, labels)
     if migrated is None:
         return _VolumeSource()
     migration, handle = migrated

@@ -16,7 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.framework.profile import Profile
-from berth_server.framework.standing import unkept
+from berth_server.framework.standing import capacity_not_kept
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.bounds import least_costs
 from berth_server.placement.preemption.search.cost import NO_PRIORITY
@@ -74,7 +74,7 @@ class FreeCapacity:
         self._top_level = slots.top_level()
         # What standing reservations keep for other items does not count as free.
         resource_indexes = [view.columns.resources[resource] for resource in resources]
-        self._free: Floats = unkept(profile, view)[resource_indexes].astype(np.float64)
+        self._free: Floats = capacity_not_kept(profile, view)[resource_indexes].astype(np.float64)
 
         # `admit` sets these.
         self._max_priority: int | Int64s = NO_PRIORITY

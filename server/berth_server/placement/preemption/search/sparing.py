@@ -8,7 +8,7 @@ where it can: a Pod of 2 cpu cannot stay on a Node where the preemptor leaves 1 
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import TypeVar
 
-from berth_server.framework.standing import unkept
+from berth_server.framework.standing import capacity_not_kept
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Placed
 from berth_server.placement.preemption.search.units import Unit
@@ -54,7 +54,7 @@ class Slack:
         for pool, item in member_by_pool.items():
             views[pool] = context.trial.view(item)
             # What standing reservations keep for other items does not count as free.
-            free_by_pool[pool] = unkept(context.profile_of(item), views[pool])
+            free_by_pool[pool] = capacity_not_kept(context.profile_of(item), views[pool])
 
         for member in placed:
             columns = views[member.item.pool].columns

@@ -12,7 +12,7 @@ from berth_server.api.preemption import PreviewRequest
 from berth_server.api.requests import ExistingItem, FilterRequest, PlanGroupRequest, PlanRequest, ReadOptions
 from berth_server.kinds.pod.devices import cel, inventory
 from berth_server.kinds.pod.devices.inventory import Extent
-from berth_server.kinds.pod.devices.selectors import compiled
+from berth_server.kinds.pod.devices.selectors import compile_device_selector
 from berth_server.placement.preemption.search.result import NoPreemption
 from testkit.builders import as_submitted
 from testkit.cli import Cluster
@@ -84,7 +84,7 @@ def grown(start, step, times):
     ],
 )
 def test_an_expression_that_may_take_long_or_much_memory_is_over_the_limit(expression):
-    assert compiled(expression).steps(LARGEST) == inf
+    assert compile_device_selector(expression).steps(LARGEST) == inf
 
 
 @pytest.mark.parametrize(
@@ -101,7 +101,7 @@ def test_an_expression_that_may_take_long_or_much_memory_is_over_the_limit(expre
 )
 def test_an_ordinary_expression_is_within_the_share_of_one_device(expression):
     """It is therefore evaluated on a cluster of any size."""
-    assert 0 < compiled(expression).steps(LARGEST) < 9_900
+    assert 0 < compile_device_selector(expression).steps(LARGEST) < 9_900
 
 
 @pytest.fixture

@@ -28,7 +28,7 @@ from berth_server.kinds.pod.simulation.admission.claim_usage import (
     usage_of_volume_claim,
 )
 from berth_server.kinds.pod.simulation.admission.policies import JSON, LimitRange, Policies, ResourceQuota
-from berth_server.kinds.pod.simulation.admission.values import entries, fill_missing, parsed
+from berth_server.kinds.pod.simulation.admission.values import fill_missing, objects_in_list, parse_quantities
 from berth_server.kinds.pod.volumes.facts import CLAIM, UNSUBMITTED, ClassFacts, default_class
 from berth_server.kinds.pod.volumes.objects import StorageClass
 from berth_server.kinds.pod.volumes.translation import claim_facts
@@ -102,7 +102,7 @@ class ClaimAdmission:
         yield from self._admit_device_templates(spec)
 
     def _admit_volume_templates(self, spec: JSON) -> Iterator[Admitted]:
-        for volume in entries(spec.get("volumes")):
+        for volume in objects_in_list(spec.get("volumes")):
             # This field is Berth's own. It holds the claim's template, such as a StatefulSet's volumeClaimTemplate.
             template = at(volume, "persistentVolumeClaim", "template")
             if not template:
@@ -111,7 +111,7 @@ class ClaimAdmission:
             yield self.admit(CLAIM, claim).of_part(f"the claim of volume {volume.get('name')}")
 
     def _admit_device_templates(self, spec: JSON) -> Iterator[Admitted]:
-        for entry in entries(spec.get("resourceClaims")):
+        for entry in objects_in_list(spec.get("resourceClaims")):
             template_name = str(entry.get("resourceClaimTemplateName"))
             template = self._related.get((POD, ResourceClaimTemplate.kind, self._namespace, template_name))
             if template is None:
@@ -135,7 +135,7 @@ class ClaimAdmission:
 
     def _violations(self, spec: JSON) -> Iterator[str]:
         """Yield the reasons for which the API server would refuse a PersistentVolumeClaim with this spec."""
-        requests = parsed(at(spec, "resources", "requests"))
+        requests = parse_quantities(at(spec, "resources", "requests"))
         modes = spec.get("accessModes")
         if not requests.get("storage"):
             yield "resources.requests.storage must be a size above 0, such as 1Gi"
@@ -150,14 +150,14 @@ class ClaimAdmission:
         for name, quota in self._policies.of(ResourceQuota, self._namespace).items():
             if not quotas.covers_claim(quota, attributes_class):
                 continue
-            for key, hard in parsed(at(quota, "spec", "hard")).items():
+            for key, hard in parse_quantities(at(quota, "spec", "hard")).items():
                 if usage[key]:
                     used = self._used_so_far(quota, key)
                     yield Charge(f"{self._namespace}/{name}", key, POD, key, usage[key], hard, used)
 
     def _used_so_far(self, quota: JSON, key: str) -> Amount:
         """Return the usage in the quota's status. If it has no status yet, sum the claims of the cluster."""
-        used = parsed(at(quota, "status", "used")).get(key)
+        used = parse_quantities(at(quota, "status", "used")).get(key)
         if used is not None:
             return used
         usage_by_class = self._indexes.get(ClusterClaimUsage).totals.get(self._namespace, {})

@@ -9,7 +9,7 @@ from typing import Any
 
 from berth_server.kinds.pod.simulation.admission import defaults
 from berth_server.kinds.pod.simulation.admission.policies import JSON, Policies, PriorityClass, RuntimeClass
-from berth_server.kinds.pod.simulation.admission.values import entries, fill_missing, parsed
+from berth_server.kinds.pod.simulation.admission.values import fill_missing, objects_in_list, parse_quantities
 from berth_server.objects.admission import MissingObject
 from berth_server.objects.priority_classes import SYSTEM_CLASSES, PriorityClasses
 from berth_server.objects.template import at
@@ -102,7 +102,7 @@ def apply_runtime_class(spec: JSON, policies: Policies, notes: AdmissionNotes) -
     _check_overhead(spec, class_overhead, notes)
     fill_missing(spec, ("overhead",), class_overhead)
 
-    defaults.add_tolerations(spec, entries(scheduling.get("tolerations")))
+    defaults.add_tolerations(spec, objects_in_list(scheduling.get("tolerations")))
 
 
 def _check_node_selector(spec: JSON, class_name: str, class_selector: JSON, notes: AdmissionNotes) -> None:
@@ -116,5 +116,5 @@ def _check_node_selector(spec: JSON, class_name: str, class_selector: JSON, note
 
 def _check_overhead(spec: JSON, class_overhead: JSON, notes: AdmissionNotes) -> None:
     own_overhead = at(spec, "overhead")
-    if own_overhead and parsed(own_overhead) != parsed(class_overhead):
+    if own_overhead and parse_quantities(own_overhead) != parse_quantities(class_overhead):
         notes.refusals.append("spec.overhead must be that of the Pod's RuntimeClass, or absent")

@@ -11,7 +11,7 @@ from typing import Final
 
 from berth_server.kinds.pod.model.points import CLAIM, CONTAINER, LABEL, PORT_OR_DISK, RESOURCE, selector_points
 from berth_server.kinds.pod.simulation.admission.policies import JSON, LimitRange, Policies, ResourceQuota
-from berth_server.kinds.pod.simulation.admission.values import containers, entries
+from berth_server.kinds.pod.simulation.admission.values import containers, objects_in_list
 from berth_server.objects.admission import TooCostlyError
 from berth_server.objects.template import at
 
@@ -73,23 +73,23 @@ def _count_containers(spec: JSON) -> int:
 
 def _count_volume_claims(spec: JSON) -> int:
     """Count the volumes that need a claim. A StatefulSet's volumeClaimTemplates have become such volumes by now."""
-    volumes = entries(spec.get("volumes"))
+    volumes = objects_in_list(spec.get("volumes"))
     return sum(1 for volume in volumes if "persistentVolumeClaim" in volume or "ephemeral" in volume)
 
 
 def _count_resource_claims(spec: JSON) -> int:
-    return len(entries(spec.get("resourceClaims")))
+    return len(objects_in_list(spec.get("resourceClaims")))
 
 
 def _count_disks(spec: JSON) -> int:
-    volumes = entries(spec.get("volumes"))
+    volumes = objects_in_list(spec.get("volumes"))
     return sum(1 for volume in volumes if not _DISKS.isdisjoint(volume))
 
 
 def _count_host_ports(spec: JSON) -> int:
     count = 0
     for container in containers(spec):
-        for port in entries(container.get("ports")):
+        for port in objects_in_list(container.get("ports")):
             if port.get("hostPort"):
                 count += 1
     return count

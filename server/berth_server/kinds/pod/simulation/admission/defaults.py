@@ -9,9 +9,9 @@ from berth_server.kinds.pod.simulation.admission.policies import JSON
 from berth_server.kinds.pod.simulation.admission.values import (
     containers,
     containers_peak,
-    entries,
     fill_missing,
     format_amount,
+    objects_in_list,
 )
 from berth_server.objects.template import at
 
@@ -27,7 +27,7 @@ def default_containers(spec: JSON) -> None:
         fill_missing(container, ("resources", "requests"), at(container, "resources", "limits"))
         if spec.get("hostNetwork") is not True:
             continue
-        for port in entries(container.get("ports")):
+        for port in objects_in_list(container.get("ports")):
             if not port.get("hostPort"):
                 port["hostPort"] = port.get("containerPort")
 
@@ -65,7 +65,7 @@ def _default_pod_requests(spec: JSON) -> None:
 
 def default_tolerations(spec: JSON) -> None:
     """Tolerate a Node that is not ready or unreachable for five minutes, as DefaultTolerationSeconds does."""
-    given = entries(spec.get("tolerations"))
+    given = objects_in_list(spec.get("tolerations"))
     missing = []
     for key in _TOLERATED_KEYS:
         if any(_covers(toleration, key) for toleration in given):

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from berth_server.kinds.pod.simulation.admission.policies import JSON
-from berth_server.kinds.pod.simulation.admission.values import entries
+from berth_server.kinds.pod.simulation.admission.values import objects_in_list
 from berth_server.objects.faults import shown
 from berth_server.objects.template import at
 
@@ -39,7 +39,7 @@ def _find_labels(part: Any, depth_left: int) -> Iterator[_NamedLabel]:
     """Yield the labels of all selectors in a part of the spec, which is an object or a list of objects."""
     if depth_left == 0:
         return
-    objects = entries(part if isinstance(part, list) else [part])
+    objects = objects_in_list(part if isinstance(part, list) else [part])
     for mapping in objects:
         for field, value in mapping.items():
             yield from _find_labels_in_field(field, value, depth_left)
@@ -50,7 +50,7 @@ def _find_labels_in_field(field: str, value: Any, depth_left: int) -> Iterator[_
         for key, label_value in at(value).items():
             yield _NamedLabel(key, [label_value])
     elif field == "matchExpressions":
-        for expression in entries(value):
+        for expression in objects_in_list(value):
             # The bounds of Gt and Lt are numbers, which may have a sign.
             if expression.get("operator") not in ("Gt", "Lt"):
                 yield _NamedLabel(expression.get("key"), expression.get("values"))

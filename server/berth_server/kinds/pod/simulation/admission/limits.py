@@ -11,10 +11,10 @@ from berth_server.kinds.pod.simulation.admission.policies import JSON
 from berth_server.kinds.pod.simulation.admission.values import (
     container_amounts,
     containers,
-    entries,
     fill_missing,
     format_amount,
-    parsed,
+    objects_in_list,
+    parse_quantities,
     pod_amounts,
 )
 from berth_server.objects.template import at
@@ -33,7 +33,7 @@ def defaults_of(limit_range: JSON) -> tuple[JSON, JSON]:
     """Return the default limits and the default requests that a LimitRange has for containers."""
     limits: JSON = {}
     requests: JSON = {}
-    for rule in entries(at(limit_range, "spec").get("limits")):
+    for rule in objects_in_list(at(limit_range, "spec").get("limits")):
         if rule.get("type") == "Container":
             # The API server fills in a LimitRange this way. One that comes from a file has not been filled in.
             default = {**at(rule, "max"), **at(rule, "default")}
@@ -58,10 +58,10 @@ def violations(spec: JSON, ranges: Mapping[str, JSON]) -> Iterator[str]:
 def claim_violations(requests: Amounts, ranges: Mapping[str, JSON]) -> Iterator[str]:
     """Yield the reasons for which the LimitRanges would refuse a PersistentVolumeClaim."""
     for name, rule in _rules_of_type(ranges, "PersistentVolumeClaim"):
-        for resource, least in parsed(rule.get("min")).items():
+        for resource, least in parse_quantities(rule.get("min")).items():
             if resource not in requests or requests[resource] < least:
                 yield f"LimitRange {name}: a claim must request at least {format_amount(resource, least)} {resource}"
-        for resource, most in parsed(rule.get("max")).items():
+        for resource, most in parse_quantities(rule.get("max")).items():
             if resource not in requests or requests[resource] > most:
                 yield f"LimitRange {name}: a claim must request at most {format_amount(resource, most)} {resource}"
 
@@ -69,23 +69,23 @@ def claim_violations(requests: Amounts, ranges: Mapping[str, JSON]) -> Iterator[
 def _rules_of_type(ranges: Mapping[str, JSON], kind: str) -> Iterator[tuple[str, JSON]]:
     """Yield each rule whose `type` is `kind`, as (name of its LimitRange, rule)."""
     for name, content in ranges.items():
-        for rule in entries(at(content, "spec").get("limits")):
+        for rule in objects_in_list(at(content, "spec").get("limits")):
             if rule.get("type") == kind:
                 yield name, rule
 
 
 def _rule_violations(rule: JSON, requests: Amounts, limits: Amounts) -> Iterator[str]:
     """Yield each way in which the amounts break a rule, worded to follow "the Pod" or "container app"."""
-    for name, least in parsed(rule.get("min")).items():
+    for name, least in parse_quantities(rule.get("min")).items():
         if not _meets_minimum(requests.get(name), limits.get(name), least):
             yield f"must request at least {format_amount(name, least)} {name}"
 
-    for name, most in parsed(rule.get("max")).items():
+    for name, most in parse_quantities(rule.get("max")).items():
         if not _meets_maximum(requests.get(name), limits.get(name), most):
             yield f"must have a {name} limit of at most {format_amount(name, most)}"
 
-    for name, ratio in parsed(rule.get("maxLimitRequestRatio")).items():
-        scale = MILLI if name == CPU else 1  # `parsed` reads cpu in millicores, but a ratio has no unit
+    for name, ratio in parse_quantities(rule.get("maxLimitRequestRatio")).items():
+        scale = MILLI if name == CPU else 1  # cpu is parsed in millicores, but a ratio has no unit
         request = requests.get(name)
         limit = limits.get(name)
         if not request or not limit or limit * scale > request * ratio:

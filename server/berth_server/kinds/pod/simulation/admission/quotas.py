@@ -9,9 +9,14 @@ from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, Amount, Amounts, added
+from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, Amount, Amounts, add_amounts
 from berth_server.kinds.pod.simulation.admission.policies import JSON
-from berth_server.kinds.pod.simulation.admission.values import containers, entries, parsed, pod_amounts
+from berth_server.kinds.pod.simulation.admission.values import (
+    containers,
+    objects_in_list,
+    parse_quantities,
+    pod_amounts,
+)
 from berth_server.objects.admission import Charge
 from berth_server.objects.template import at
 
@@ -50,7 +55,7 @@ def _scopes_of(quota: JSON) -> list[JSON]:
     scope_names = at(quota, "spec").get("scopes")
     if isinstance(scope_names, list):
         expressions += [{"scopeName": name, "operator": "Exists"} for name in scope_names]
-    expressions += entries(at(quota, "spec", "scopeSelector").get("matchExpressions"))
+    expressions += objects_in_list(at(quota, "spec", "scopeSelector").get("matchExpressions"))
     return expressions
 
 
@@ -99,8 +104,8 @@ def _pod_affinity_terms(spec: JSON) -> Iterator[JSON]:
     """Yield all of a Pod's affinity and anti-affinity terms, both required and preferred."""
     for side in ("podAffinity", "podAntiAffinity"):
         affinity = at(spec, "affinity", side)
-        yield from entries(affinity.get(_REQUIRED))
-        for weighted in entries(affinity.get(_PREFERRED)):
+        yield from objects_in_list(affinity.get(_REQUIRED))
+        for weighted in objects_in_list(affinity.get(_PREFERRED)):
             yield at(weighted, "podAffinityTerm")
 
 
@@ -158,11 +163,11 @@ def charges(spec: JSON, namespace: str, quotas: Mapping[str, JSON]) -> Iterator[
 
 def _totals_with_overhead(spec: JSON) -> dict[str, Amounts]:
     """Return the Pod's `requests` and `limits`. The overhead adds only to the limits that the Pod has."""
-    overhead = parsed(spec.get("overhead"))
-    requests = added(pod_amounts(spec, "requests"), overhead)
+    overhead = parse_quantities(spec.get("overhead"))
+    requests = add_amounts(pod_amounts(spec, "requests"), overhead)
     limits = pod_amounts(spec, "limits")
     limited_overhead = {name: amount for name, amount in overhead.items() if name in limits}
-    return {"requests": {**requests, PODS: 1}, "limits": added(limits, limited_overhead)}
+    return {"requests": {**requests, PODS: 1}, "limits": add_amounts(limits, limited_overhead)}
 
 
 def _used_so_far(quota: JSON, key: str, counted: _Counted) -> Amount | None:
@@ -180,7 +185,7 @@ def _used_so_far(quota: JSON, key: str, counted: _Counted) -> Amount | None:
 
 
 def _parse_amount(resource: str, quantity: Any) -> Amount | None:
-    return parsed({resource: quantity}).get(resource)
+    return parse_quantities({resource: quantity}).get(resource)
 
 
 def _counted_by(key: str) -> _Counted:

@@ -14,9 +14,9 @@ from berth_server.kinds.pod.simulation.admission.values import (
     container_amounts,
     containers,
     containers_peak,
-    entries,
     format_amount,
-    parsed,
+    objects_in_list,
+    parse_quantities,
 )
 from berth_server.objects.quantity import parse_quantity
 from berth_server.objects.template import at
@@ -28,7 +28,7 @@ _SWAP: Final = "swap"
 
 def container_violations(spec: JSON) -> Iterator[str]:
     """Yield the violations in the `resources` of the containers."""
-    pod_claim_names = [claim.get("name") for claim in entries(spec.get("resourceClaims"))]
+    pod_claim_names = [claim.get("name") for claim in objects_in_list(spec.get("resourceClaims"))]
     for container in containers(spec):
         who = f"container {container.get('name')}"
         resources = at(container, "resources")
@@ -38,7 +38,7 @@ def container_violations(spec: JSON) -> Iterator[str]:
 
         yield from _amount_violations(who, resources)
 
-        for claim in entries(resources.get("claims")):
+        for claim in objects_in_list(resources.get("claims")):
             if claim.get("name") not in pod_claim_names:
                 yield f"{who} uses the claim {claim.get('name')}, which is not in spec.resourceClaims"
 
@@ -55,8 +55,8 @@ def pod_level_violations(spec: JSON) -> Iterator[str]:
     resources = at(spec, "resources")
     if not resources:
         return
-    requests = parsed(resources.get("requests"))
-    limits = parsed(resources.get("limits"))
+    requests = parse_quantities(resources.get("requests"))
+    limits = parse_quantities(resources.get("limits"))
 
     for name in (*limits, *requests):
         if name not in (CPU, MEMORY, _SWAP) and not name.startswith(_HUGE_PAGES):
@@ -85,8 +85,8 @@ def _uncovered_amounts(noun: str, pod_level_amounts: Amounts, who: str, needed_a
 
 def _amount_violations(who: str, resources: JSON) -> Iterator[str]:
     """Yield the violations in one `resources` field. `who` is its owner: "the Pod" or "container app"."""
-    requests = parsed(resources.get("requests"))
-    limits = parsed(resources.get("limits"))
+    requests = parse_quantities(resources.get("requests"))
+    limits = parse_quantities(resources.get("limits"))
 
     for name, amount in (*limits.items(), *requests.items()):
         if is_extended(name) and amount % 1 != 0:

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from berth_server.kinds.pod.simulation.admission.label_syntax import label_violations
 from berth_server.kinds.pod.simulation.admission.policies import JSON
 from berth_server.kinds.pod.simulation.admission.resource_validation import container_violations, pod_level_violations
-from berth_server.kinds.pod.simulation.admission.values import entries
+from berth_server.kinds.pod.simulation.admission.values import objects_in_list
 
 
 def violations(spec: JSON) -> Iterator[str]:
@@ -46,14 +46,14 @@ def _host_port_violations(spec: JSON) -> Iterator[str]:
 
 
 def _ports_with_host_port(spec: JSON) -> Iterator[JSON]:
-    for container in entries(spec.get("containers")):
-        for port in entries(container.get("ports")):
+    for container in objects_in_list(spec.get("containers")):
+        for port in objects_in_list(container.get("ports")):
             if port.get("hostPort"):
                 yield port
 
 
 def _toleration_violations(spec: JSON) -> Iterator[str]:
-    for toleration in entries(spec.get("tolerations")):
+    for toleration in objects_in_list(spec.get("tolerations")):
         if toleration.get("operator") == "Exists" and toleration.get("value"):
             yield "a toleration with the operator Exists must have no value"
         if toleration.get("tolerationSeconds") is not None and toleration.get("effect") != "NoExecute":
@@ -61,7 +61,7 @@ def _toleration_violations(spec: JSON) -> Iterator[str]:
 
 
 def _spread_violations(spec: JSON) -> Iterator[str]:
-    spreads = entries(spec.get("topologySpreadConstraints"))
+    spreads = objects_in_list(spec.get("topologySpreadConstraints"))
     distinct = {(str(spread.get("topologyKey")), str(spread.get("whenUnsatisfiable"))) for spread in spreads}
     if len(distinct) < len(spreads):
         yield "two topologySpreadConstraints have the same topologyKey and whenUnsatisfiable"
@@ -74,7 +74,7 @@ def _spread_violations(spec: JSON) -> Iterator[str]:
 
 
 def _resource_claim_violations(spec: JSON) -> Iterator[str]:
-    for claim in entries(spec.get("resourceClaims")):
+    for claim in objects_in_list(spec.get("resourceClaims")):
         names_claim = bool(claim.get("resourceClaimName"))
         names_template = bool(claim.get("resourceClaimTemplateName"))
         if names_claim == names_template:

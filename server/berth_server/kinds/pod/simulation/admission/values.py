@@ -10,13 +10,13 @@ from typing import Any
 
 from berth.amounts import of_item
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.model.requests import Amount, Amounts, added, amounts, largest
+from berth_server.kinds.pod.model.requests import Amount, Amounts, add_amounts, largest, parse_resource_list
 from berth_server.kinds.pod.simulation.admission.policies import JSON
 from berth_server.objects.faults import Faults
 from berth_server.objects.template import at
 
 
-def entries(value: Any) -> list[JSON]:
+def objects_in_list(value: Any) -> list[JSON]:
     """Return the objects in a list, or none if the value is not a list."""
     if not isinstance(value, list):
         return []
@@ -25,8 +25,8 @@ def entries(value: Any) -> list[JSON]:
 
 def containers(spec: JSON) -> Iterator[JSON]:
     """Yield the containers and init containers of a Pod."""
-    yield from entries(spec.get("containers"))
-    yield from entries(spec.get("initContainers"))
+    yield from objects_in_list(spec.get("containers"))
+    yield from objects_in_list(spec.get("initContainers"))
 
 
 def fill_missing(parent: JSON, path: tuple[str, ...], defaults: JSON) -> None:
@@ -44,9 +44,9 @@ def fill_missing(parent: JSON, path: tuple[str, ...], defaults: JSON) -> None:
         target.setdefault(key, value)
 
 
-def parsed(quantities: Any) -> Amounts:
+def parse_quantities(quantities: Any) -> Amounts:
     """Parse a ResourceList, leaving out malformed quantities."""
-    return amounts(quantities, "", Faults())
+    return parse_resource_list(quantities, "", Faults())
 
 
 def format_amount(resource: str, amount: Amount) -> str:
@@ -56,7 +56,7 @@ def format_amount(resource: str, amount: Amount) -> str:
 
 def container_amounts(container: JSON, field: str) -> Amounts:
     """Return the `requests` or the `limits` of one container."""
-    return parsed(at(container, "resources", field))
+    return parse_quantities(at(container, "resources", field))
 
 
 def containers_peak(spec: JSON, field: str) -> Amounts:
@@ -66,19 +66,19 @@ def containers_peak(spec: JSON, field: str) -> Amounts:
     """
     sidecars: Amounts = {}
     peak_during_init: Amounts = {}
-    for container in entries(spec.get("initContainers")):
-        with_container = added(sidecars, container_amounts(container, field))
+    for container in objects_in_list(spec.get("initContainers")):
+        with_container = add_amounts(sidecars, container_amounts(container, field))
         peak_during_init = largest(peak_during_init, with_container)
         is_sidecar = container.get("restartPolicy") == "Always"
         if is_sidecar:
             sidecars = with_container
 
     after_init = sidecars
-    for container in entries(spec.get("containers")):
-        after_init = added(after_init, container_amounts(container, field))
+    for container in objects_in_list(spec.get("containers")):
+        after_init = add_amounts(after_init, container_amounts(container, field))
     return largest(after_init, peak_during_init)
 
 
 def pod_amounts(spec: JSON, field: str) -> Amounts:
     """Return a Pod's `requests` or `limits`, without overhead. Pod-level resources replace those of the containers."""
-    return {**containers_peak(spec, field), **parsed(at(spec, "resources", field))}
+    return {**containers_peak(spec, field), **parse_quantities(at(spec, "resources", field))}
