@@ -17,6 +17,7 @@ From the command line to a connection:
 - `options`, `verbose`: the options that verbs share.
 - `settings`: reads the configuration file and the environment.
 - `target`: chooses between a server, files and the cluster of a kubeconfig.
+- `connection_flags`: checks the connection options, and builds the session.
 - `session`: opens the client, and runs the calls. `scope` says what must be listed without a server.
 - `failures`: the errors and their exit codes.
 
@@ -30,16 +31,17 @@ From arguments to requests:
 Making the calls:
 
 - `one_item`: for `explain`, `filter` and `score`.
-- `explanation`: for `why`.
+- `explanation`, `group_explanation`: for `why`. `explanation_parts` has what both need.
+- `plan_batch`: for `plan` of single Pods and Runs.
 - `previews`: for previews of preemption.
-- `scenario`: for simulations.
 - `access_checks`: for `doctor`, which tests the user's rights.
+- `scenario`: for simulations. `cluster_changes` builds their changes, and `fewest_added` searches for `auto`.
 - `verdicts`: reads from a response whether the subject would be placed.
 
 Wording the responses:
 
-- `item_text`, `group_text`: one Pod or Run, and one tree of groups.
-- `pending_text`, `all_clear`: everything that is Pending, and the case that nothing is.
+- `item_text`, `group_text`: one Pod or Run, and one tree of groups. `status_text` has an item's place in the queue.
+- `pending_text`, `cause_text`, `all_clear`: all that is Pending, one cause of that, and the case that nothing is.
 - `advice_text`, `report_text`: causes with their remedies, and quotations from other programs.
 - `preemption_text`: the victims of a preemption.
 - `simulation_text`, `simulation_report`: one result of a simulation, and the sum of all results.

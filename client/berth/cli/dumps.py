@@ -35,7 +35,10 @@ Examples:
   berth replay dump.json --config new.yaml    compare with another configuration
 """
 # The words for the results of a replay that are neither identical nor different.
-_PARTIAL: Final = {"feasible": "checked by the filters only", "skipped": "skipped (their state cannot be restored)"}
+_INCONCLUSIVE_RESULTS: Final = {
+    "feasible": "checked by the filters only",
+    "skipped": "skipped (their state cannot be restored)",
+}
 
 
 @click.command(epilog=_DUMP_EXAMPLES)
@@ -51,7 +54,7 @@ def dump(session: Session, path: str, *, no_redact: bool) -> None:
 
     async def save(client: "Client") -> None:
         size = 0
-        with _output(path) as file:
+        with _open_destination(path) as file:
             async for part in session.with_timeout(client.dump(redact=not no_redact)):
                 size += file.write(part.chunk.encode())
                 progress.text = f"dumping: {size / 2**20:.1f} MiB"
@@ -60,27 +63,35 @@ def dump(session: Session, path: str, *, no_redact: bool) -> None:
 
 
 @contextmanager
-def _output(path: str) -> Iterator[IO[bytes]]:
-    """Open the destination. A regular file is readable only by its owner, and appears only once it is complete."""
+def _open_destination(path: str) -> Iterator[IO[bytes]]:
+    """Open standard output for `-`, or else the path. Raises CliError."""
     if path == "-":
         yield sys.stdout.buffer
         return
+    destination = Path(path)
     try:
         # A pipe or a device, such as /dev/stdout, must be written to and not replaced.
-        if Path(path).exists() and not Path(path).is_file():
-            with Path(path).open("wb") as device:
+        if destination.exists() and not destination.is_file():
+            with destination.open("wb") as device:
                 yield device
-            return
-        target = Path(path).resolve()
-        with NamedTemporaryFile(dir=target.parent, prefix=f".{target.name}.", delete=False) as file:
-            try:
+        else:
+            with _replace_when_complete(destination.resolve()) as file:
                 yield file
-                file.flush()
-                Path(file.name).replace(target)
-            finally:
-                Path(file.name).unlink(missing_ok=True)
     except OSError as error:
         raise CliError(f"{path}: {error.strerror}") from None
+
+
+@contextmanager
+def _replace_when_complete(destination: Path) -> Iterator[IO[bytes]]:
+    """Open a temporary file that only its owner can read, and rename it to `destination` if the block succeeds."""
+    with NamedTemporaryFile(dir=destination.parent, prefix=f".{destination.name}.", delete=False) as file:
+        temporary = Path(file.name)
+        try:
+            yield file
+            file.flush()
+            temporary.replace(destination)
+        finally:
+            temporary.unlink(missing_ok=True)
 
 
 @click.command(epilog=_REPLAY_EXAMPLES)
@@ -93,35 +104,48 @@ def replay(path: str, config: str, output_format: str) -> None:
 
     Calls no server. Exits with 1 if any decision differs.
     """
-    notes: list[str] = []
-    with Progress("reading the dump") as progress:
-
-        def count(done: int, total: int) -> None:
-            progress.text = f"replaying: {done} of {total}"
-
-        try:
-            # `embedded.replay` runs the server's code in this process, and returns a row for each decision.
-            rows = asyncio.run(embedded.replay(path, config=config, progress=count, warn=notes.append))
-        except embedded.EmbeddedError as error:
-            raise CliError("; ".join(str(error).splitlines())) from None
-    for note in notes:
-        click.echo(printable(f"note: {note}"), err=True)
+    decisions = _replay_decisions(path, config)
     if output_format == "text":
-        print_lines(_report(rows))
+        print_lines([*_differences(decisions), _totals(decisions)])
     else:
-        print_data({"decisions": rows}, output_format)
-    if any(row["comparison"] == "different" for row in rows):
+        print_data({"decisions": decisions}, output_format)
+    if any(decision["comparison"] == "different" for decision in decisions):
         raise click.exceptions.Exit(1)
 
 
-def _report(rows: Sequence[dict[str, Any]]) -> Iterator[str]:
-    """Yield the recorded and the replayed result of each decision that differs, and then the totals."""
-    for row in rows:
-        if row["comparison"] == "different":
-            yield printable(f"{row['id']} {row['kind']} {row['namespace']}/{row['name']}")
-            yield coloured(printable(f"- {row['recorded']['summary']}"), "red")
-            yield coloured(printable(f"+ {row['replayed']['summary']}"), "green")
-    counts = Counter(row["comparison"] for row in rows)
-    partial = "".join(f", {counts[name]} {words}" for name, words in _PARTIAL.items() if counts[name])
-    total = "1 decision" if len(rows) == 1 else f"{len(rows)} decisions"
-    yield f"{total}: {counts['identical']} identical, {counts['different']} different{partial}"
+def _replay_decisions(path: str, config: str) -> Sequence[dict[str, Any]]:
+    """Run the server's code in this process, print its notes, and return a JSON object for each decision."""
+    notes: list[str] = []
+    with Progress("reading the dump") as progress:
+
+        def show_progress(done: int, total: int) -> None:
+            progress.text = f"replaying: {done} of {total}"
+
+        try:
+            decisions = asyncio.run(embedded.replay(path, config=config, progress=show_progress, warn=notes.append))
+        except embedded.EmbeddedError as error:
+            raise CliError("; ".join(str(error).splitlines())) from None
+
+    for note in notes:
+        click.echo(printable(f"note: {note}"), err=True)
+    return decisions
+
+
+def _differences(decisions: Sequence[dict[str, Any]]) -> Iterator[str]:
+    """Yield the recorded and the replayed result of each decision that differs."""
+    for decision in decisions:
+        if decision["comparison"] == "different":
+            yield printable(f"{decision['id']} {decision['kind']} {decision['namespace']}/{decision['name']}")
+            yield coloured(printable(f"- {decision['recorded']['summary']}"), "red")
+            yield coloured(printable(f"+ {decision['replayed']['summary']}"), "green")
+
+
+def _totals(decisions: Sequence[dict[str, Any]]) -> str:
+    counts = Counter(decision["comparison"] for decision in decisions)
+    parts = [f"{counts['identical']} identical", f"{counts['different']} different"]
+    for comparison, words in _INCONCLUSIVE_RESULTS.items():
+        if counts[comparison]:
+            parts.append(f"{counts[comparison]} {words}")
+
+    total = "1 decision" if len(decisions) == 1 else f"{len(decisions)} decisions"
+    return f"{total}: {', '.join(parts)}"

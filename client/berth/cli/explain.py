@@ -1,6 +1,7 @@
 """`berth explain`: the output of `berth why`, followed by each plugin's result for each candidate."""
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import click
@@ -62,47 +63,88 @@ def explain(
     if html and output_format != "table":
         raise click.UsageError("--html cannot be used with -o")
     asked = OneItem.of(session, item, files, kinds_file)
-    # The HTML report needs optional libraries, so its modules are loaded only for --html.
-    report, reader = (
-        (ui_extra.import_ui_module("report"), ui_extra.import_ui_module("item_answer")) if html else (None, None)
-    )
-    page = ""  # with --html, `call` renders the report here, and `show` prints it
     _, name = item or ("", "")  # a manifest has no name on the command line
 
-    async def call(client: "Client") -> "inspection_pb.ExplainResponse":
-        if report is None or reader is None:
-            return await client.explain(asked.item, matrix_rows=limit, profile=profile)
-        nonlocal page
-        item_answer = await reader.read(client, asked.session, asked.item, profile, limit)
-        kind = "Pod" if asked.item.HasField("pod") else "Run"
-        title = f"{kind} {session.settings.namespace}/{name}" if item else "Manifest"
-        page = report.page(title, item_answer)
+    printer: _ExplainPrinter | _HtmlPrinter
+    if html:
+        printer = _HtmlPrinter(asked, name, profile, limit)
+    else:
+        printer = _ExplainPrinter(asked, name, profile, limit, output_format)
+    asked.ask(printer.call, printer.show, profile, exit_code=exit_code, strict=strict)
+
+
+@dataclass(frozen=True, slots=True)
+class _ExplainPrinter:
+    """Calls Explain, and prints the response as tables, JSON or YAML."""
+
+    asked: OneItem
+    name: str
+    profile: str
+    limit: int
+    output_format: str
+
+    async def call(self, client: "Client") -> "inspection_pb.ExplainResponse":
+        return await client.explain(self.asked.item, matrix_rows=self.limit, profile=self.profile)
+
+    def show(self, answer: "inspection_pb.ExplainResponse") -> None:
+        if self.output_format in ("json", "yaml"):
+            print_data(to_json_dict(answer), self.output_format)
+        else:
+            why_lines = paragraph(answer, name=self.name, namespace=self.asked.session.settings.namespace)
+            table_lines = _tables(answer, wide=self.output_format == "wide")
+            print_lines([*why_lines, *table_lines])
+        _note_hidden_results(answer)
+
+
+class _HtmlPrinter:
+    """Makes the calls for the HTML report and renders the page in `call`. Prints the page in `show`."""
+
+    def __init__(self, asked: OneItem, name: str, profile: str, limit: int) -> None:
+        self._asked = asked
+        self._name = name
+        self._profile = profile
+        self._limit = limit
+        self._page = ""
+        # These modules need optional libraries, so they are loaded only for --html.
+        self._report_module = ui_extra.import_ui_module("report")
+        self._item_answer_module = ui_extra.import_ui_module("item_answer")
+
+    async def call(self, client: "Client") -> "inspection_pb.ExplainResponse":
+        asked = self._asked
+        item_answer = await self._item_answer_module.read(client, asked.session, asked.item, self._profile, self._limit)
+        self._page = self._report_module.page(self._title(), item_answer)
         answer: inspection_pb.ExplainResponse = item_answer.answer
         return answer
 
-    def show(answer: "inspection_pb.ExplainResponse") -> None:
-        if html:
-            click.echo(page.encode())
-        elif output_format in ("json", "yaml"):
-            print_data(to_json_dict(answer), output_format)
-        else:
-            lines = paragraph(answer, name=name, namespace=session.settings.namespace)
-            print_lines([*lines, *_tables(answer, wide=output_format == "wide")])
-        has_candidates = answer.plan.diagnosis.considered > 0
-        if has_candidates and not answer.HasField("matrix"):
-            click.echo("The plugin results are hidden: you need the right to list candidates.", err=True)
+    def show(self, answer: "inspection_pb.ExplainResponse") -> None:
+        click.echo(self._page.encode())
+        _note_hidden_results(answer)
 
-    asked.ask(call, show, profile, exit_code=exit_code, strict=strict)
+    def _title(self) -> str:
+        if not self._name:
+            return "Manifest"
+        kind = "Pod" if self._asked.item.HasField("pod") else "Run"
+        return f"{kind} {self._asked.session.settings.namespace}/{self._name}"
+
+
+def _note_hidden_results(answer: "inspection_pb.ExplainResponse") -> None:
+    has_candidates = answer.plan.diagnosis.considered > 0
+    if has_candidates and not answer.HasField("matrix"):
+        click.echo("The plugin results are hidden: you need the right to list candidates.", err=True)
 
 
 def _tables(answer: "inspection_pb.ExplainResponse", *, wide: bool) -> Iterator[str]:
     """Yield the tables of filter results, raw scores and weighted scores, each below an empty line and a title."""
-    matrix = answer.matrix
-    for table in matrices(matrix, answer.plan.pool.kind, wide=wide):
+    for matrix in matrices(answer.matrix, answer.plan.pool.kind, wide=wide):
+        yield ""
         # `neutral` names the plugins that had no effect, and so have no column.
-        yield from ("", f"{table.title} ({table.neutral})" if table.neutral else table.title)
-        if table.columns:
-            rows = [[name, *(cell.text for cell in cells)] for name, cells in table.rows()]
-            yield from Table(["CANDIDATE", *table.columns], rows).lines()
-    if matrix.left_out:
-        yield from ("", left_out(matrix))
+        yield f"{matrix.title} ({matrix.neutral})" if matrix.neutral else matrix.title
+        if matrix.columns:
+            rows = []
+            for candidate, cells in matrix.rows():
+                texts = [cell.text for cell in cells]
+                rows.append([candidate, *texts])
+            yield from Table(["CANDIDATE", *matrix.columns], rows).lines()
+    if answer.matrix.left_out:
+        yield ""
+        yield left_out(answer.matrix)

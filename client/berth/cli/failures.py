@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 # The exit codes of --exit-code and of --strict.
 UNSCHEDULABLE: Final = 3
 UNCERTAIN: Final = 4
-_NO_CONNECTION: Final = (
+_CONNECTION_ERRORS: Final = (
     ("Connection refused|No such file", "nothing listens there"),
     ("CERTIFICATE_VERIFY_FAILED", "its certificate is not from the CA in BERTH_CA_FILE"),
     ("Hostname Verification|not in peer certificate", "its certificate is for another name"),
@@ -70,15 +70,25 @@ def failure_of(error: "BerthError", server: str, *, embedded: bool = False) -> C
     if error.reason:  # only the server's own errors have a reason; the others come from gRPC
         return ServerError(error.reason, message)
     code = error.code.name
-    direct = "" if embedded else ", or read without a server: --cluster kubernetes"
+    cluster_hint = "" if embedded else ", or read without a server: --cluster kubernetes"
     if code == "UNAVAILABLE":
-        cause = next((plain for pattern, plain in _NO_CONNECTION if re.search(pattern, message)), message)
-        return CliError(f"no answer from {server} ({cause}); choose a server with --server or BERTH_SERVER{direct}")
+        cause = _explain_connection_error(message)
+        return CliError(
+            f"no answer from {server} ({cause}); choose a server with --server or BERTH_SERVER{cluster_hint}"
+        )
     if code == "DEADLINE_EXCEEDED":
-        return CliError(f"{server} did not answer in time; raise --timeout{direct}")
+        return CliError(f"{server} did not answer in time; raise --timeout{cluster_hint}")
     if code == "UNIMPLEMENTED":
         return CliError(f"{server} does not support this call ({message}); check that it is a current Berth server")
     return ServerError(code, message)
+
+
+def _explain_connection_error(message: str) -> str:
+    """Return a plain explanation of gRPC's message, or the message itself if none is known."""
+    for pattern, explanation in _CONNECTION_ERRORS:
+        if re.search(pattern, message):
+            return explanation
+    return message
 
 
 @contextmanager

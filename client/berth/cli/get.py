@@ -34,15 +34,25 @@ class _Listable:
         columns: The columns of its table.
         field: The key of the list in JSON and YAML output.
         listing: The name of the function in `berth.listing` that lists it.
-        takes: The selection arguments that the function accepts.
-        fixed: Arguments that are always passed to the function.
+        selectable_by: The fields of `_RowSelection` that the function accepts as arguments.
+        fixed_arguments: Arguments that are always passed to the function.
     """
 
     columns: Sequence[columns.Column]
     field: str
     listing: str
-    takes: Sequence[str] = ("namespace", "names", "label_selector")
-    fixed: Mapping[str, object] | None = None
+    selectable_by: Sequence[str] = ("namespace", "names", "label_selector")
+    fixed_arguments: Mapping[str, object] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class _RowSelection:
+    """The rows that the user asks for. `resource` is a key of `_LISTABLES`. An empty `namespace` means all."""
+
+    resource: str
+    namespace: str
+    names: tuple[str, ...]
+    label_selector: str
 
 
 _LISTABLES: Final = {
@@ -55,23 +65,32 @@ _LISTABLES: Final = {
         columns.NODES,
         field="candidates",
         listing="candidates",
-        takes=("names", "label_selector"),
-        fixed={"kind": "Pod"},
+        selectable_by=("names", "label_selector"),
+        fixed_arguments={"kind": "Pod"},
     ),
     "reservations": _Listable(
-        columns.RESERVATIONS, field="reservations", listing="reservations", takes=("namespace", "label_selector")
+        columns.RESERVATIONS,
+        field="reservations",
+        listing="reservations",
+        selectable_by=("namespace", "label_selector"),
     ),
     "pending": _Listable(
         columns.PENDING,
         field="items",
         listing="pending",
-        takes=("namespace", "label_selector"),
-        fixed={"include_unqueued": True},
+        selectable_by=("namespace", "label_selector"),
+        fixed_arguments={"include_unqueued": True},
     ),
 }
 # What `--cluster kubernetes` must read for each list. "pods" means the list of Pods, and "Pod" means all that is needed
 # to place a Pod, which includes the Nodes.
-_SUBJECTS: Final = {"runs": ["runs"], "pods": ["pods"], "groups": ["groups"], "candidates": ["Run"], "nodes": ["Pod"]}
+_SCOPE_SUBJECTS: Final = {
+    "runs": ["runs"],
+    "pods": ["pods"],
+    "groups": ["groups"],
+    "candidates": ["Run"],
+    "nodes": ["Pod"],
+}
 # What each list lacks if there is no server.
 _SERVER_ONLY: Final = {"reservations": "reservations", "pending": "attempts, backoff and the real order of the queue"}
 _ALIASES: Final = {
@@ -112,93 +131,113 @@ def get(
     `pending` lists the queue, and then the unassigned Pods and Runs that are not in it, such as those of other
     schedulers.
     """
-    what = _ALIASES.get(what, what)
-    listable = _LISTABLES[what]
-    _check_selection(what, names, selector)
-    # Only a server has reservations and changes, so `kubectl berth` must not read the cluster in its place.
-    if watch or what == "reservations":
-        session = session.requiring_server()
-    if watch and session.cluster:
-        raise click.UsageError("-w needs a server: --cluster reads the cluster once")
-    session = session.with_scope(*_SUBJECTS.get(what, ()))
+    resource = _ALIASES.get(what, what)
     namespace = "" if everywhere else session.settings.namespace
-    selection = {"namespace": namespace, "names": names, "label_selector": selector}
+    selection = _RowSelection(resource, namespace, names, selector)
+    _check_selection(selection)
+    session = _prepare_session(session, resource, watch=watch)
+
     if watch:
-        shown = changes.Changes(
-            listable.columns, columns.NAMES[what], output_format, namespaces=everywhere, headers=not no_headers
+        printer = changes.Changes(
+            _LISTABLES[resource].columns,
+            columns.NAMES[resource],
+            output_format,
+            namespaces=everywhere,
+            headers=not no_headers,
         )
-        session.follow(lambda client: _watch(client, listable, selection, shown))
+        session.follow(lambda client: _watch_rows(client, selection, printer))
+    else:
+        _list_once(session, selection, output_format, headers=not no_headers)
+
+
+def _check_selection(selection: _RowSelection) -> None:
+    if not selection.names:
         return
-
-    async def ask(client: "Client") -> tuple[list[Any], datetime]:
-        if what == "pending" and "Pod" not in watched_kinds(await client.server_info()):
-            click.echo("note: Pods are left out, because this server does not watch them", err=True)
-        return await _ask(client, listable, selection)
-
-    rows, moment = session.call(ask)
-    if what in _SERVER_ONLY:
-        session.note_server_only(_SERVER_ONLY[what])
-    _print_rows(what, rows, names, moment, output_format, namespace, headers=not no_headers)
-
-
-def _check_selection(what: str, names: Sequence[str], selector: str) -> None:
-    if names and "names" not in _LISTABLES[what].takes:
-        raise click.UsageError(f"{what} cannot be selected by name; leave out {' '.join(names)}")
-    if selector and names:
+    if "names" not in _LISTABLES[selection.resource].selectable_by:
+        given_names = " ".join(selection.names)
+        raise click.UsageError(f"{selection.resource} cannot be selected by name; leave out {given_names}")
+    if selection.label_selector:
         raise click.UsageError("-l cannot be used with names")
 
 
-def _print_rows(
-    what: str,
-    rows: list[Any],
-    names: Sequence[str],
-    moment: datetime,
-    output_format: str,
-    namespace: str,
-    *,
-    headers: bool,
-) -> None:
-    """Print the rows, and then raise CliError if a name has no row. An empty `namespace` means all namespaces."""
-    listable = _LISTABLES[what]
-    in_namespace = f" in namespace {namespace}" if namespace else ""
-    kind_and_name = columns.NAMES[what]
+def _prepare_session(session: Session, resource: str, *, watch: bool) -> Session:
+    # Only a server has reservations and changes, so `kubectl berth` must not read the cluster in its place.
+    if watch or resource == "reservations":
+        session = session.requiring_server()
+    if watch and session.cluster:
+        raise click.UsageError("-w needs a server: --cluster reads the cluster once")
+    return session.with_scope(*_SCOPE_SUBJECTS.get(resource, ()))
 
-    def name_of(row: Any) -> str:
-        _, _, name = kind_and_name(row).partition("/")
-        return name
 
-    if names:  # an older server ignores `names` and returns all rows
-        rows = [row for row in rows if name_of(row) in names]
-    listed_names = {name_of(row) for row in rows}
+async def _watch_rows(client: "Client", selection: _RowSelection, printer: changes.Changes) -> None:
+    while True:
+        rows, moment = await _fetch_rows(client, selection)
+        printer.show(rows, moment)
+        await asyncio.sleep(changes.INTERVAL_SECONDS)
+
+
+def _list_once(session: Session, selection: _RowSelection, output_format: str, *, headers: bool) -> None:
+    """Print the selected rows, and then raise CliError if a name has no row."""
+    resource = selection.resource
+
+    async def fetch(client: "Client") -> tuple[list[Any], datetime]:
+        if resource == "pending" and "Pod" not in watched_kinds(await client.server_info()):
+            click.echo("note: Pods are left out, because this server does not watch them", err=True)
+        return await _fetch_rows(client, selection)
+
+    rows, moment = session.call(fetch)
+    if resource in _SERVER_ONLY:
+        session.note_server_only(_SERVER_ONLY[resource])
+    if selection.names:  # an older server ignores `names` and returns all rows
+        rows = [row for row in rows if _name_of_row(resource, row) in selection.names]
+
     if output_format in ("json", "yaml"):
-        print_data({listable.field: [to_json_dict(row) for row in rows]}, output_format)
+        print_data({_LISTABLES[resource].field: [to_json_dict(row) for row in rows]}, output_format)
     elif output_format == "name":
+        kind_and_name = columns.NAMES[resource]
         print_lines(kind_and_name(row) for row in rows)
-    elif rows or not names:  # if no name has a row, the error below says so
-        where = in_namespace if "namespace" in listable.takes else ""
-        table = columns.table_of(listable.columns, rows, moment, wide=output_format == "wide", namespaces=not namespace)
-        print_table(table, f"No {what} found{where}.", headers=headers)
-    missing = [name for name in names if name not in listed_names]
-    if missing:
-        raise CliError(f"there are no {what} named {', '.join(missing)}{in_namespace}")
+    else:
+        _print_as_table(selection, rows, moment, wide=output_format == "wide", headers=headers)
+    _check_names_were_found(selection, rows)
 
 
-async def _ask(client: "Client", listable: _Listable, selection: Mapping[str, object]) -> tuple[list[Any], datetime]:
+async def _fetch_rows(client: "Client", selection: _RowSelection) -> tuple[list[Any], datetime]:
     """Return the rows of all pages, and the time from which their ages are computed."""
     from berth import listing  # noqa: PLC0415 - used when a server is called
 
+    listable = _LISTABLES[selection.resource]
+    list_rows = getattr(listing, listable.listing)
+    arguments = {field: getattr(selection, field) for field in listable.selectable_by}
+    arguments.update(listable.fixed_arguments or {})
+
     async def all_rows() -> list[Any]:
-        arguments = {name: selection[name] for name in listable.takes}
-        list_rows = getattr(listing, listable.listing)
-        return [row async for row in list_rows(client, **arguments, **(listable.fixed or {}))]
+        return [row async for row in list_rows(client, **arguments)]
 
     rows, moment = await asyncio.gather(all_rows(), now(client))
     return rows, moment
 
 
-async def _watch(
-    client: "Client", listable: _Listable, selection: Mapping[str, object], shown: changes.Changes
-) -> None:
-    while True:
-        shown.show(*await _ask(client, listable, selection))
-        await asyncio.sleep(changes.INTERVAL_SECONDS)
+def _print_as_table(selection: _RowSelection, rows: list[Any], moment: datetime, *, wide: bool, headers: bool) -> None:
+    if selection.names and not rows:
+        return  # the error about the missing names says enough
+    listable = _LISTABLES[selection.resource]
+    table = columns.table_of(listable.columns, rows, moment, wide=wide, namespaces=not selection.namespace)
+    where = _in_namespace(selection) if "namespace" in listable.selectable_by else ""
+    print_table(table, f"No {selection.resource} found{where}.", headers=headers)
+
+
+def _check_names_were_found(selection: _RowSelection, rows: list[Any]) -> None:
+    found = {_name_of_row(selection.resource, row) for row in rows}
+    missing = [name for name in selection.names if name not in found]
+    if missing:
+        raise CliError(f"there are no {selection.resource} named {', '.join(missing)}{_in_namespace(selection)}")
+
+
+def _name_of_row(resource: str, row: Any) -> str:
+    kind_and_name = columns.NAMES[resource](row)
+    _, _, name = kind_and_name.partition("/")
+    return name
+
+
+def _in_namespace(selection: _RowSelection) -> str:
+    return f" in namespace {selection.namespace}" if selection.namespace else ""

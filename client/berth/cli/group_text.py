@@ -11,6 +11,7 @@ from berth.cli.item_text import caveat, remedies
 from berth.cli.lines import indented
 from berth.cli.table import Table
 from berth.v1 import group_service_pb2 as pb
+from berth.v1.resources_pb2 import Diagnosis
 
 MOST_DOMAINS: Final = 5
 """The number of topology domains that `why` shows. `describe` shows all."""
@@ -53,7 +54,7 @@ def verdict(plan: pb.PlanGroupResponse) -> str:
 
 def where(group: pb.GroupResult) -> str:
     """Return a suffix such as ` in rack r1`, or an empty string if the group has no domain."""
-    return f" in {_domain(group, group.domain)}" if group.domain else ""
+    return f" in {_format_domain(group, group.domain)}" if group.domain else ""
 
 
 def paragraph(plan: pb.PlanGroupResponse, *, most: int | None = MOST_DOMAINS) -> Iterator[str]:
@@ -70,10 +71,10 @@ def outcome(plan: pb.PlanGroupResponse, *, most: int | None) -> Iterator[str]:
     """Yield where the tree would go, or what it lacks in each domain, closest fit first, up to `most` domains."""
     root = plan.root
     if root.HasField("nearest_miss"):
-        yield from _misses(root, most)
+        yield from _explain_nearest_miss(root, most)
     elif is_blocked(plan):
         yield f"{plan.reason}: {plan.message}"
-        yield from indented(_obstacle(plan))
+        yield from indented(_explain_failure_without_nearest_miss(plan))
     elif plan.outcome == pb.GROUP_OUTCOME_FITS:
         yield f"The group fits: {counted(root.placed)} would be placed{where(root)}."
     else:
@@ -83,7 +84,7 @@ def outcome(plan: pb.PlanGroupResponse, *, most: int | None) -> Iterator[str]:
 def needs(root: pb.GroupResult, subject: str = "") -> str:
     """Format the minimum of a tree and the counts of its members. `subject` replaces the tree's name."""
     minimum = counted(root.minimum, "member" if root.kind == "PodGroup" else "group")
-    within = f" in one {_level(root)}" if root.topology_key else ""
+    within = f" in one {_topology_name(root)}" if root.topology_key else ""
     counts = f"{counted(root.pending)} waiting, {root.scheduled} scheduled"
     subject = subject or f"{root.kind} {root.namespace}/{root.name}"
     return f"{subject} needs {minimum}{within}: {counts}"
@@ -91,99 +92,145 @@ def needs(root: pb.GroupResult, subject: str = "") -> str:
 
 def caveats(plan: pb.PlanGroupResponse) -> Iterator[str]:
     """Yield a line for each constraint of a member that Berth does not evaluate."""
-    return map(caveat, dict.fromkeys(caveat_text for member in members_of(plan) for caveat_text in member.caveats))
+    all_caveats = [text for member in members_of(plan) for text in member.caveats]
+    distinct_caveats = dict.fromkeys(all_caveats)
+    return map(caveat, distinct_caveats)
 
 
 def members_table(plan: pb.PlanGroupResponse) -> Table:
     """Build a table with each member's candidate, or the reason why it has none."""
-    rows = [
-        [
-            f"{member.kind.lower()}/{member.item.name}",
-            group.name,
-            group.domain,
-            member.candidate.name,
-            "scheduled" if member.scheduled else member.message or "fits",
-        ]
-        for group in groups_of(plan.root)
-        for member in group.members
-    ]
+    rows = []
+    for group in groups_of(plan.root):
+        rows += [_member_row(group, member) for member in group.members]
     return Table(("MEMBER", "GROUP", "DOMAIN", "CANDIDATE", "VERDICT"), rows)
 
 
-def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
+def _member_row(group: pb.GroupResult, member: pb.MemberResult) -> list[str]:
+    member_verdict = "scheduled" if member.scheduled else member.message or "fits"
+    return [_member_title(member), group.name, group.domain, member.candidate.name, member_verdict]
+
+
+def _explain_nearest_miss(root: pb.GroupResult, most: int | None) -> Iterator[str]:
     """Yield what the tree lacks in up to `most` domains (None for all), and any hint about what would help."""
-    nearest = root.nearest_miss
-    level = _level(root)
     if root.domains:
-        yield f"No {level} fits: {len(root.domains)} considered"
-        # The domains that lack the fewest members come first, and those without such a count last.
-        ranked = sorted(root.domains, key=lambda domain: (not domain.nearest_miss.members, domain.nearest_miss.members))
-        yield from indented(
-            domain.nearest_miss.message or f"{_domain(root, domain.value)}: {domain.message}"
-            for domain in ranked[:most]
-        )
-        if most is not None and len(ranked) > most:
-            yield from indented([f"and {len(ranked) - most} more"])
+        yield f"No {_topology_name(root)} fits: {len(root.domains)} considered"
+        yield from indented(_misses_by_domain(root, most))
     else:
-        yield f"The group does not fit: {nearest.message}"
-    obstacle = _other_obstacle(root)
-    # `search` says how the search for another placement ended, if there was one.
-    yield from indented(filter(None, (root.search, obstacle, *_claims_at_fault(root))))
+        yield f"The group does not fit: {root.nearest_miss.message}"
+
+    if root.search:  # how the search for another placement ended
+        yield from indented([root.search])
+    obstacle = _obstacle_other_than_capacity(root)
     if obstacle:
-        return  # more capacity would not help
-    # Pods get simulated remedies. A CompositePodGroup gets no hint: if the failing child fitted, the next might not.
-    if root.kind == "PodGroup" and any(member.kind == "Run" for member in root.members):
-        place = f" in {_domain(root, nearest.domain)}" if nearest.domain else ""
-        yield from remedies([f"capacity for {counted(nearest.members, 'more member')}{place}"])
+        yield from indented([obstacle])
+    yield from indented(_claims_at_fault(root))
+    if not obstacle:
+        yield from _capacity_hint(root)
 
 
-def _claims_at_fault(root: pb.GroupResult) -> Iterator[str]:
-    """Name the claims for which the first member that does not fit was rejected, in the nearest domain if any."""
-    nearest = [domain.diagnosis for domain in root.domains if domain.value == root.nearest_miss.domain]
-    every_member = (member for group in groups_of(root) for member in group.members)
-    members = [member.diagnosis for member in every_member if member.HasField("diagnosis")]
-    diagnoses = nearest or members
-    if not diagnoses:
-        return
-    for reason in diagnoses[0].reasons:
-        # For these plugins, the text of the nearest miss names the claim. `nearest` is the candidate that it is about.
-        if reason.plugin in _CLAIM_PLUGINS and reason.nearest_miss:
-            yield reason.nearest_miss + (f" ({reason.nearest.name})" if reason.nearest.name else "")
+def _misses_by_domain(root: pb.GroupResult, most: int | None) -> Iterator[str]:
+    # The domains that lack the fewest members come first, and those without such a count last.
+    with_count = [domain for domain in root.domains if domain.nearest_miss.members]
+    without_count = [domain for domain in root.domains if not domain.nearest_miss.members]
+    ranked = sorted(with_count, key=lambda domain: domain.nearest_miss.members) + without_count
+
+    for domain in ranked[:most]:
+        yield domain.nearest_miss.message or f"{_format_domain(root, domain.value)}: {domain.message}"
+    if most is not None and len(ranked) > most:
+        yield f"and {len(ranked) - most} more"
 
 
-def _other_obstacle(root: pb.GroupResult) -> str:
-    """Describe the first member that does not fit, if the obstacle is something other than capacity, such as a taint.
+def _obstacle_other_than_capacity(root: pb.GroupResult) -> str:
+    """Describe the first member that does not fit, if the obstacle is something like a taint.
 
     Return an empty string if any candidate, in any domain, rejected a member for lack of a resource.
     """
-    refused = [member for member in root.members if member.HasField("diagnosis")]
-    diagnoses = [member.diagnosis for member in refused] + [domain.diagnosis for domain in root.domains]
-    reasons = [reason for diagnosis in diagnoses for reason in diagnosis.reasons]
-    if not refused or not reasons or any(reason.lacks for reason in reasons):
+    rejected = _rejected_members(root)
+    if not rejected:
         return ""
-    return f"{refused[0].kind.lower()}/{refused[0].item.name}: {refused[0].message}"
+    diagnoses = [member.diagnosis for member in rejected]
+    diagnoses += [domain.diagnosis for domain in root.domains]
+    reasons = [reason for diagnosis in diagnoses for reason in diagnosis.reasons]
+    lacks_capacity = any(reason.lacks for reason in reasons)
+    if not reasons or lacks_capacity:
+        return ""
+    return _describe_failure(rejected[0])
 
 
-def _obstacle(plan: pb.PlanGroupResponse) -> Iterator[str]:
-    """Yield why a tree without a nearest miss failed: a missing topology label, or a member that cannot be placed."""
+def _claims_at_fault(root: pb.GroupResult) -> Iterator[str]:
+    """Name the claims for which a member was rejected, each with the candidate that came closest."""
+    diagnosis = _most_relevant_diagnosis(root)
+    if diagnosis is None:
+        return
+    for reason in diagnosis.reasons:
+        # For these plugins, the text of the nearest miss names the claim.
+        if reason.plugin in _CLAIM_PLUGINS and reason.nearest_miss:
+            candidate = f" ({reason.nearest.name})" if reason.nearest.name else ""
+            yield f"{reason.nearest_miss}{candidate}"
+
+
+def _most_relevant_diagnosis(root: pb.GroupResult) -> Diagnosis | None:
+    """Return the diagnosis of the domain that came closest, or else that of the first member that does not fit."""
+    for domain in root.domains:
+        if domain.value == root.nearest_miss.domain:
+            return domain.diagnosis
+    for group in groups_of(root):
+        rejected = _rejected_members(group)
+        if rejected:
+            return rejected[0].diagnosis
+    return None
+
+
+def _capacity_hint(root: pb.GroupResult) -> Iterator[str]:
+    """Yield how much more capacity a PodGroup of Runs needs.
+
+    Pods get simulated remedies instead. A CompositePodGroup gets no hint: if the failing child fitted, the next child
+    might not.
+    """
+    has_runs = any(member.kind == "Run" for member in root.members)
+    if root.kind != "PodGroup" or not has_runs:
+        return
+    miss = root.nearest_miss
+    place = f" in {_format_domain(root, miss.domain)}" if miss.domain else ""
+    yield from remedies([f"capacity for {counted(miss.members, 'more member')}{place}"])
+
+
+def _explain_failure_without_nearest_miss(plan: pb.PlanGroupResponse) -> list[str]:
+    """Return a line about the first obstacle: a missing topology label, or a member that cannot be placed."""
     for group in groups_of(plan.root):
-        if group.outcome == pb.GROUP_OUTCOME_UNSCHEDULABLE and group.topology_key and not group.domains:
-            yield f"no candidate that {group.name} may use has the label {group.topology_key}"
-            return
-        # Ineligible members are listed last, and count as neither scheduled nor pending.
-        ineligible = group.members[group.scheduled + group.pending :]
-        rejected = [member for member in group.members if member.HasField("diagnosis")]
-        first = next(iter(rejected or ineligible), None)
-        if first is not None:
-            yield f"{first.kind.lower()}/{first.item.name}: {first.message}"
-            return
+        found_no_domain = bool(group.topology_key) and not group.domains
+        if group.outcome == pb.GROUP_OUTCOME_UNSCHEDULABLE and found_no_domain:
+            return [f"no candidate that {group.name} may use has the label {group.topology_key}"]
+
+        failed_members = _rejected_members(group) or _ineligible_members(group)
+        if failed_members:
+            return [_describe_failure(failed_members[0])]
+    return []
 
 
-def _domain(group: pb.GroupResult, value: str) -> str:
+def _rejected_members(group: pb.GroupResult) -> list[pb.MemberResult]:
+    return [member for member in group.members if member.HasField("diagnosis")]
+
+
+def _ineligible_members(group: pb.GroupResult) -> list[pb.MemberResult]:
+    # The server lists them last, and counts them as neither scheduled nor pending.
+    eligible_count = group.scheduled + group.pending
+    return group.members[eligible_count:]
+
+
+def _describe_failure(member: pb.MemberResult) -> str:
+    return f"{_member_title(member)}: {member.message}"
+
+
+def _member_title(member: pb.MemberResult) -> str:
+    return f"{member.kind.lower()}/{member.item.name}"
+
+
+def _format_domain(group: pb.GroupResult, value: str) -> str:
     """Format a domain as `rack r7`, or just `rack-7` if the value already starts with the topology label's name."""
-    return value if value.startswith(_level(group)) else f"{_level(group)} {value}"
+    return value if value.startswith(_topology_name(group)) else f"{_topology_name(group)} {value}"
 
 
-def _level(group: pb.GroupResult) -> str:
+def _topology_name(group: pb.GroupResult) -> str:
     """Return the last part of the topology key: `zone` for `topology.kubernetes.io/zone`."""
     return group.topology_key.rpartition("/")[2]

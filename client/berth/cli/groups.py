@@ -27,7 +27,7 @@ from berth.v1.resources_pb2 import Verdict
 T = TypeVar("T")
 Named = tuple[str, str]
 """A kind and name from the command line. `group/NAME` means a PodGroup if one exists, else a CompositePodGroup."""
-_REQUESTS: Final[dict[str, Callable[..., pb.PlanGroupRequest]]] = {
+_REQUEST_BUILDERS: Final[dict[str, Callable[..., pb.PlanGroupRequest]]] = {
     "PodGroup": pod_group,
     "CompositePodGroup": composite_pod_group,
 }
@@ -45,32 +45,39 @@ async def plan_dry_run(
 async def by_name(session: Session, what: Named, ask: Callable[[pb.PlanGroupRequest], Awaitable[T]]) -> T:
     """Ask about each kind of group that the name can mean, until one exists. Raises ServerError UNKNOWN_ITEM."""
     _, name = what
-    for kind in _kinds(what):
+    for kind in _possible_kinds(what):
         try:
-            return await ask(_REQUESTS[kind](name, namespace=session.settings.namespace))
+            return await ask(_REQUEST_BUILDERS[kind](name, namespace=session.settings.namespace))
         except BerthError as error:
             if error.reason != "UNKNOWN_ITEM":
                 raise
-    raise _unknown(session, what)
+    raise _unknown_group_error(session, what)
 
 
 async def look_up(client: Client, session: Session, named: Named) -> GroupSummary:
     """Return the group as it is now, with its uid. Raises ServerError UNKNOWN_ITEM."""
     _, name = named
     page = await client.list_groups(namespace=session.settings.namespace, names=[name])
-    for kind in _kinds(named):
+    for kind in _possible_kinds(named):
         for summary in page.groups:
             if summary.kind == kind:
                 return summary
-    raise _unknown(session, named)
+    raise _unknown_group_error(session, named)
 
 
 def show_plan(plan: pb.PlanGroupResponse, what: Named | pb.PlanGroupRequest, output_format: str) -> None:
     """Print where the members would go."""
-    # A group from manifests takes its kind and name from the plan.
-    title = _title(what if isinstance(what, tuple) else (plan.root.kind or ANY_GROUP, plan.root.name))
-    table = group_text.members_table(plan).lines() if plan.root.placed else ()
-    _print(plan, [f"{title}: {group_text.verdict(plan)}", *table, *group_text.caveats(plan)], output_format)
+    if isinstance(what, tuple):
+        title = _title(what)
+    else:  # a group from manifests takes its kind and name from the plan
+        kind = plan.root.kind or ANY_GROUP
+        title = _title((kind, plan.root.name))
+
+    lines = [f"{title}: {group_text.verdict(plan)}"]
+    if plan.root.placed:
+        lines += group_text.members_table(plan).lines()
+    lines += group_text.caveats(plan)
+    _print_answer(plan, lines, output_format)
 
 
 def reserve(
@@ -90,29 +97,42 @@ def reserve(
         return await client.reserve_group(group, hold=hold, owner_token=owner_token, profile=profile)
 
     answer = session.call(ask)
-    blocked = group_text.is_blocked(answer.plan)
-    outcome = group_text.verdict(answer.plan)
-    if blocked and must_fit:
-        raise CliError(f"{_title(named)}: {outcome}")
-    if answer.held:  # the number of members that have a reservation
-        verb = "renewed the hold" if answer.renewed else "reserved capacity"
-        outcome = f"{verb} for {group_text.counted(answer.held)}{group_text.where(answer.plan.root)}"
-        if output_format == "name":
-            click.echo(_title(named))
-    _print(answer, [f"{_title(named)}: {outcome}"], output_format)
+    if must_fit:
+        _raise_if_blocked(named, answer.plan)
+
+    if output_format == "name" and answer.held:
+        click.echo(_title(named))
+    _print_answer(answer, [f"{_title(named)}: {_describe_reservation(answer)}"], output_format)
     return verdict_of(answer.plan)
+
+
+def _raise_if_blocked(named: Named, plan: pb.PlanGroupResponse) -> None:
+    if group_text.is_blocked(plan):
+        raise CliError(f"{_title(named)}: {group_text.verdict(plan)}")
+
+
+def _describe_reservation(answer: pb.ReserveGroupResponse) -> str:
+    reserved_members = answer.held
+    if not reserved_members:
+        return group_text.verdict(answer.plan)
+    action = "renewed the hold" if answer.renewed else "reserved capacity"
+    return f"{action} for {group_text.counted(reserved_members)}{group_text.where(answer.plan.root)}"
 
 
 def bind(session: Session, named: Named, *, owner_token: str, output_format: str) -> None:
     """Bind the tree, reserving it first if necessary. Raises CliError unless every reserved member is bound."""
-    answer = session.call(lambda client: _bound(client, session, named, owner_token))
-    was_bound = all(member.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for member in answer.members)
-    count = group_text.counted(len(answer.members) - answer.failed)
-    _print(answer, [f"{_title(named)}: {count} {'already bound' if was_bound else 'bound'}"], output_format)
+    answer = session.call(lambda client: _reserve_and_bind(client, session, named, owner_token))
+
+    was_bound_before = all(member.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for member in answer.members)
+    state = "already bound" if was_bound_before else "bound"
+    bound_count = len(answer.members) - answer.failed
+    _print_answer(answer, [f"{_title(named)}: {group_text.counted(bound_count)} {state}"], output_format)
+
     if answer.failed:
-        first = next(member.failure for member in answer.members if member.HasField("failure"))
-        failed = f"{answer.failed} of {group_text.counted(len(answer.members))} not bound"
-        raise ServerError(first.reason, f"{failed}; bind the group again. First error: {first.message}")
+        failures = [member.failure for member in answer.members if member.HasField("failure")]
+        first = failures[0]
+        summary = f"{answer.failed} of {group_text.counted(len(answer.members))} not bound"
+        raise ServerError(first.reason, f"{summary}; bind the group again. First error: {first.message}")
 
 
 def release(session: Session, named: Named, *, owner_token: str) -> None:
@@ -126,21 +146,20 @@ def release(session: Session, named: Named, *, owner_token: str) -> None:
     click.echo(f"{_title(named)}: {outcome}")
 
 
-async def _bound(client: Client, session: Session, named: Named, owner_token: str) -> pb.BindGroupResponse:
+async def _reserve_and_bind(client: Client, session: Session, named: Named, owner_token: str) -> pb.BindGroupResponse:
     """Reserve the tree, and bind it. If an earlier bind is still in progress, go straight to BindGroup."""
     group = await look_up(client, session, named)
     try:
-        plan = (await client.reserve_group(group, owner_token=owner_token)).plan
+        reservation = await client.reserve_group(group, owner_token=owner_token)
     except BerthError as error:
         if error.reason != "BIND_IN_PROGRESS":
             raise
     else:
-        if group_text.is_blocked(plan):
-            raise CliError(f"{_title(named)}: {group_text.verdict(plan)}")
+        _raise_if_blocked(named, reservation.plan)
     return await client.bind_group(group, owner_token=owner_token)
 
 
-def _print(answer: Message, lines: Sequence[str], output_format: str) -> None:
+def _print_answer(answer: Message, lines: Sequence[str], output_format: str) -> None:
     """Print `lines` as text, or `answer` as JSON or YAML. For `-o name`, print nothing."""
     if output_format == "text":
         print_lines(lines)
@@ -148,10 +167,12 @@ def _print(answer: Message, lines: Sequence[str], output_format: str) -> None:
         print_data(to_json_dict(answer), output_format)
 
 
-def _kinds(named: Named) -> list[str]:
+def _possible_kinds(named: Named) -> list[str]:
     """Return the kinds of group that a name can mean, in the order in which they are tried."""
     given_kind, _ = named
-    return [kind for kind in _REQUESTS if given_kind in (kind, ANY_GROUP)]
+    if given_kind == ANY_GROUP:
+        return list(_REQUEST_BUILDERS)
+    return [given_kind] if given_kind in _REQUEST_BUILDERS else []
 
 
 def _title(named: Named) -> str:
@@ -160,6 +181,6 @@ def _title(named: Named) -> str:
     return f"{kind.lower()}/{name}".rstrip("/")
 
 
-def _unknown(session: Session, named: Named) -> ServerError:
+def _unknown_group_error(session: Session, named: Named) -> ServerError:
     kind, name = named
     return ServerError("UNKNOWN_ITEM", f"there is no {kind} {session.settings.namespace}/{name}")

@@ -8,7 +8,7 @@ import asyncio
 import os
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import click
 
@@ -17,8 +17,10 @@ from berth.application.helm_objects import TriedObject
 from berth.application.values import text
 from berth.cli import inputs
 from berth.cli.failures import CliError
-from berth.cli.session import KUBERNETES, Session
-from berth.cli.table import printable
+from berth.cli.session import KUBERNETES, Kubernetes, Session
+from berth.cli.simulation_report import SimulationReport
+from berth.cli.simulation_text import may_get_stuck
+from berth.cli.table import abridged_list, printable
 from berth.embedded import EmbeddedError, try_release
 from berth.v1.resources_pb2 import VERDICT_CODE_REFUSED, Verdict
 from berth.v1.simulation_pb2 import SimulationResult
@@ -40,6 +42,29 @@ class TriedUpgrade:
     dropped: list[str]
     cluster: str
 
+    def add_findings_to(self, report: SimulationReport) -> SimulationReport:
+        """Add to the report of the simulation what only the dry runs show."""
+        # The simulation still counts the workloads, ResourceQuotas and LimitRanges that the upgrade deletes.
+        if self.dropped and _predicts_trouble(report):
+            titles = abridged_list(self.dropped, 80)
+            report = _extend_conclusion(report, f"this still counts {titles}, which the upgrade deletes")
+        if self.cluster:
+            report = _extend_conclusion(report, f"checked in {self.cluster}")
+        if self.refused:
+            report.answer.fits = False
+            report.answer.refused.extend(self.refused)
+            report.answer.verdict.CopyFrom(self.refused[0].verdict)
+        return report
+
+
+def _predicts_trouble(report: SimulationReport) -> bool:
+    return not report.answer.fits or any(may_get_stuck(result) for result in report.answer.results)
+
+
+def _extend_conclusion(report: SimulationReport, clause: str) -> SimulationReport:
+    conclusion = f"{report.conclusion}; {clause}" if report.conclusion else clause
+    return replace(report, conclusion=conclusion)
+
 
 def read(session: Session, files: Sequence[str], kinds_file: str, *, force: bool) -> TriedUpgrade:
     """Read the release, and try its objects. Raises UsageError and CliError.
@@ -49,51 +74,66 @@ def read(session: Session, files: Sequence[str], kinds_file: str, *, force: bool
     cluster = session.kubernetes
     if cluster is None or len(files) != 1:
         raise click.UsageError(f"--helm needs one -f, and --cluster {KUBERNETES}")
+
+    try:
+        release = helm.read_release(files[0], getattr(sys.stdin, "buffer", None))
+        tried, cluster_name = _dry_run_objects(release, cluster, force=force)
+        application = helm.of_upgrade(tried, release.namespace, kinds_file or inputs.default_kinds(os.environ))
+    except (InputError, EmbeddedError) as error:
+        raise CliError(printable(str(error))) from None
+
+    _print_force_replace_note(release)
+    _print_unvalidated(tried)
+    _print_api_warnings(tried)
+    _print_caveats(tried)
+    inputs.print_remarks(application)
+
+    return TriedUpgrade(
+        application=inputs.with_requested_tolerations(application),
+        refused=[_result_of_refusal(resource) for resource in tried if resource.refusal],
+        dropped=helm.dropped_obstacles(tried),
+        cluster=cluster_name,
+    )
+
+
+def _dry_run_objects(
+    release: helm.HelmRelease, cluster: Kubernetes, *, force: bool
+) -> tuple[Sequence[TriedObject], str]:
+    """Try each object of the release on the API server. Return the results, and the name of the cluster."""
     cluster_name = ""
 
     def remember_cluster(name: str) -> None:
         nonlocal cluster_name
         cluster_name = name
 
-    try:
-        release = helm.read_release(files[0], getattr(sys.stdin, "buffer", None))
-        tried = asyncio.run(
-            try_release(
-                release,
-                cluster.kubeconfig,
-                cluster.context,
-                as_user=cluster.as_user,
-                as_groups=cluster.as_groups,
-                force=force,
-                connected=remember_cluster,
-            )
-        )
-        application = helm.of_upgrade(tried, release.namespace, kinds_file or inputs.default_kinds(os.environ))
-    except (InputError, EmbeddedError) as error:
-        raise CliError(printable(str(error))) from None
+    dry_runs = try_release(
+        release,
+        cluster.kubeconfig,
+        cluster.context,
+        as_user=cluster.as_user,
+        as_groups=cluster.as_groups,
+        force=force,
+        connected=remember_cluster,
+    )
+    tried = asyncio.run(dry_runs)
+    return tried, cluster_name
+
+
+def _print_force_replace_note(release: helm.HelmRelease) -> None:
     # Helm's output does not show whether --force-replace was given. With server-side apply, the flag is not allowed.
     is_upgrade = release.version > 1
     if is_upgrade and not release.is_server_side:
         click.echo("note: the answer is for an upgrade without --force-replace (--force in Helm 3)", err=True)
-    _print_unvalidated(tried)
-    _print_api_warnings(tried)
-    _print_caveats(tried)
-    inputs.print_remarks(application)  # the warnings about the manifests, and the count of skipped objects
-    # The simulation still counts the workloads, ResourceQuotas and LimitRanges that the upgrade deletes.
-    deleted_titles = helm.dropped_obstacles(tried)
-    return TriedUpgrade(
-        application=inputs.with_requested_tolerations(application),
-        refused=[_refused(resource) for resource in tried if resource.refusal],
-        dropped=deleted_titles,
-        cluster=cluster_name,
-    )
 
 
 def _print_unvalidated(tried: Sequence[TriedObject]) -> None:
     """Print why a dry run could not validate an object (its `note`). Objects with the same reason share a line."""
-    for reason in dict.fromkeys(resource.note for resource in tried if resource.note):
-        titles = ", ".join(resource.title for resource in tried if resource.note == reason)
-        click.echo(printable(f"note: could not validate {titles}: {reason}"), err=True)
+    titles_by_reason: dict[str, list[str]] = {}
+    for resource in tried:
+        if resource.note:
+            titles_by_reason.setdefault(resource.note, []).append(resource.title)
+    for reason, titles in titles_by_reason.items():
+        click.echo(printable(f"note: could not validate {', '.join(titles)}: {reason}"), err=True)
 
 
 def _print_api_warnings(tried: Sequence[TriedObject]) -> None:
@@ -108,12 +148,14 @@ def _print_caveats(tried: Sequence[TriedObject]) -> None:
 
     Objects with the same caveat share a line.
     """
-    for caveat in dict.fromkeys(caveat for resource in tried for caveat in resource.notes):
+    all_caveats = [caveat for resource in tried for caveat in resource.notes]
+    distinct_caveats = dict.fromkeys(all_caveats)
+    for caveat in distinct_caveats:
         titles = ", ".join(resource.title for resource in tried if caveat in resource.notes)
         click.echo(printable(f"note: {titles}: {caveat}"), err=True)
 
 
-def _refused(tried: TriedObject) -> SimulationResult:
+def _result_of_refusal(tried: TriedObject) -> SimulationResult:
     kind = tried.body["kind"]
     name = text(tried.body, "metadata", "name")
     verdict = Verdict(code=VERDICT_CODE_REFUSED, reason="UpdateRefused", message=tried.refusal)

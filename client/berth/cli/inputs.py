@@ -28,26 +28,33 @@ TOLERATE: Final = "--tolerate-extended-resources"
 
 def manifest_options(command: F) -> F:
     """Add -f and the options that say how to read its files. The command gets `files`, `kinds_file` and `strict`."""
-    for option in (
-        click.option("--strict", is_flag=True, help="Exit with 4 on a caveat or a warning."),
-        click.option(
-            TOLERATE,
-            is_flag=True,
-            expose_value=False,
-            # The command does not get this flag. `with_requested_tolerations` reads it from the context.
-            callback=lambda context, _, value: context.meta.update({TOLERATE: value}),
-            help="Let Pods with GPUs tolerate the GPU taint, as many managed clusters do.",
-        ),
-        click.option(
-            "--kinds", "kinds_file", default="", metavar="FILE", help="Descriptions of your own workload kinds."
-        ),
-        click.option("-R", "--recursive", is_flag=True, expose_value=False, help="Read subdirectories (the default)."),
-        click.option(
-            "-f", "--filename", "files", multiple=True, metavar="FILE|DIR|-", help="Manifests to place. Repeatable."
-        ),
-    ):
-        command = option(command)
+    strict = click.option("--strict", is_flag=True, help="Exit with 4 on a caveat or a warning.")
+    tolerate = click.option(
+        TOLERATE,
+        is_flag=True,
+        expose_value=False,
+        callback=_remember_tolerate_flag,
+        help="Let Pods with GPUs tolerate the GPU taint, as many managed clusters do.",
+    )
+    kinds = click.option(
+        "--kinds", "kinds_file", default="", metavar="FILE", help="Descriptions of your own workload kinds."
+    )
+    recursive = click.option(
+        "-R", "--recursive", is_flag=True, expose_value=False, help="Read subdirectories (the default)."
+    )
+    files = click.option(
+        "-f", "--filename", "files", multiple=True, metavar="FILE|DIR|-", help="Manifests to place. Repeatable."
+    )
+
+    # The help lists the options in the reverse of this order.
+    for add_option in (strict, tolerate, kinds, recursive, files):
+        command = add_option(command)
     return command
+
+
+def _remember_tolerate_flag(context: click.Context, _option: click.Parameter, value: object) -> None:
+    """Store the flag for `with_requested_tolerations`, so that no command has to pass it on."""
+    context.meta[TOLERATE] = value
 
 
 def read_manifests(session: Session, files: Sequence[str], kinds_file: str, *, required: bool = True) -> "Application":
@@ -76,15 +83,19 @@ def print_remarks(parsed: "Application") -> None:
     """Print the warnings and the count of skipped objects."""
     for warning in parsed.warnings:
         click.echo(f"warning: {warning}", err=True)
-    if total := parsed.skipped.total():
-        counts = abridged_list([f"{count} {kind}" for kind, count in parsed.skipped.most_common()], 100)
+
+    total = parsed.skipped.total()
+    if total:
+        counts = [f"{count} {kind}" for kind, count in parsed.skipped.most_common()]
         what = "object that needs" if total == 1 else "objects that need"
-        click.echo(printable(f"note: skipped {total} {what} no capacity: {counts}"), err=True)
+        click.echo(printable(f"note: skipped {total} {what} no capacity: {abridged_list(counts, 100)}"), err=True)
 
 
 def with_requested_tolerations(parsed: "Application") -> "Application":
     """Apply --tolerate-extended-resources, if it was given."""
-    return parsed.tolerating_extended_resources() if click.get_current_context().meta.get(TOLERATE) else parsed
+    if click.get_current_context().meta.get(TOLERATE):
+        return parsed.tolerating_extended_resources()
+    return parsed
 
 
 def default_kinds(environment: Mapping[str, str]) -> str:
@@ -100,12 +111,16 @@ def with_file_and_line(application: "Application", error: "BerthError", first_st
     """
     if error.violations:
         first = error.violations[0]
-        count = len(error.violations)
-        # The message is empty if the field does not come from a manifest.
-        if message := application.located(first.field, f"{first.description}.", first_step):
-            several = f"{count} fields are wrong; the first is " if count > 1 else ""
-            return CliError(printable(" ".join(f"{several}{message}".split())))
-    return ServerError(error.reason or error.code.name, printable(" ".join(error.message.split())))
+        message = application.located(first.field, f"{first.description}.", first_step)
+        if message:  # it is empty if the field does not come from a manifest
+            count = len(error.violations)
+            preface = f"{count} fields are wrong; the first is " if count > 1 else ""
+            return CliError(_on_one_line(f"{preface}{message}"))
+    return ServerError(error.reason or error.code.name, _on_one_line(error.message))
+
+
+def _on_one_line(message: str) -> str:
+    return printable(" ".join(message.split()))
 
 
 def warn_of_invalid_fields(application: "Application", verdicts: Sequence["Verdict"]) -> None:
@@ -142,9 +157,13 @@ def exit_if_flags_ask(
 
 def _has_caveats(data: Any) -> bool:
     """Whether any object in the JSON, at any depth, has caveats or invalid fields, or is marked as incomplete."""
-    if isinstance(data, dict):
-        # The types are checked because a map, such as that of labels, may have the same keys.
-        lists_doubts = isinstance(data.get("caveats") or data.get("invalidFields"), list)
-        is_incomplete = data.get("incomplete") is True
-        return lists_doubts or is_incomplete or any(map(_has_caveats, data.values()))
-    return isinstance(data, list) and any(map(_has_caveats, data))
+    if isinstance(data, list):
+        return any(_has_caveats(element) for element in data)
+    if not isinstance(data, dict):
+        return False
+
+    # The types are checked because a map, such as that of labels, may have the same keys.
+    doubts = data.get("caveats") or data.get("invalidFields")
+    if isinstance(doubts, list) or data.get("incomplete") is True:
+        return True
+    return any(_has_caveats(value) for value in data.values())

@@ -16,7 +16,7 @@ from berth.cli.verbose import FLAGS as VERBOSE_FLAGS
 
 C = TypeVar("C", bound=click.Command)
 # The options that may also precede the verb, as in `berth -n shop why`. Each takes a value.
-_GLOBAL: Final = (
+_GLOBAL_OPTIONS: Final = (
     "-n",
     "--namespace",
     "-s",
@@ -68,21 +68,7 @@ class LazyGroup(click.Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Move the connection options that precede the verb behind it, where they are declared."""
-        before_verb: list[str] = []
-        moved: list[str] = []
-        rest = list(args)
-        while rest:
-            if rest[0] in VERBOSE_FLAGS:
-                before_verb.append(rest.pop(0))
-            elif rest[0].partition("=")[0] in _GLOBAL:
-                length = 1 if "=" in rest[0] else 2  # `--server=a:1` is one word, and `--server a:1` two
-                moved += rest[:length]
-                del rest[:length]
-            else:
-                break
-        verb = rest[:1]
-        after_verb = rest[1:]
-        return super().parse_args(ctx, [*before_verb, *verb, *moved, *after_verb])
+        return super().parse_args(ctx, _move_global_options_behind_verb(args))
 
     @override
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -101,33 +87,65 @@ class LazyGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        is_unknown_verb = args[0] not in self._verbs and not args[0].startswith("-")
-        if is_unknown_verb and not ctx.resilient_parsing:  # click parses resiliently for shell completion
-            similar = get_close_matches(args[0].lower(), self._verbs, n=2)
-            guess = f" Did you mean {' or '.join(map(repr, similar))}?" if similar else ""
-            raise click.UsageError(f"No such command {args[0]!r}.{guess}", ctx)
+        word = args[0]
+        is_unknown_verb = word not in self._verbs and not word.startswith("-")
+        is_shell_completion = ctx.resilient_parsing
+        if is_unknown_verb and not is_shell_completion:
+            raise click.UsageError(f"No such command {word!r}.{self._suggest_verbs(word)}", ctx)
         return super().resolve_command(ctx, args)
+
+    def _suggest_verbs(self, mistyped: str) -> str:
+        similar = get_close_matches(mistyped.lower(), self._verbs, n=2)
+        if not similar:
+            return ""
+        alternatives = " or ".join(repr(verb) for verb in similar)
+        return f" Did you mean {alternatives}?"
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the verb. A usage error becomes one line, like every other error."""
         try:
             return super().invoke(ctx)
         except click.UsageError as error:
-            if type(error).show is not click.UsageError.show:
-                raise  # it prints something else, such as the help of a group that got no arguments
+            # A subclass may print something else, such as the help of a group that got no arguments.
+            has_own_output = type(error).show is not click.UsageError.show
+            if has_own_output:
+                raise
             message = " ".join(error.format_message().split())
-            raise CommandLineError(f"{message} (see '{(error.ctx or ctx).command_path} --help')") from None
+            failed_context = error.ctx or ctx
+            raise CommandLineError(f"{message} (see '{failed_context.command_path} --help')") from None
 
     @override
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         width = max(map(len, self._verbs))
         for heading, verbs in self._sections.items():
+            rows = [(name.ljust(width), help_line) for name, (_path, help_line) in verbs.items()]
             with formatter.section(heading):
-                formatter.write_dl([(name.ljust(width), line) for name, (_, line) in verbs.items()])
+                formatter.write_dl(rows)
 
     @override
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         click.Group.format_epilog(_with_examples_for(ctx, self), ctx, formatter)
+
+
+def _move_global_options_behind_verb(words: list[str]) -> list[str]:
+    """Turn `-v -n shop why web` into `-v why -n shop web`. The program itself declares -v, so that flag stays."""
+    verbose_flags: list[str] = []
+    global_options: list[str] = []
+    remaining = list(words)
+    while remaining:
+        option, equals_sign, _ = remaining[0].partition("=")
+        if remaining[0] in VERBOSE_FLAGS:
+            verbose_flags.append(remaining.pop(0))
+        elif option in _GLOBAL_OPTIONS:
+            word_count = 1 if equals_sign else 2  # `--server=a:1` is one word, and `--server a:1` two
+            global_options += remaining[:word_count]
+            del remaining[:word_count]
+        else:
+            break
+
+    verb = remaining[:1]
+    after_verb = remaining[1:]
+    return [*verbose_flags, *verb, *global_options, *after_verb]
 
 
 def is_plugin(context: click.Context) -> bool:

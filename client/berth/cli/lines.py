@@ -4,7 +4,7 @@ The modules that word an answer yield strings. A `Line` is a string that can be 
 its depth and role. From those, `berth.ui.outline` builds headings and lists without parsing any text.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple, Self
 
 from berth.cli.table import printable
@@ -54,16 +54,27 @@ def as_line(line: str) -> Line:
 
 def indented(lines: Iterable[str]) -> list[Line]:
     """Return the lines one level deeper."""
-    deeper = []
-    for line in map(as_line, lines):
-        # This bypasses `Line.__new__`, which would make the indentation part of `text`.
-        moved = str.__new__(Line, f"  {line}")
-        vars(moved).update(vars(line))
-        moved.depth = line.depth + 1
-        deeper.append(moved)
+    return [_indent(as_line(line)) for line in lines]
+
+
+def _indent(line: Line) -> Line:
+    # This bypasses `Line.__new__`, which would make the indentation part of `text`.
+    deeper = str.__new__(Line, f"  {line}")
+    vars(deeper).update(vars(line))  # copies `text`, `role` and the other attributes
+    deeper.depth = line.depth + 1
     return deeper
 
 
 def bullets(texts: Iterable[str]) -> list[Line]:
     """Return the entries of a list below a heading."""
     return indented(Line(text, bullet=True) for text in texts)
+
+
+def join_paragraphs(paragraphs: Iterable[Sequence[str]]) -> list[str]:
+    """Return the lines of all paragraphs, with an empty line between any two. Empty paragraphs are left out."""
+    lines: list[str] = []
+    for paragraph in paragraphs:
+        if lines and paragraph:
+            lines.append("")
+        lines += paragraph
+    return lines

@@ -34,28 +34,43 @@ async def try_each_kind(
     from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
     doubt = ""  # the first sentence in which the server says why the object may exist all the same
+    searched_workloads = bool(workloads)
     for kind in (*kinds, *workloads):
         try:
             return await ask(kind)
         except (BerthError, ServerError) as error:
             if error.reason == "PERMISSION_DENIED" and kind in workloads:
-                workloads = ()  # the caller may ask only about single items
+                searched_workloads = False  # the caller may ask only about single items
                 break
             if error.reason != "UNKNOWN_ITEM" and not is_not_watched(error):
                 raise
-            if isinstance(error, ServerError):
-                doubt = doubt or error.doubt
-    listed = watched_kinds(await client.server_info())
-    # Name only the kinds that the server watches: "there is no Pod or workload web".
-    if "PodGroup" in listed:
-        listed.add(ANY_GROUP)
-    nouns = [kind for kind in kinds if kind in listed] or list(kinds)
-    if workloads and "Pod" in listed:
+            if isinstance(error, ServerError) and not doubt:
+                doubt = error.doubt
+
+    watched = watched_kinds(await client.server_info())
+    searched = _name_searched_kinds(kinds, watched, searched_workloads=searched_workloads)
+    message = f"there is no {searched} {name} in namespace {session.settings.namespace}."
+    if "Pod" in watched:
+        message += f" {doubt}".rstrip()
+    else:
+        message += " This server does not watch Pods."
+    raise ServerError("UNKNOWN_ITEM", message)
+
+
+def _name_searched_kinds(kinds: Sequence[str], watched: set[str], *, searched_workloads: bool) -> str:
+    """Return a phrase such as "Pod, group or workload", without the kinds that the server does not watch."""
+    searchable = set(watched)
+    if "PodGroup" in watched:
+        searchable.add(ANY_GROUP)
+
+    nouns = [kind for kind in kinds if kind in searchable]
+    if not nouns:
+        nouns = list(kinds)
+    if searched_workloads and "Pod" in watched:
         nouns.append("workload")
+
     *others, last = nouns
-    either = f"{', '.join(others)} or {last}" if others else last
-    unseen = f" {doubt}".rstrip() if "Pod" in listed else " This server does not watch Pods."
-    raise ServerError("UNKNOWN_ITEM", f"there is no {either} {name} in namespace {session.settings.namespace}.{unseen}")
+    return f"{', '.join(others)} or {last}" if others else last
 
 
 async def means_node(client: "Client", session: Session, name: str) -> bool:
@@ -63,13 +78,23 @@ async def means_node(client: "Client", session: Session, name: str) -> bool:
     from berth.errors import PermissionDeniedError  # noqa: PLC0415 - imports gRPC
 
     try:
-        listed = watched_kinds(await client.server_info())
-        if "Run" in listed and (await client.list_runs(namespace=session.settings.namespace, names=[name])).runs:
+        watched = watched_kinds(await client.server_info())
+        if "Run" in watched and await _run_exists(client, session.settings.namespace, name):
             return False
-        # Nodes are the candidates for items of the kind Pod.
-        return "Pod" in listed and bool((await client.list_candidates(kind="Pod", names=[name])).candidates)
+        return "Pod" in watched and await _node_exists(client, name)
     except PermissionDeniedError:
         return False  # a caller may have the right to simulate, and none to list
+
+
+async def _run_exists(client: "Client", namespace: str, name: str) -> bool:
+    page = await client.list_runs(namespace=namespace, names=[name])
+    return bool(page.runs)
+
+
+async def _node_exists(client: "Client", name: str) -> bool:
+    # Nodes are the candidates for items of the kind Pod.
+    page = await client.list_candidates(kind="Pod", names=[name])
+    return bool(page.candidates)
 
 
 def watched_kinds(info: "GetServerInfoResponse") -> set[str]:
@@ -85,18 +110,25 @@ async def with_uid(client: "Client", item: "pb.Item") -> "pb.Item":
 
     A CLI user means whichever object currently has the name, so that object's UID is used.
     """
-    kind = item.WhichOneof("item") or ""  # "pod" or "run"
-    key = getattr(item, kind)
+    is_pod = item.HasField("pod")
+    key = item.pod if is_pod else item.run
     if key.uid:
         return item
+
     namespace = key.namespace or "default"
-    listing = client.list_pods if kind == "pod" else client.list_runs
-    page = await listing(namespace=namespace, names=[key.name])
-    row = next((summary for summary in getattr(page, f"{kind}s") if summary.key.name == key.name), None)
-    if row is None:
-        raise ServerError("UNKNOWN_ITEM", f"there is no {kind.capitalize()} {namespace}/{key.name}")
-    key.uid = row.key.uid
-    return item
+    if is_pod:
+        pod_page = await client.list_pods(namespace=namespace, names=[key.name])
+        listed_keys = [pod.key for pod in pod_page.pods]
+    else:
+        run_page = await client.list_runs(namespace=namespace, names=[key.name])
+        listed_keys = [run.key for run in run_page.runs]
+
+    for listed_key in listed_keys:
+        if listed_key.name == key.name:
+            key.uid = listed_key.uid
+            return item
+    kind = "Pod" if is_pod else "Run"
+    raise ServerError("UNKNOWN_ITEM", f"there is no {kind} {namespace}/{key.name}")
 
 
 async def candidate_for(client: "Client", item: "pb.Item", name: str) -> "pb.CandidateRef":

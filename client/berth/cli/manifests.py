@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from berth.v1 import resources_pb2 as pb
     from berth.v1.group_service_pb2 import PlanGroupRequest
 
-_ITEMS: Final = ("Run", "Pod")
+_ITEM_KINDS: Final = ("Run", "Pod")
 
 
 def single_items(application: "Application") -> "list[pb.Item] | None":
@@ -25,8 +25,10 @@ def single_items(application: "Application") -> "list[pb.Item] | None":
     """
     from berth.items import manifest  # noqa: PLC0415 - imports protobuf
 
-    if application.applied or any(entry.origin.translated for entry in application.entries):
+    has_translated_workload = any(entry.origin.translated for entry in application.entries)
+    if application.applied or has_translated_workload:
         return None
+
     items = [manifest(entry.manifest) for entry in application.entries]
     has_group_and_more = len(application.workloads) > 1 and tree_in_manifests(items) is not None
     return None if has_group_and_more else items
@@ -34,7 +36,9 @@ def single_items(application: "Application") -> "list[pb.Item] | None":
 
 def only_item_or_tree(application: "Application") -> "pb.Item | PlanGroupRequest | None":
     """Return the Pod, Run or tree of groups that the manifests describe, or None unless they are just one of these."""
-    items = single_items(application) if len(application.workloads) == 1 else None
+    if len(application.workloads) != 1:
+        return None
+    items = single_items(application)
     if not items:
         return None
     tree = tree_in_manifests(items)
@@ -43,23 +47,31 @@ def only_item_or_tree(application: "Application") -> "pb.Item | PlanGroupRequest
 
 def needs_simulation(application: "Application") -> bool:
     """Whether a call about one tree, or about one Pod of each manifest, would give an incomplete answer."""
-    from berth.application.values import get, pod_count  # noqa: PLC0415 - imports yaml
-
     items = single_items(application)
     if items is None:
         return True
+
     # Only the report of a simulation shows the objects that were skipped although they may create Pods, and the
     # caveats that came up when the files were read.
-    if application.left_out or any(entry.origin.caveats for entry in application.entries):
+    has_caveats = any(entry.origin.caveats for entry in application.entries)
+    if application.left_out or has_caveats:
         return True
+
     if tree_in_manifests(items) is not None:
         return False
-    bodies = (entry.manifest for entry in application.entries)
-    # A DaemonSet has a Pod on each Node, and the Pod of a StatefulSet may need claims that do not exist yet.
-    return any(
-        body["kind"] == "DaemonSet" or pod_count(body) != 1 or get(body, "spec", "volumeClaimTemplates")
-        for body in bodies
-    )
+    return any(_is_more_than_one_pod(entry.manifest) for entry in application.entries)
+
+
+def _is_more_than_one_pod(body: Any) -> bool:
+    """Whether an answer about a single Pod of the manifest would leave something out."""
+    from berth.application.values import get, pod_count  # noqa: PLC0415 - imports yaml
+
+    if body["kind"] == "DaemonSet":  # it has a Pod on each Node
+        return True
+    if pod_count(body) != 1:
+        return True
+    # The Pod of a StatefulSet may need claims that do not exist yet.
+    return bool(get(body, "spec", "volumeClaimTemplates"))
 
 
 def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[str, Any]") -> list[str]:
@@ -72,22 +84,30 @@ def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[
 
     subjects = []
     for subject in asked:
-        # A tuple is a kind and a name, and a Mapping is a manifest. What is no Item either is a PlanGroupRequest.
         if isinstance(subject, tuple):
-            kind, _ = subject
-            subjects += [kind] if kind in _ITEMS else ["groups", "members"]
-        elif isinstance(subject, Mapping) and _defines_group(subject):
-            subjects.append("members")
+            kind, _name = subject
+            subjects += [kind] if kind in _ITEM_KINDS else ["groups", "members"]
         elif isinstance(subject, Mapping):
-            # Workloads such as Jobs and Deployments count as Pods.
-            subjects.append("Run" if subject.get("kind") == "Run" else "Pod")
-        elif not isinstance(subject, Item):
+            subjects.append(_subject_of_manifest(subject))
+        elif isinstance(subject, Item):
+            subjects.append(_subject_of_item(subject))
+        else:  # a PlanGroupRequest
             subjects.append("members")
-        elif subject.HasField("manifest"):
-            subjects += subjects_of(to_json_dict(subject.manifest))
-        else:
-            subjects.append("Pod" if subject.HasField("pod") else "Run")
     return subjects
+
+
+def _subject_of_item(item: "pb.Item") -> str:
+    if item.HasField("manifest"):
+        return _subject_of_manifest(to_json_dict(item.manifest))
+    return "Pod" if item.HasField("pod") else "Run"
+
+
+def _subject_of_manifest(body: Mapping[str, Any]) -> str:
+    if _defines_group(body):
+        return "members"
+    if body.get("kind") == "Run":
+        return "Run"
+    return "Pod"  # workloads such as Jobs and Deployments count as Pods
 
 
 def tree_in_manifests(items: "list[pb.Item]") -> "PlanGroupRequest | None":
@@ -99,7 +119,9 @@ def tree_in_manifests(items: "list[pb.Item]") -> "PlanGroupRequest | None":
     from berth.items import inline_group  # noqa: PLC0415 - imports protobuf
 
     bodies = [to_json_dict(item.manifest) for item in items]
-    return inline_group(*bodies) if any(map(_defines_group, bodies)) else None
+    if any(_defines_group(body) for body in bodies):
+        return inline_group(*bodies)
+    return None
 
 
 def _defines_group(body: Any) -> bool:
@@ -107,7 +129,9 @@ def _defines_group(body: Any) -> bool:
 
     # In a pattern, `{}` matches any mapping.
     match body:
-        case {"kind": "PodGroup" | "CompositePodGroup"} | {"kind": "Job", "spec": {"scheduling": {}}}:
+        case {"kind": "PodGroup" | "CompositePodGroup"}:
+            return True
+        case {"kind": "Job", "spec": {"scheduling": {}}}:
             return True
         case {"kind": "CronJob", "spec": {"jobTemplate": {"spec": {"scheduling": {}}}}}:
             return True
@@ -116,11 +140,14 @@ def _defines_group(body: Any) -> bool:
 
 def name_of(item: "pb.Item", number: int = 1) -> str:
     """Return `kind/name`. A manifest without a name gets its `number` in the input."""
-    kind = item.WhichOneof("item") or ""  # "pod", "run" or "manifest"
-    if kind != "manifest":
-        return f"{kind}/{getattr(item, kind).name}"
+    if item.HasField("pod"):
+        return f"pod/{item.pod.name}"
+    if item.HasField("run"):
+        return f"run/{item.run.name}"
+
+    # The manifest is a protobuf Struct, whose values are wrapped.
     content = item.manifest.fields
+    kind = content["kind"].string_value.lower() if "kind" in content else "object"
     metadata = content["metadata"].struct_value.fields if "metadata" in content else {}
     name = metadata["name"].string_value if "name" in metadata else ""
-    manifest_kind = content["kind"].string_value.lower() if "kind" in content else "object"
-    return f"{manifest_kind}/{name or f'#{number}'}"
+    return f"{kind}/{name}" if name else f"{kind}/#{number}"

@@ -5,7 +5,6 @@ Each matrix has one row for each candidate and one column for each plugin.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from berth.amounts import shortage
@@ -56,52 +55,81 @@ def matrices(matrix: "inspection_pb.Matrix", kind: str, *, wide: bool) -> Iterat
 
     Plugins without effect are hidden unless `wide`.
     """
-    build = partial(_matrix, wide=wide)
     if matrix.rows:
-        verdicts = {plugin: [_filter_cell(row, plugin, kind) for row in matrix.rows] for plugin in matrix.filters}
-        yield build("Filters", matrix.rows, verdicts, idle=PASSES)
-    feasible = [row for row in matrix.rows if not row.rejections]
-    if not feasible:
-        return
-    # The scores of a row are in the order of the plugin names in `matrix.scores`.
-    scores = {plugin: [row.scores[number] for row in feasible] for number, plugin in enumerate(matrix.scores)}
-    # Raw scores have no common unit or direction, so the bar shows the normalized score.
-    raw = {
-        plugin: [Cell(str(score.raw), share=score.normalized / 100) for score in plugin_scores]
-        for plugin, plugin_scores in scores.items()
-    }
-    yield build("Raw scores", feasible, raw, idle="0")
-    best = max(row.total for row in feasible) or 1  # the best total gets a full bar; 1 avoids a division by 0
-    weighted = {
-        plugin: [
-            Cell(str(score.weighted), detail=f"{score.normalized} x {score.weight}", share=score.weighted / best)
-            for score in plugin_scores
+        columns = _filter_columns(matrix, kind)
+        yield _build_matrix("Filters", matrix.rows, columns, neutral_text=PASSES, wide=wide)
+
+    feasible_rows = [row for row in matrix.rows if not row.rejections]
+    if feasible_rows:
+        columns = _raw_score_columns(matrix.scores, feasible_rows)
+        yield _build_matrix("Raw scores", feasible_rows, columns, neutral_text="0", wide=wide)
+        columns = _weighted_score_columns(matrix.scores, feasible_rows)
+        yield _build_matrix("Weighted scores", feasible_rows, columns, neutral_text="0", wide=wide)
+
+
+def _filter_columns(matrix: "inspection_pb.Matrix", kind: str) -> dict[str, list[Cell]]:
+    columns = {}
+    for plugin in matrix.filters:
+        columns[plugin] = [_filter_cell(row, plugin, kind) for row in matrix.rows]
+    return columns
+
+
+def _filter_cell(row: "inspection_pb.MatrixRow", plugin: str, kind: str) -> Cell:
+    for rejection in row.rejections:
+        if rejection.plugin == plugin:
+            shortages = [shortage(kind, lack.resource, lack.needs, lack.free) for lack in rejection.lacks]
+            return Cell(rejection.reason, detail=", ".join(shortages) or rejection.detail)
+    return Cell(PASSES)
+
+
+def _raw_score_columns(plugins: Sequence[str], rows: "Sequence[inspection_pb.MatrixRow]") -> dict[str, list[Cell]]:
+    columns = {}
+    for position, plugin in enumerate(plugins):  # the scores of a row are in the order of the plugins
+        scores = [row.scores[position] for row in rows]
+        # Raw scores have no common unit or direction, so the bar shows the normalized score.
+        columns[plugin] = [Cell(str(score.raw), share=score.normalized / 100) for score in scores]
+    return columns
+
+
+def _weighted_score_columns(plugins: Sequence[str], rows: "Sequence[inspection_pb.MatrixRow]") -> dict[str, list[Cell]]:
+    best_total = max(row.total for row in rows)
+    full_bar = best_total or 1  # 1 avoids a division by 0
+
+    columns = {}
+    for position, plugin in enumerate(plugins):
+        scores = [row.scores[position] for row in rows]
+        columns[plugin] = [
+            Cell(str(score.weighted), detail=f"{score.normalized} x {score.weight}", share=score.weighted / full_bar)
+            for score in scores
         ]
-        for plugin, plugin_scores in scores.items()
-    }
-    weighted[TOTAL] = [Cell(str(row.total), share=row.total / best) for row in feasible]
-    yield build("Weighted scores", feasible, weighted, idle="0")
+    columns[TOTAL] = [Cell(str(row.total), share=row.total / full_bar) for row in rows]
+    return columns
 
 
-def _matrix(
-    title: str, rows: "Sequence[inspection_pb.MatrixRow]", columns: dict[str, list[Cell]], idle: str, *, wide: bool
+def _build_matrix(
+    title: str,
+    rows: "Sequence[inspection_pb.MatrixRow]",
+    columns: dict[str, list[Cell]],
+    *,
+    neutral_text: str,
+    wide: bool,
 ) -> Matrix:
-    """Build a matrix. Unless `wide`, a column in which every cell has the text `idle` is only named below it."""
-    hidden = [name for name, cells in columns.items() if not wide and all(cell.text == idle for cell in cells)]
-    shown = {name: cells for name, cells in columns.items() if name not in hidden}
-    neutral = f"{idle} for all: {', '.join(hidden)}" if hidden else ""
-    return Matrix(title, [row.candidate.name for row in rows], shown, neutral)
+    """Build a matrix. Unless `wide`, a column in which every cell has `neutral_text` is only named in a note."""
+    shown = {}
+    hidden = []
+    for plugin, cells in columns.items():
+        has_effect = any(cell.text != neutral_text for cell in cells)
+        if has_effect or wide:
+            shown[plugin] = cells
+        else:
+            hidden.append(plugin)
+
+    note = f"{neutral_text} for all: {', '.join(hidden)}" if hidden else ""
+    candidates = [row.candidate.name for row in rows]
+    return Matrix(title, candidates, shown, note)
 
 
 def left_out(matrix: "inspection_pb.Matrix") -> str:
     """Return a note on the candidates that --limit hides, or an empty string if all are shown."""
     shown = len(matrix.rows)
     return f"Showing {shown} of {shown + matrix.left_out} candidates; see --limit." if matrix.left_out else ""
-
-
-def _filter_cell(row: "inspection_pb.MatrixRow", plugin: str, kind: str) -> Cell:
-    rejection = next((entry for entry in row.rejections if entry.plugin == plugin), None)
-    if rejection is None:
-        return Cell(PASSES)
-    shortages = (shortage(kind, lack.resource, lack.needs, lack.free) for lack in rejection.lacks)
-    return Cell(rejection.reason, ", ".join(shortages) or rejection.detail)

@@ -46,6 +46,7 @@ class OneItem:
         if bool(named) == bool(files):  # both, or neither
             raise click.UsageError("name one item, or give its manifest with -f")
         application = inputs.read_manifests(session, files, kinds_file)
+
         if named is None:
             item = _only_item(application, ", ".join(files))
         else:
@@ -53,6 +54,7 @@ class OneItem:
             item = session.item_ref(kind, name)
             if kind == ANY_KIND:
                 return cls(session, item, application, bare_name=name)
+
         # The scope tells `--cluster kubernetes` what it must read.
         return cls(session.with_scope(*subjects_of(item)), item, application)
 
@@ -71,32 +73,38 @@ class OneItem:
         again for the Pod.
         """
         from berth.cli.verdicts import verdict_of, verdict_of_item  # noqa: PLC0415 - imports gRPC
-        from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
 
-        async def with_verdict(client: "Client") -> "tuple[T, Verdict]":
-            try:
-                answer = await (self._of_any_kind(client, call) if self.bare_name else call(client))
-            except InvalidArgumentError as error:
-                if not self.application.entries:
-                    raise  # the item was named, so there is no file to point at
-                raise inputs.with_file_and_line(self.application, error) from None
+        async def get_answer_and_verdict(client: "Client") -> "tuple[T, Verdict]":
+            answer = await self._make_call(client, call)
             # The verdict on a member of a group takes a plan of the whole group, which only --exit-code needs.
             if not exit_code:
                 return answer, verdict_of(answer)
             return answer, await verdict_of_item(client, self.item, answer, profile)
 
-        answer, verdict = self.session.call(with_verdict)
+        answer, verdict = self.session.call(get_answer_and_verdict)
         show(answer)
         inputs.warn_of_invalid_fields(self.application, [verdict])
         inputs.warn_of_refusal(name_of(self.item), verdict)
         inputs.exit_if_flags_ask(verdict, to_json_dict(answer), self.application, exit_code=exit_code, strict=strict)
 
-    async def _of_any_kind(self, client: "Client", call: "Callable[[Client], Awaitable[T]]") -> T:
-        async def ask(kind: str) -> T:
+    async def _make_call(self, client: "Client", call: "Callable[[Client], Awaitable[T]]") -> T:
+        from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
+
+        try:
+            if self.bare_name:
+                return await self._call_for_run_or_pod(client, call)
+            return await call(client)
+        except InvalidArgumentError as error:
+            if not self.application.entries:
+                raise  # the item was named, so there is no file to point at
+            raise inputs.with_file_and_line(self.application, error) from None
+
+    async def _call_for_run_or_pod(self, client: "Client", call: "Callable[[Client], Awaitable[T]]") -> T:
+        async def call_for_kind(kind: str) -> T:
             self.item.CopyFrom(self.session.item_ref(kind, self.bare_name))
             return await call(client)
 
-        return await try_each_kind(client, self.session, self.bare_name, ("Run", "Pod"), ask)
+        return await try_each_kind(client, self.session, self.bare_name, ("Run", "Pod"), call_for_kind)
 
 
 def _only_item(application: "Application", files: str) -> "Item":

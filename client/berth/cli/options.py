@@ -4,37 +4,33 @@ Most verbs end their decorators with `pass_read_session` or `pass_session`, whic
 `Session`. The parsers turn an argument such as `pod/web-1` into a kind and a name: `("Pod", "web-1")`.
 """
 
-import os
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from functools import wraps
 from typing import Any, Final, TypeVar
 
 import click
 
-from berth.cli.lazy import is_plugin
-from berth.cli.session import KUBERNETES
-from berth.cli.target import Target
+from berth.cli.connection_flags import ConnectionFlags
 from berth.cli.verbose import verbose_option
 from berth.durations import seconds_of
 
 F = TypeVar("F", bound=Callable[..., Any])
 # The kind for each word that may precede the name of an item.
-KINDS: Final = {
-    **dict.fromkeys(("run", "runs"), "Run"),
-    **dict.fromkeys(("pod", "pods", "po"), "Pod"),
-}
-_CONTEXT: Final = "Context in Berth's configuration file."
-_CONTEXT_OF_READS: Final = "Context in Berth's configuration file (with --cluster kubernetes: in the kubeconfig)."
+KINDS: Final = {"run": "Run", "runs": "Run", "pod": "Pod", "pods": "Pod", "po": "Pod"}
+_CONTEXT_HELP: Final = "Context in Berth's configuration file."
+_CONTEXT_HELP_OF_READS: Final = "Context in Berth's configuration file (with --cluster kubernetes: in the kubeconfig)."
 ANY_KIND: Final = ""
 """The kind of a bare name, such as `web-1`. The command must look up what has that name."""
 ANY_GROUP: Final = "group"
 """The kind of `group/NAME`, which may be a PodGroup or a CompositePodGroup."""
-# The kind for each word that may precede the name of a group, such as "podgroups".
+# The kind for each word that may precede the name of a group.
 GROUP_KINDS: Final = {
-    prefix: kind
-    for kind in (ANY_GROUP, "PodGroup", "CompositePodGroup")
-    for prefix in (kind.lower(), f"{kind.lower()}s")
+    "group": ANY_GROUP,
+    "groups": ANY_GROUP,
+    "podgroup": "PodGroup",
+    "podgroups": "PodGroup",
+    "compositepodgroup": "CompositePodGroup",
+    "compositepodgroups": "CompositePodGroup",
 }
 
 
@@ -59,8 +55,11 @@ def item_name(value: str) -> tuple[str, str]:
 
 def with_kind_prefix(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[str]:
     """Turn kubectl's `KIND NAME...` into `KIND/NAME...`. Other words are returned as they are."""
-    if len(words) > 1 and is_kind(words[0]) and not any("/" in word for word in words):
-        return [f"{words[0]}/{name}" for name in words[1:]]
+    if len(words) < 2:
+        return list(words)
+    first_word, *names = words
+    if is_kind(first_word) and not any("/" in word for word in words):
+        return [f"{first_word}/{name}" for name in names]
     return list(words)
 
 
@@ -71,7 +70,10 @@ def is_item_kind(word: str) -> bool:
 
 def any_item(value: str) -> tuple[str, str]:
     """Like `item_name`, for a command that only reads: a bare name has ANY_KIND. Raises BadParameter."""
-    return (ANY_KIND, value) if value and "/" not in value else item_name(value)
+    is_bare_name = value != "" and "/" not in value
+    if is_bare_name:
+        return ANY_KIND, value
+    return item_name(value)
 
 
 def one_subject(metavar: str, *, groups: bool = False) -> Callable[[F], F]:
@@ -80,14 +82,18 @@ def one_subject(metavar: str, *, groups: bool = False) -> Callable[[F], F]:
     The command gets a pair of kind and name, or None. With `groups`, the argument may also name a group.
     """
 
+    def is_kind(word: str) -> bool:
+        return is_item_kind(word) or (groups and word.lower() in GROUP_KINDS)
+
     def parse(_context: click.Context, _argument: click.Parameter, words: Sequence[str]) -> tuple[str, str] | None:
-        names = with_kind_prefix(words, lambda word: is_item_kind(word) or (groups and word.lower() in GROUP_KINDS))
-        if len(names) > 1:
-            raise click.UsageError(f"name one item, not {len(names)}")
+        names = with_kind_prefix(words, is_kind)
         if not names:
             return None
-        group = group_name(names[0]) if groups else None
-        return group or any_item(names[0])
+        if len(names) > 1:
+            raise click.UsageError(f"name one item, not {len(names)}")
+        if groups:
+            return group_name(names[0]) or any_item(names[0])
+        return any_item(names[0])
 
     return click.argument("item", nargs=-1, callback=parse, metavar=metavar)
 
@@ -96,9 +102,11 @@ def group_name(value: str) -> tuple[str, str] | None:
     """Parse `group/NAME`, `podgroup/NAME` or `compositepodgroup/NAME`, or return None. Raises BadParameter."""
     prefix, _, name = value.rpartition("/")
     kind = GROUP_KINDS.get(prefix.lower())
-    if kind is not None and not name:
+    if kind is None:
+        return None
+    if not name:
         raise click.BadParameter(f"{value!r} has no name; write group/NAME")
-    return None if kind is None else (kind, name)
+    return kind, name
 
 
 def item_or_group(value: str) -> tuple[str, str]:
@@ -139,61 +147,21 @@ def _with_session(command: F, *, is_read: bool) -> F:
     @click.option(
         "-s", "--server", metavar="HOST:PORT", help="Server address, or unix:///PATH.  [default: 127.0.0.1:50051]"
     )
-    @click.option("--context", metavar="NAME", help=_CONTEXT_OF_READS if is_read else _CONTEXT)
+    @click.option("--context", metavar="NAME", help=_CONTEXT_HELP_OF_READS if is_read else _CONTEXT_HELP)
     @click.option("--timeout", type=seconds, default="10s", hidden=True)
     @verbose_option
     @wraps(command)
-    def wrapped(
-        cluster: tuple[str, ...],
-        kubeconfig: str,
-        config: str,
-        scheduler_config: str,
-        server: str | None,
-        context: str | None,
-        timeout: float,
-        as_user: str,
-        as_groups: tuple[str, ...],
-        **kwargs: Any,
-    ) -> Any:
-        cluster = tuple(dict.fromkeys(filter(None, cluster)))  # without empty and repeated values
-        if KUBERNETES in cluster and len(cluster) > 1:
-            raise click.UsageError(f"--cluster {KUBERNETES} cannot be merged with files")
-        invoked = click.get_current_context()
-        reading_flags = {"--cluster": cluster, "--kubeconfig": kubeconfig, "--as": as_user or as_groups}
-        if not is_read and any(reading_flags.values()):
-            flag = next(flag for flag, value in reading_flags.items() if value)
-            raise click.UsageError(f"{invoked.info_name} needs a Berth server, and {flag} only reads: use --server")
-        is_version = invoked.info_name == "version"
-        has_namespace_option = "namespace" in kwargs
-        # If `kubectl berth` finds no server, a read-only verb reads the cluster instead. That serves `version`, and the
-        # verbs with -n, which are about the cluster's objects. It cannot serve `dump`, which is about a server's state.
-        may_fall_back = is_read and (has_namespace_option or is_version)
-        namespace = kwargs.pop("namespace", None)
-        everywhere = kwargs.get("everywhere", False)
-        # The first --cluster selects the target. Any further ones are files, which the session merges with the first.
-        first_cluster = cluster[0] if cluster else ""
-        more_clusters = cluster[1:]
-        target = Target(
-            cluster=first_cluster,
-            kubeconfig=kubeconfig,
-            server=server,
-            context=context,
-            namespace=namespace,
-            as_user=as_user,
-            as_groups=as_groups,
-            is_version=is_version,
+    def run_with_session(**arguments: Any) -> Any:
+        flags = ConnectionFlags.pop_from(arguments)
+        has_namespace_option = "namespace" in arguments
+        namespace = arguments.pop("namespace", None)  # the verb finds the namespace in the session
+        everywhere = arguments.get("everywhere", False)
+        session = flags.to_session(
+            namespace, is_read=is_read, has_namespace_option=has_namespace_option, everywhere=everywhere
         )
-        session = target.session(
-            os.environ, timeout, is_plugin=is_plugin(invoked), may_fall_back=may_fall_back, everywhere=everywhere
-        )
-        if (config or scheduler_config) and not session.cluster:
-            flag = "--config" if config else "--scheduler-config"
-            raise click.UsageError(f"{flag} goes with --cluster: a server uses its own configuration")
-        return command(
-            replace(session, more_clusters=more_clusters, config=config, scheduler_config=scheduler_config), **kwargs
-        )
+        return command(session, **arguments)
 
-    return wrapped  # type: ignore[return-value]  # click's decorators keep no signature
+    return run_with_session  # type: ignore[return-value]  # click's decorators keep no signature
 
 
 def namespace_option(command: F) -> F:

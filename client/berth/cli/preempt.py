@@ -61,20 +61,25 @@ def preempt(
         raise click.UsageError("add --dry-run: this command only previews; a server with preemption.enabled evicts")
     application = inputs.read_manifests(session, files, kinds_file)
     if item is None:
-        answer = _of_files(session, application, profile)
+        answer = _preview_manifests(session, application, profile)
     else:
         kind, name = item
-        answer = _of_name(session, kind, name, profile)
-    if output_format == "text":
-        print_lines(answer.lines)
-    elif output_format == "name":
-        print_lines(printable(f"{victim['namespace']}/{victim['name']}") for victim in answer.data["victims"])
-    else:
-        print_data(answer.data, output_format)
+        answer = _preview_named_object(session, kind, name, profile)
+
+    _print_preview(answer, output_format)
     inputs.exit_if_flags_ask(answer.verdict, answer.data, application, exit_code=exit_code, strict=strict)
 
 
-def _of_name(session: Session, kind: str, name: str, profile: str) -> "Preview":
+def _print_preview(preview: "Preview", output_format: str) -> None:
+    if output_format == "text":
+        print_lines(preview.lines)
+    elif output_format == "name":
+        print_lines(printable(f"{victim['namespace']}/{victim['name']}") for victim in preview.data["victims"])
+    else:
+        print_data(preview.data, output_format)
+
+
+def _preview_named_object(session: Session, kind: str, name: str, profile: str) -> "Preview":
     """Preview the preemption for an object of the cluster. A bare name means the Run, or else the Pod."""
     from berth.cli.previews import preview_of  # noqa: PLC0415 - imports gRPC
 
@@ -94,7 +99,7 @@ def _of_name(session: Session, kind: str, name: str, profile: str) -> "Preview":
     return scoped.call(lambda client: preview_of(client, session, preemptor, profile))
 
 
-def _of_files(session: Session, application: "Application", profile: str) -> "Preview":
+def _preview_manifests(session: Session, application: "Application", profile: str) -> "Preview":
     """Preview one Pod, Run or tree. Simulate anything larger, so that each replica sees the earlier evictions."""
     from berth.cli.previews import preview_of, preview_of_simulation  # noqa: PLC0415 - imports gRPC
     from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC

@@ -10,7 +10,7 @@ from typing import Final
 
 from berth.cli.group_text import counted
 from berth.cli.item_text import caveat
-from berth.cli.lines import Line, indented
+from berth.cli.lines import Line, indented, join_paragraphs
 from berth.cli.table import Table, cut, printable
 from berth.v1 import preemption_pb2 as pb
 
@@ -23,19 +23,21 @@ _MAX_LISTED: Final = 5000
 
 def lines(answer: pb.PreviewPreemptionResponse) -> list[str]:
     """Return the lines of `berth preempt`."""
-    is_evaluated = answer.outcome not in (pb.PREEMPTION_OUTCOME_NOT_EVALUATED, pb.PREEMPTION_OUTCOME_SCHEDULED)
-    head = [f"{answer.title} has priority {answer.priority}. {answer.message}" if is_evaluated else answer.message]
-    parts = [
-        head,
-        _table("Victims", answer.victims, answer.victim_count),
-        _table("Already terminating", answer.awaited, answer.awaited_count),
-        list(_budgets(answer)),
-        _placement(answer),
+    paragraphs = [
+        [_headline(answer)],
+        _victim_section("Victims", answer.victims, answer.victim_count),
+        _victim_section("Already terminating", answer.awaited, answer.awaited_count),
+        list(_budget_section(answer)),
+        _placement_section(answer),
         [*map(caveat, answer.caveats), *answer.notes],
     ]
-    paragraphs = [part for part in parts if part]
-    # An empty line precedes each paragraph but the first.
-    return [printable(line) for paragraph in paragraphs for line in ("", *paragraph)][1:]
+    return [printable(line) for line in join_paragraphs(paragraphs)]
+
+
+def _headline(answer: pb.PreviewPreemptionResponse) -> str:
+    if answer.outcome in (pb.PREEMPTION_OUTCOME_NOT_EVALUATED, pb.PREEMPTION_OUTCOME_SCHEDULED):
+        return answer.message
+    return f"{answer.title} has priority {answer.priority}. {answer.message}"
 
 
 def is_relevant(answer: pb.PreviewPreemptionResponse) -> bool:
@@ -53,86 +55,128 @@ def summary(answer: pb.PreviewPreemptionResponse, *, wide: bool = False) -> Iter
     """Yield the outcome, and the first victims by name. With `wide`, yield all of them in a table."""
     yield Line(answer.message, "preview")
     if wide:
-        yield from indented(_table("Victims", answer.victims, answer.victim_count))
+        yield from indented(_victim_section("Victims", answer.victims, answer.victim_count))
     elif answer.victim_count:
         yield from indented([f"Victims: {_first_victims(answer)}"])
-    yield from indented([*_budgets(answer), *answer.notes])
+    yield from indented([*_budget_section(answer), *answer.notes])
 
 
 def _first_victims(answer: pb.PreviewPreemptionResponse) -> str:
     """Name the victims that fit on a line, at least one, and count the others."""
+    if not answer.victims:
+        return _describe_left_out(shown=0, count=answer.victim_count)
+
     # Every name takes at least a character, so more victims than this cannot fit.
     names = [f"{victim.namespace}/{victim.name}" for victim in answer.victims[:_NAMES_WIDTH]]
-    if not names:
-        (hidden_count,) = _left_out(shown=0, count=answer.victim_count)
-        return hidden_count
     while len(names) > 1 and len(", ".join(names)) > _NAMES_WIDTH:
         names.pop()
-    more = answer.victim_count - len(names)
-    return cut(", ".join(names), _NAMES_WIDTH) + (f" and {more} more" if more else "")
+
+    text = cut(", ".join(names), _NAMES_WIDTH)
+    unnamed_count = answer.victim_count - len(names)
+    return f"{text} and {unnamed_count} more" if unnamed_count else text
 
 
 def merged(answers: Iterable[pb.PreviewPreemptionResponse]) -> pb.PreviewPreemptionResponse:
     """Add up the evictions of several steps of a simulation. A budget counts from the step that first breaks it."""
     total = pb.PreviewPreemptionResponse(outcome=pb.PREEMPTION_OUTCOME_FITS)
-    budgets: dict[tuple[str, str], pb.BrokenBudget] = {}
+    budgets_by_name: dict[tuple[str, str], pb.BrokenBudget] = {}
     for answer in answers:
         total.victims.extend(answer.victims)
-        total.awaited.extend(answer.awaited)
-        for budget in answer.broken_budgets:
-            if (key := (budget.namespace, budget.name)) in budgets:
-                budgets[key].evictions += budget.evictions
-                total.broken_budget_count -= 1  # the sum below would count this budget again
-            else:
-                total.broken_budgets.append(budget)
-                budgets[key] = total.broken_budgets[-1]
         total.victim_count += answer.victim_count
+        total.awaited.extend(answer.awaited)
         total.awaited_count += answer.awaited_count
-        total.broken_budget_count += answer.broken_budget_count
-        total.budget_violations += answer.budget_violations
+        _add_broken_budgets(total, answer, budgets_by_name)
+
     if total.victim_count or total.awaited_count:
         total.outcome = pb.PREEMPTION_OUTCOME_EVICTS if total.victim_count else pb.PREEMPTION_OUTCOME_WAITS
         total.message = f"Preemption would make {counted(total.victim_count, 'eviction')}."
     return total
 
 
-def _table(title: str, items: Sequence[pb.Victim], count: int) -> list[str]:
-    """Return a titled table of `items`, of which there are `count` in all. Empty columns are left out."""
+def _add_broken_budgets(
+    total: pb.PreviewPreemptionResponse,
+    answer: pb.PreviewPreemptionResponse,
+    budgets_by_name: dict[tuple[str, str], pb.BrokenBudget],
+) -> None:
+    """Add the broken budgets of one step to `total`. `budgets_by_name` indexes the budgets that `total` has so far."""
+    repeated_count = 0
+    for budget in answer.broken_budgets:
+        key = (budget.namespace, budget.name)
+        if key in budgets_by_name:
+            budgets_by_name[key].evictions += budget.evictions
+            repeated_count += 1
+        else:
+            total.broken_budgets.append(budget)
+            budgets_by_name[key] = total.broken_budgets[-1]  # protobuf has appended a copy
+    total.broken_budget_count += answer.broken_budget_count - repeated_count
+    total.budget_violations += answer.budget_violations
+
+
+def _victim_section(title: str, victims: Sequence[pb.Victim], count: int) -> list[str]:
+    """Return a titled table of `victims`, of which there are `count` in all."""
     if not count:
         return []
-    where = "NODE" if all(item.kind == "Pod" for item in items) else "ON"
-    head = ["NAMESPACE", "NAME", where, "PRIORITY", "OWNER", "EVICTED-WITH"]
+    body: list[str] = []
+    if victims:
+        body += _victim_table(victims).lines()
+    if len(victims) < count:
+        body.append(_describe_left_out(len(victims), count))
+    return _below_title(title, body)
+
+
+def _victim_table(victims: Sequence[pb.Victim]) -> Table:
+    candidate_header = "NODE" if all(victim.kind == "Pod" for victim in victims) else "ON"
+    headers = ["NAMESPACE", "NAME", candidate_header, "PRIORITY", "OWNER", "EVICTED-WITH"]
     # `unit` names the group of disruption mode `all` with which a victim is evicted.
-    rows = [[item.namespace, item.name, item.candidate, str(item.priority), item.owner, item.unit] for item in items]
-    filled = [column for column in range(len(head)) if any(row[column] for row in rows)]
-    table = Table([head[column] for column in filled], [[row[column] for column in filled] for row in rows])
-    lines = list(table.lines()) if rows else []
-    lines += _left_out(len(items), count)
-    return [f"{title}:", *(f"  {line}" for line in lines)]
+    rows = [
+        [victim.namespace, victim.name, victim.candidate, str(victim.priority), victim.owner, victim.unit]
+        for victim in victims
+    ]
+    return _table_without_empty_columns(headers, rows)
 
 
-def _budgets(answer: pb.PreviewPreemptionResponse) -> Iterator[str]:
+def _table_without_empty_columns(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> Table:
+    filled_columns = [column for column in range(len(headers)) if any(row[column] for row in rows)]
+
+    def filled_cells(row: Sequence[str]) -> list[str]:
+        return [row[column] for column in filled_columns]
+
+    return Table(filled_cells(headers), [filled_cells(row) for row in rows])
+
+
+def _budget_section(answer: pb.PreviewPreemptionResponse) -> Iterator[str]:
     if answer.broken_budget_count:
         yield "Broken budgets:"
-    yield from indented(
+    body = [
         f"{budget.namespace}/{budget.name}: {counted(budget.evictions, 'eviction')}, {budget.allowed} allowed"
         for budget in answer.broken_budgets
-    )
-    yield from indented(_left_out(len(answer.broken_budgets), answer.broken_budget_count))
+    ]
+    if len(answer.broken_budgets) < answer.broken_budget_count:
+        body.append(_describe_left_out(len(answer.broken_budgets), answer.broken_budget_count))
+    yield from indented(body)
 
 
-def _left_out(shown: int, count: int) -> list[str]:
-    """Return a line that counts the entries which a list leaves out, or no line if the list is complete."""
-    if shown >= count:
-        return []
-    why = "" if shown >= _MAX_LISTED else " in namespaces that you may not list"
-    return [f"{count - shown}{' more' if shown else ''}{why}"]
+def _describe_left_out(shown: int, count: int) -> str:
+    """Count the entries that an incomplete list leaves out, as in `3 more in namespaces that you may not list`."""
+    text = str(count - shown)
+    if shown:
+        text += " more"
+    if shown < _MAX_LISTED:
+        text += " in namespaces that you may not list"
+    return text
 
 
-def _placement(answer: pb.PreviewPreemptionResponse) -> list[str]:
+def _placement_section(answer: pb.PreviewPreemptionResponse) -> list[str]:
     if not answer.placements:
         return []
-    where = "NODE" if all(placement.kind == "Pod" for placement in answer.placements) else "ON"
-    table = Table(["NAME", where], [[placement.name, placement.candidate] for placement in answer.placements])
-    left = [f"{counted(answer.unplaced)} would stay Pending."] if answer.unplaced else []
-    return ["Placement:", *(f"  {line}" for line in (*table.lines(), *left))]
+    candidate_header = "NODE" if all(placement.kind == "Pod" for placement in answer.placements) else "ON"
+    rows = [[placement.name, placement.candidate] for placement in answer.placements]
+    body = list(Table(["NAME", candidate_header], rows).lines())
+    if answer.unplaced:
+        body.append(f"{counted(answer.unplaced)} would stay Pending.")
+    return _below_title("Placement", body)
+
+
+def _below_title(title: str, body: Sequence[str]) -> list[str]:
+    indented_body = [f"  {line}" for line in body]
+    return [f"{title}:", *indented_body]

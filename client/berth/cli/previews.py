@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 Preemptor = Item | groups.Named | PlanGroupRequest
 """A Pod or Run, the kind and name of a group in the cluster, or a tree of groups from manifests."""
-_LISTS: Final = ("victims", "brokenBudgets", "placements")
+_ALWAYS_PRESENT_LISTS: Final = ("victims", "brokenBudgets", "placements")
 """The JSON fields that are present even if they are empty, so that scripts can iterate over them."""
 
 
@@ -39,8 +39,8 @@ class Preview:
 
 async def preview_of(client: Client, session: Session, what: Preemptor, profile: str) -> Preview:
     """Preview the preemption for one item or tree. Raises ServerError UNKNOWN_ITEM."""
-    answer = await _asked(client, session, what, profile)
-    return Preview(preemption_text.lines(answer), _data(answer), verdict_of(answer))
+    answer = await _call_preview(client, session, what, profile)
+    return Preview(preemption_text.lines(answer), _to_json(answer), verdict_of(answer))
 
 
 def preview_of_simulation(report: "SimulationReport") -> Preview:
@@ -49,7 +49,7 @@ def preview_of_simulation(report: "SimulationReport") -> Preview:
     if not report.answer.fits:
         total.outcome = pb.PREEMPTION_OUTCOME_UNSCHEDULABLE
     total.verdict.CopyFrom(report.verdict)
-    data = _data(total) | {"simulation": report.data()}
+    data = _to_json(total) | {"simulation": report.data()}
     data["placements"] = [
         {"workload": result.title, "candidate": placement.candidate, "count": placement.count}
         for result in report.results()
@@ -79,7 +79,7 @@ async def summary(
 ) -> pb.PreviewPreemptionResponse | None:
     """Return the preview for something that does not fit, or None if it adds nothing to an explanation."""
     try:
-        answer = await _asked(client, session, what, profile)
+        answer = await _call_preview(client, session, what, profile)
     except BerthError as error:
         is_older_server = error.code is grpc.StatusCode.UNIMPLEMENTED
         # The item may have been deleted since it was explained, or the server may not accept it for a preview.
@@ -89,13 +89,17 @@ async def summary(
     return answer if preemption_text.is_relevant(answer) else None
 
 
-async def _asked(client: Client, session: Session, what: Preemptor, profile: str) -> pb.PreviewPreemptionResponse:
+async def _call_preview(
+    client: Client, session: Session, what: Preemptor, profile: str
+) -> pb.PreviewPreemptionResponse:
     if not isinstance(what, tuple):
         return await client.preview_preemption(what, profile=profile)
     # `group/NAME` may be a PodGroup or a CompositePodGroup, so `by_name` tries each.
     return await groups.by_name(session, what, lambda group: client.preview_preemption(group, profile=profile))
 
 
-def _data(answer: pb.PreviewPreemptionResponse) -> dict[str, Any]:
+def _to_json(answer: pb.PreviewPreemptionResponse) -> dict[str, Any]:
     data = to_json_dict(answer)
-    return data | {name: data.get(name, []) for name in _LISTS}
+    for name in _ALWAYS_PRESENT_LISTS:
+        data.setdefault(name, [])
+    return data

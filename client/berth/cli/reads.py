@@ -4,9 +4,9 @@ The two verbs show the two phases of a scheduling cycle, and reserve nothing. `O
 code for both.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from berth.v1 import placement_service_pb2 as placement_pb
     from berth.v1 import resources_pb2 as pb
 
-PAGE: Final = 1000
+_PAGE_SIZE: Final = 1000
 _FILTER_EXAMPLES: Final = """\b
 Examples:
   berth filter train-7 -n team-a
@@ -64,34 +64,37 @@ def filter_(
     """
     asked = OneItem.of(session, item, files, kinds_file)
 
-    def show(answer: "placement_pb.FilterResponse") -> None:
-        if output_format in ("json", "yaml"):
-            print_data(to_json_dict(answer), output_format)
-            return
-        if output_format == "name":
-            print_lines(row.candidate.name for row in answer.rows if row.feasible)
-        else:
-            rows = [line for row in answer.rows for line in _verdicts(row)]
-            _print(Table(("CANDIDATE", "VERDICT", "PLUGIN", "DETAIL"), rows), answer.diagnosis)
-        _print_caveats(answer.diagnosis)
-
-    call = partial(_all_verdicts, asked=asked.item, profile=profile, all_plugins=all_plugins)
+    call = partial(_filter_all_pages, item=asked.item, profile=profile, all_plugins=all_plugins)
+    show = partial(_print_filter_response, output_format=output_format)
     asked.ask(call, show, profile, exit_code=exit_code, strict=strict)
 
 
-async def _all_verdicts(
-    client: "Client", asked: "pb.Item", profile: str, *, all_plugins: bool
+async def _filter_all_pages(
+    client: "Client", item: "pb.Item", profile: str, *, all_plugins: bool
 ) -> "placement_pb.FilterResponse":
     """Call Filter, and return one response with the rows of all pages."""
-    answer = await client.filter(asked, all_plugins=all_plugins, profile=profile, page_size=PAGE)
-    while token := answer.next_page_token:
-        page = await client.filter(asked, all_plugins=all_plugins, profile=profile, page_size=PAGE, page_token=token)
+    filter_page = partial(client.filter, item, all_plugins=all_plugins, profile=profile, page_size=_PAGE_SIZE)
+    answer = await filter_page()
+    while answer.next_page_token:
+        page = await filter_page(page_token=answer.next_page_token)
         answer.rows.extend(page.rows)
         answer.next_page_token = page.next_page_token
     return answer
 
 
-def _verdicts(row: "placement_pb.FilterRow") -> Iterator[tuple[str, str, str, str]]:
+def _print_filter_response(answer: "placement_pb.FilterResponse", output_format: str) -> None:
+    if output_format in ("json", "yaml"):
+        print_data(to_json_dict(answer), output_format)
+        return
+    if output_format == "name":
+        print_lines(row.candidate.name for row in answer.rows if row.feasible)
+    else:
+        table_rows = [table_row for row in answer.rows for table_row in _table_rows_of(row)]
+        _print_table_and_diagnosis(Table(("CANDIDATE", "VERDICT", "PLUGIN", "DETAIL"), table_rows), answer.diagnosis)
+    _print_caveats(answer.diagnosis)
+
+
+def _table_rows_of(row: "placement_pb.FilterRow") -> Iterator[tuple[str, str, str, str]]:
     """Yield the table rows of one candidate: `fits`, or a row for each rejection."""
     if row.feasible:
         yield row.candidate.name, "fits", "", ""
@@ -136,55 +139,63 @@ def score(
     async def call(client: "Client") -> "placement_pb.ScoreResponse":
         return await client.score(asked.item, limit=limit, candidates=candidates, profile=profile)
 
-    def show(answer: "placement_pb.ScoreResponse") -> None:
-        if output_format in ("json", "yaml"):
-            print_data(to_json_dict(answer), output_format)
-            return
-        if output_format == "name":
-            print_lines(row.candidate.name for row in answer.rows if not row.HasField("rejection"))
-        else:
-            _print(ranking(answer.rows, raw=output_format == "wide"), answer.diagnosis)
-            for name in answer.unknown_candidates:
-                click.echo(f"{name}: no such candidate for this item", err=True)
-        _print_caveats(answer.diagnosis)
-
+    show = partial(_print_score_response, output_format=output_format)
     asked.ask(call, show, profile, exit_code=exit_code, strict=strict)
 
 
-def ranking(rows: Any, *, raw: bool = False) -> Table:
+def _print_score_response(answer: "placement_pb.ScoreResponse", output_format: str) -> None:
+    if output_format in ("json", "yaml"):
+        print_data(to_json_dict(answer), output_format)
+        return
+    if output_format == "name":
+        print_lines(row.candidate.name for row in answer.rows if not row.HasField("rejection"))
+    else:
+        _print_table_and_diagnosis(ranking(answer.rows, raw=output_format == "wide"), answer.diagnosis)
+        for name in answer.unknown_candidates:
+            click.echo(f"{name}: no such candidate for this item", err=True)
+    _print_caveats(answer.diagnosis)
+
+
+def ranking(rows: "Sequence[pb.ScoredCandidate]", *, raw: bool = False) -> Table:
     """Build a table with each plugin's weighted score for each candidate. `raw` adds the raw scores."""
-    plugins = list(dict.fromkeys(result.plugin for row in rows for result in row.scores))
+    plugin_names = [result.plugin for row in rows for result in row.scores]
+    plugins = list(dict.fromkeys(plugin_names))
+    has_verdict_column = any(_verdict_cell(row) for row in rows)
 
-    def cell(row: "pb.ScoredCandidate", plugin: str) -> str:
-        of_plugin = next((result for result in row.scores if result.plugin == plugin), None)
-        if of_plugin is None:
-            return ""
-        return f"{of_plugin.weighted} ({of_plugin.raw})" if raw else str(of_plugin.weighted)
+    headers = ["CANDIDATE", "TOTAL", *plugins]
+    if has_verdict_column:
+        headers.append("VERDICT")
 
-    def verdict(row: "pb.ScoredCandidate") -> str:
-        if not row.HasField("rejection"):
-            # `steered` names a waiting gang that wants this capacity, so that the candidate ranks after the others.
-            return f"used last: {row.steered}" if row.steered else ""
-        detail = f": {row.rejection.detail}" if row.rejection.detail else ""
-        return f"{row.rejection.reason}{detail}"
-
-    lines = [
-        [
-            row.candidate.name,
-            "" if row.HasField("rejection") else str(row.total),
-            *(cell(row, plugin) for plugin in plugins),
-            verdict(row),
-        ]
-        for row in rows
-    ]
-    head = ["CANDIDATE", "TOTAL", *plugins]
-    # The VERDICT column is shown only if some candidate is rejected or used last.
-    if not any(line[-1] for line in lines):
-        return Table(head, [line[:-1] for line in lines])
-    return Table([*head, "VERDICT"], lines)
+    table_rows = []
+    for row in rows:
+        total = "" if row.HasField("rejection") else str(row.total)
+        cells = [row.candidate.name, total]
+        cells += [_score_cell(row, plugin, raw=raw) for plugin in plugins]
+        if has_verdict_column:
+            cells.append(_verdict_cell(row))
+        table_rows.append(cells)
+    return Table(headers, table_rows)
 
 
-def _print(table: Table, diagnosis: "pb.Diagnosis") -> None:
+def _score_cell(row: "pb.ScoredCandidate", plugin: str, *, raw: bool) -> str:
+    for result in row.scores:
+        if result.plugin == plugin:
+            return f"{result.weighted} ({result.raw})" if raw else str(result.weighted)
+    return ""
+
+
+def _verdict_cell(row: "pb.ScoredCandidate") -> str:
+    """Say why a candidate is rejected or used last. For any other candidate, return an empty string."""
+    if row.HasField("rejection"):
+        rejection = row.rejection
+        return f"{rejection.reason}: {rejection.detail}" if rejection.detail else rejection.reason
+    # `steered` names a waiting gang that wants this capacity, so that the candidate ranks after the others.
+    if row.steered:
+        return f"used last: {row.steered}"
+    return ""
+
+
+def _print_table_and_diagnosis(table: Table, diagnosis: "pb.Diagnosis") -> None:
     if table.rows:
         print_lines(table.lines())
     if not diagnosis.feasible:

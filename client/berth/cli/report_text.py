@@ -20,25 +20,37 @@ def lines(reports: Sequence["Report"], subject: str, quoted: str = "") -> Iterat
     that the answer is about, so the heading names only other objects.
     """
     for report in reports:
-        if report.message and quoted.endswith(report.message):
-            continue
-        about = f"{report.kind.lower()}/{report.name}"
-        details = [report.reason, "" if about == subject else about]  # the heading leaves out empty details
-        if report.count > 1:
-            details.append(f"{report.count} times")
-        if report.HasField("age"):
-            ago = f"{span(report.age.seconds)} ago"
-            details.append(f"last {ago}" if report.count > 1 else ago)
-        # A CSI provisioner appends its host and a UUID to its name.
-        source = report.source.partition("_")[0] or "A program"
-        heading = f"{source} {_predicate(report)} ({', '.join(filter(None, details))})"
-        if report.message:
-            yield from (Line(f"{heading}:"), *indented([report.message]))
-        else:
-            yield Line(f"{heading}.")
+        if not report.message:
+            yield Line(f"{_heading(report, subject)}.")
+        elif not quoted.endswith(report.message):
+            yield Line(f"{_heading(report, subject)}:")
+            yield from indented([report.message])
 
 
-def _predicate(report: "Report") -> str:
+def _heading(report: "Report", subject: str) -> str:
+    """Format a heading such as `kubelet warns (FailedMount, 3 times, last 2m ago)`."""
+    # A CSI provisioner appends its host and a UUID to its name.
+    program, _, _ = report.source.partition("_")
+    details = ", ".join(_details(report, subject))
+    return f"{program or 'A program'} {_verb_phrase(report)} ({details})"
+
+
+def _details(report: "Report", subject: str) -> Iterator[str]:
+    if report.reason:
+        yield report.reason
+    reported_object = f"{report.kind.lower()}/{report.name}"
+    if reported_object != subject:
+        yield reported_object
+
+    is_repeated = report.count > 1
+    if is_repeated:
+        yield f"{report.count} times"
+    if report.HasField("age"):
+        ago = f"{span(report.age.seconds)} ago"
+        yield f"last {ago}" if is_repeated else ago
+
+
+def _verb_phrase(report: "Report") -> str:
     from berth.v1 import inspection_service_pb2 as pb  # noqa: PLC0415 - imports protobuf
 
     return {

@@ -1,40 +1,36 @@
-"""Builds the requests of a simulation from parsed arguments, and searches for the number of candidates to add.
+"""Builds the requests of a simulation from parsed arguments, and makes the Simulate calls.
 
 `berth simulate` uses a `Scenario`, as do the other verbs for larger manifests, and the what-if page. Usually a scenario
 takes one Simulate call. There are further calls in these cases:
 
-- `--add nodes=auto` tries several numbers of Nodes; see `_fewest`.
+- `--add nodes=auto` tries several numbers of Nodes.
 - If the server does not watch PodGroups, gangs that were translated from other kinds are simulated as single Pods.
 - If something does not fit, one call finds out whether tolerating the taints of GPU Nodes would help. Other calls find
   which Pod sets of a gang fail. A Pod set is the Pods of one template, such as the workers of a RayCluster.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final, Literal
 
 import click
 
-from berth import items, whatif
+from berth import whatif
 from berth.application import Application
 from berth.cli.candidate_specs import CandidateSpec
+from berth.cli.cluster_changes import RequestedChanges, resolve_name
 from berth.cli.failures import is_not_watched
-from berth.cli.groups import Named, look_up
+from berth.cli.fewest_added import find_fewest_added
+from berth.cli.groups import Named
 from berth.cli.inputs import TOLERATE, warn_of_invalid_fields, with_file_and_line
-from berth.cli.lookup import means_node
 from berth.cli.manifests import subjects_of
-from berth.cli.options import ANY_GROUP, ANY_KIND
 from berth.cli.session import Session
 from berth.cli.simulation_report import SimulationReport
-from berth.cli.simulation_text import LIMIT_REACHED, may_get_stuck
-from berth.cli.table import abridged_list
 from berth.client import Client
 from berth.errors import InvalidArgumentError
 from berth.v1 import simulation_pb2 as pb
-from berth.v1.group_service_pb2 import PlanGroupRequest
-from berth.v1.resources_pb2 import VERDICT_CODE_UNSCHEDULABLE, Item
+from berth.v1.resources_pb2 import VERDICT_CODE_UNSCHEDULABLE
 
-_GROUPS: Final = {"PodGroup": items.pod_group, "CompositePodGroup": items.composite_pod_group}
 _MAX_ADDED: Final = 5000
 TAINT_CAVEAT: Final = f"ExtendedResourceToleration, with which it fits; if the cluster has this plugin, add {TOLERATE}"
 
@@ -61,37 +57,23 @@ class Scenario:
     preempt: bool = False
     remedies: bool = False
     update: bool = False
-    refused: Sequence[pb.SimulationResult] = ()
-    """The objects of the input that the API server has refused in a dry run."""
-    dropped: Sequence[str] = ()
-    """The titles of the workloads and limits that the upgrade deletes. The simulation keeps them."""
-    cluster: str = ""
-    """The cluster in which the dry runs were made, such as "context staging"."""
     warns: bool = True
     """Whether to print warnings about invalid manifests. False for a second question about the same input."""
 
     def run(self, profile: str) -> SimulationReport:
-        """Ask the server. Raises UsageError and CliError."""
-        workloads = self.application.workloads
+        """Check the arguments, connect, and simulate. Raises UsageError and CliError."""
         self._check_counts()
-        # A translated workload, such as a JobSet, is simulated as other manifests. A count of each of these would not
-        # be a count of the workload, so the whole input is copied instead.
-        title = next((workload.title for workload in workloads if workload.translated), "")
-        if self.count and title:
-            if self.names or len(workloads) > 1:
-                raise click.UsageError(f"--count cannot copy {title} separately; use --copies for the whole input")
-            return replace(self, count=None, copies=self.count).run(profile)
+        translated_title = self._title_of_translated_workload()
+        if self.count and translated_title:
+            return self._with_count_as_copies(translated_title).run(profile)
         self._check_additions()
         self._add_caveats()
-        manifests = [entry.manifest for entry in self.application.entries]
-        # The scope tells `--cluster kubernetes` what it must read. A drain places the evicted Pods or Runs again.
-        evicted_kinds = ["Pod" if drained.is_node else "Run" for drained in self.drain]
-        session = self.session.with_scope(*subjects_of(*self.names, *manifests), *evicted_kinds)
-        if self.update and not (manifests or self.names or self.drain):  # the release changes no workload
-            report = SimulationReport(self.application, pb.SimulateResponse(fits=True))
-        else:
-            report = session.call(lambda client: self.ask(client, profile))
-        return self._with_upgrade_facts(report)
+
+        session = self._session_with_scope()
+        has_anything_to_place = self.application.entries or self.names or self.drain
+        if self.update and not has_anything_to_place:  # the release changes no workload
+            return SimulationReport(self.application, pb.SimulateResponse(fits=True))
+        return session.call(lambda client: self.ask(client, profile))
 
     def _check_counts(self) -> None:
         if self.count and self.copies:
@@ -99,9 +81,29 @@ class Scenario:
         if self.update and (self.count or self.copies or self.preempt):
             raise click.UsageError("--update cannot be used with --count, --copies or --preempt")
 
+    def _title_of_translated_workload(self) -> str:
+        """Return the title of the first workload that is simulated as other manifests, or else an empty string."""
+        for workload in self.application.workloads:
+            if workload.translated:
+                return workload.title
+        return ""
+
+    def _with_count_as_copies(self, translated_title: str) -> "Scenario":
+        """Return a scenario that copies the whole input in place of --count. Raises UsageError.
+
+        A translated workload, such as a JobSet, is simulated as other manifests. A count of each of these would not be
+        a count of the workload.
+        """
+        if self.names or len(self.application.workloads) > 1:
+            raise click.UsageError(
+                f"--count cannot copy {translated_title} separately; use --copies for the whole input"
+            )
+        return replace(self, count=None, copies=self.count)
+
     def _check_additions(self) -> None:
-        automatic = sum(addition.is_auto for addition in self.add)
-        if automatic > 1 or (automatic and "max" in (self.count, self.copies)):
+        automatic = [addition for addition in self.add if addition.is_auto]
+        asks_for_max = "max" in (self.count, self.copies)
+        if len(automatic) > 1 or (automatic and asks_for_max):
             raise click.UsageError("--add: give `auto` once, and not together with `max`")
 
     def _add_caveats(self) -> None:
@@ -114,74 +116,54 @@ class Scenario:
         if self.drain and self.application.skipped["PodDisruptionBudget"] and entries:
             entries[0].origin.caveats.append("the PodDisruptionBudgets of the input, for the drain")
 
-    def _with_upgrade_facts(self, report: SimulationReport) -> SimulationReport:
-        """Add what only the client knows of an upgrade: the objects that it deletes, and those that were refused."""
-        if self.dropped and (not report.answer.fits or any(map(may_get_stuck, report.answer.results))):
-            caveat = f"this still counts {abridged_list(self.dropped, 80)}, which the upgrade deletes"
-            report = replace(report, conclusion=f"{report.conclusion}; {caveat}" if report.conclusion else caveat)
-        if self.cluster:
-            checked = f"checked in {self.cluster}"
-            report = replace(report, conclusion=f"{report.conclusion}; {checked}" if report.conclusion else checked)
-        if self.refused:
-            report.answer.fits = False
-            report.answer.refused.extend(self.refused)
-            report.answer.verdict.CopyFrom(self.refused[0].verdict)
-        return report
+    def _session_with_scope(self) -> Session:
+        """Return a session that knows what `--cluster kubernetes` must read."""
+        manifests = [entry.manifest for entry in self.application.entries]
+        # A drain places the evicted Pods or Runs again.
+        evicted_kinds = ["Pod" if drained.is_node else "Run" for drained in self.drain]
+        return self.session.with_scope(*subjects_of(*self.names, *manifests), *evicted_kinds)
 
     async def ask(self, client: Client, profile: str) -> SimulationReport:
         """Like `run`, with an open client and valid arguments."""
-        application = self.application
         try:
-            if not any(addition.is_auto for addition in self.add):
-                report = await self._once(client, profile, automatic=0)
-            else:
-                max_added = _MAX_ADDED - sum(addition.count for addition in self.add)
-                report = await _fewest(
-                    lambda added: self._once(client, profile, added), max_added, int(self.copies or 1)
-                )
+            report = await self._simulate_or_search(client, profile)
         except InvalidArgumentError as error:
-            # If the server does not watch PodGroups, try again without the groups that stand in for other gangs.
-            ungrouped = application.without_gangs() if is_not_watched(error) else application
-            if len(ungrouped.entries) < len(application.entries):
-                return await replace(self, application=ungrouped).ask(client, profile)
-            raise with_file_and_line(application, error, first_step=len(self.names)) from None
-        if self.warns and not report.answer.fits:
-            results = self._of_manifests(report)
-            would_fit = await self.fit_if_tolerating(client, profile)
-            for workload, result, fits in zip(application.workloads, results, would_fit, strict=False):
-                if fits and not result.fits:
-                    first_step = workload.parts[0]  # each part has the manifests of one step
-                    first_step[0].origin.caveats.append(TAINT_CAVEAT)
-            report = replace(report, without_gang=await self._without_gangs(client, profile, report))
-        return report
+            if is_not_watched(error):
+                # The server does not watch PodGroups. Try again without the groups that stand in for other gangs.
+                ungrouped = self.application.without_gangs()
+                if len(ungrouped.entries) < len(self.application.entries):
+                    return await replace(self, application=ungrouped).ask(client, profile)
+            raise with_file_and_line(self.application, error, first_step=len(self.names)) from None
 
-    def _of_manifests(self, report: SimulationReport) -> list[pb.SimulationResult]:
-        """Return the results that follow those of the named objects, starting with one for each workload."""
-        return report.results()[len(self.names) :]
+        if report.answer.fits or not self.warns:
+            return report
+        await self._add_taint_caveats(client, profile, report)
+        pod_set_reports = await self._simulate_pod_sets_of_failing_gangs(client, profile, report)
+        return replace(report, without_gang=pod_set_reports)
 
-    async def _without_gangs(
-        self, client: Client, profile: str, report: SimulationReport
-    ) -> dict[str, SimulationReport]:
-        """Return a report on the Pod sets of each failing gang, placed without the gang, by the workload's title.
+    @property
+    def _has_auto_addition(self) -> bool:
+        return any(addition.is_auto for addition in self.add)
 
-        The search for a gang stops at the first Pod set that fails, so the gang's own result would hide the others.
-        """
-        reports: dict[str, SimulationReport] = {}
-        if self.update or self.copies or any(addition.is_auto for addition in self.add):
-            return reports
-        for workload, result in zip(self.application.workloads, self._of_manifests(report), strict=False):
-            # A mixed gang has several Pod sets, such as a head and its workers.
-            if workload.has_mixed_gang and result.verdict.code == VERDICT_CODE_UNSCHEDULABLE:
-                of_workload = replace(self.application, entries=[entry for part in workload.parts for entry in part])
-                alone = replace(
-                    self,
-                    application=of_workload.without_gangs(with_caveat=False),
-                    names=(),
-                    remedies=False,
-                    warns=False,
-                )
-                reports[workload.title] = await alone._once(client, profile, automatic=0)  # noqa: SLF001
-        return reports
+    async def _simulate_or_search(self, client: Client, profile: str) -> SimulationReport:
+        if not self._has_auto_addition:
+            return await self.simulate_once(client, profile)
+
+        async def simulate_adding(auto_count: int) -> SimulationReport:
+            return await self.simulate_once(client, profile, auto_count)
+
+        max_added = _MAX_ADDED - sum(addition.count for addition in self.add)
+        return await find_fewest_added(simulate_adding, max_added, copies=int(self.copies or 1))
+
+    async def _add_taint_caveats(self, client: Client, profile: str, report: SimulationReport) -> None:
+        """Add a caveat to each workload that fails only for the taints of its extended resources, such as GPUs."""
+        results = self._results_of_manifests(report)
+        tolerating_results = await self.fit_if_tolerating(client, profile)
+        workloads = self.application.workloads
+        for workload, result, fits_if_tolerating in zip(workloads, results, tolerating_results, strict=False):
+            if fits_if_tolerating and not result.fits:
+                first_step = workload.parts[0]  # each part has the manifests of one step
+                first_step[0].origin.caveats.append(TAINT_CAVEAT)
 
     async def fit_if_tolerating(self, client: Client, profile: str) -> list[bool]:
         """Return for each workload whether it fits if it tolerates the taints of its extended resources.
@@ -192,32 +174,58 @@ class Scenario:
         if tolerating.entries == list(self.application.entries):
             return []
         scenario = replace(self, application=tolerating, warns=False, remedies=False)
-        report = await scenario._once(client, profile, automatic=0)  # noqa: SLF001
-        return [result.fits for result in self._of_manifests(report)]
+        report = await scenario.simulate_once(client, profile)
+        return [result.fits for result in self._results_of_manifests(report)]
 
-    async def _once(self, client: Client, profile: str, automatic: int) -> SimulationReport:
-        """Make one Simulate call. `automatic` is the number of candidates to add for `auto`."""
-        application = self.application
-        # If no existing object is named, `--add pods=2` adds Runtime Pods to the namespace of the first manifest.
-        pool_namespace = self.session.settings.namespace
-        if application.entries and not self.names:
-            pool_namespace = application.entries[0].origin.namespace
-        named = [whatif.step(await self._named(client, name), self.count) for name in self.names]
+    async def _simulate_pod_sets_of_failing_gangs(
+        self, client: Client, profile: str, report: SimulationReport
+    ) -> dict[str, SimulationReport]:
+        """Return a report on the Pod sets of each failing gang, placed without the gang, by the workload's title.
+
+        The search for a gang stops at the first Pod set that fails, so the gang's own result would hide the others.
+        """
+        if self.update or self.copies or self._has_auto_addition:
+            return {}
+        reports = {}
+        for workload, result in zip(self.application.workloads, self._results_of_manifests(report), strict=False):
+            # A mixed gang has several Pod sets, such as a head and its workers.
+            if workload.has_mixed_gang and result.verdict.code == VERDICT_CODE_UNSCHEDULABLE:
+                entries = [entry for part in workload.parts for entry in part]
+                only_this_workload = replace(self.application, entries=entries)
+                pod_sets = only_this_workload.without_gangs(with_caveat=False)
+                scenario = replace(self, application=pod_sets, names=(), remedies=False, warns=False)
+                reports[workload.title] = await scenario.simulate_once(client, profile)
+        return reports
+
+    def _results_of_manifests(self, report: SimulationReport) -> list[pb.SimulationResult]:
+        """Return the results that follow those of the named objects, starting with one for each workload."""
+        return report.results()[len(self.names) :]
+
+    async def simulate_once(self, client: Client, profile: str, auto_count: int = 0) -> SimulationReport:
+        """Make one Simulate call. `auto_count` is the number of candidates to add for `auto`."""
+        named_steps = []
+        for named in self.names:
+            reference = await resolve_name(client, self.session, named)
+            named_steps.append(whatif.step(reference, self.count))
+
         answer = await client.simulate(
-            *named,
-            *application.steps(self.count),
-            changes=await self._changes(client, pool_namespace, automatic),
-            objects=application.objects,
+            *named_steps,
+            *self.application.steps(self.count),
+            changes=await self._requested_changes().to_messages(client, auto_count),
+            objects=self.application.objects,
             copies=self.copies,
             preempt=self.preempt,
             remedies=self.remedies,
             update=self.update,
             profile=profile,
         )
-        if self.warns and automatic == 0:  # a search for `auto` warns in its first call only
-            warn_of_invalid_fields(application, [result.verdict for result in answer.results[len(named) :]])
+
+        is_first_call = auto_count == 0  # a search for `auto` makes further calls, which must not repeat the warnings
+        if self.warns and is_first_call:
+            manifest_results = answer.results[len(named_steps) :]
+            warn_of_invalid_fields(self.application, [result.verdict for result in manifest_results])
         return SimulationReport(
-            application,
+            self.application,
             answer,
             counting=self.count == "max",
             copies=bool(self.copies),
@@ -226,71 +234,12 @@ class Scenario:
             adds=not (self.update or self.count),
         )
 
-    async def _changes(self, client: Client, pool_namespace: str, automatic: int) -> list[pb.ClusterChange]:
-        """Return the changes to the cluster. `pool_namespace` is the namespace of Runtime Pods that have no name."""
-
-        def key(spec: CandidateSpec) -> pb.CandidateKey:
-            namespace = self.session.settings.namespace if spec.name else pool_namespace
-            return whatif.node(spec.name) if spec.is_node else whatif.runtime_pod(spec.name, namespace=namespace)
-
-        gone = [
-            key(named) if isinstance(named, CandidateSpec) else await self._removed(client, named)
-            for named in self.without
-        ]
-        changes = [whatif.add(key(added), added.count, added.capacity) for added in self.add if not added.is_auto]
-        if automatic:
-            changes += [whatif.add(key(added), automatic, added.capacity) for added in self.add if added.is_auto]
-        changes += [whatif.resize(key(resized), resized.capacity) for resized in self.resize]
-        changes += [whatif.cordon(key(cordoned)) for cordoned in self.cordon]
-        changes += [whatif.drain(key(drained)) for drained in self.drain]
-        changes += map(whatif.without, gone)
-        return changes
-
-    async def _removed(self, client: Client, named: Named) -> pb.CandidateKey | Item | PlanGroupRequest:
-        """Resolve a name of --without. A bare name means a Node only if no Run has that name."""
-        kind, name = named
-        if kind == ANY_KIND and await means_node(client, self.session, name):
-            return whatif.node(name)
-        return await self._named(client, named)
-
-    async def _named(self, client: Client, named: Named) -> Item | PlanGroupRequest:
-        kind, name = named
-        if kind == ANY_GROUP:
-            kind = (await look_up(client, self.session, named)).kind
-        if kind in _GROUPS:
-            return _GROUPS[kind](name, namespace=self.session.settings.namespace)
-        return self.session.item_ref(kind, name)
-
-
-async def _fewest(
-    attempt: Callable[[int], Awaitable[SimulationReport]], max_added: int, copies: int
-) -> SimulationReport:
-    """Find the fewest added candidates with which everything fits, by doubling and then by bisection.
-
-    `attempt` simulates with a given number of added candidates. If 5 are needed, it is called with 0, 1, 2, 4, 8, 6 and
-    5.
-    """
-    best = await attempt(0)
-    if best.answer.fits:
-        return replace(best, conclusion="nothing needs to be added")
-    # More than one candidate for each Pod or Run cannot help.
-    most = max(min(max_added, copies * sum(result.items_requested for result in best.results())), 1)
-    low = high = 0
-    while not best.answer.fits:
-        if any(result.reason == LIMIT_REACHED for result in best.results()):
-            return replace(best, conclusion=f"the search reached a limit after adding {high}")
-        if high == most:
-            # The addition of `auto` comes last, and `like` names the candidate that the server has copied.
-            return replace(best, conclusion=f"adding {high} like {best.answer.added[-1].like} is not enough")
-        low = high
-        high = min(max(high * 2, 1), most)
-        best = await attempt(high)
-    # From here on, `low` candidates are too few and `high` are enough.
-    while high - low > 1:
-        middle = (low + high) // 2
-        if (tried := await attempt(middle)).answer.fits:
-            best = tried
-            high = middle
+    def _requested_changes(self) -> RequestedChanges:
+        # If no existing object is named, `--add pods=2` adds Runtime Pods to the namespace of the first manifest.
+        if self.application.entries and not self.names:
+            pool_namespace = self.application.entries[0].origin.namespace
         else:
-            low = middle
-    return replace(best, conclusion=f"add {high} like {best.answer.added[-1].like}")
+            pool_namespace = self.session.settings.namespace
+        return RequestedChanges(
+            self.session, pool_namespace, self.add, self.resize, self.cordon, self.drain, self.without
+        )

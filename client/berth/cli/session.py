@@ -118,16 +118,16 @@ class Session:
 
     def source(self, info: "GetServerInfoResponse") -> str:
         """Name where the answers come from: `context prod`, the files, or the server and what it serves."""
-        name = printable(info.cluster.name)
-        # A server that follows a real cluster has an API server, and reports the kubeconfig's context as the name.
-        cluster = f"context {name}" if name and info.cluster.api_server else name
         if self.kubernetes is not None:
-            return cluster or "the cluster of this Pod"
+            return _name_of_cluster(info) or "the cluster of this Pod"
         if self.cluster:
-            return printable(
-                ", ".join("standard input" if file == "-" else file for file in (self.cluster, *self.more_clusters))
-            )
-        return f"server {self.settings.server}" + (f" ({cluster})" if cluster else "")
+            files = (self.cluster, *self.more_clusters)
+            names = ["standard input" if file == "-" else file for file in files]
+            return printable(", ".join(names))
+
+        server = f"server {self.settings.server}"
+        cluster = _name_of_cluster(info)
+        return f"{server} ({cluster})" if cluster else server
 
     def note_server_only(self, what: str) -> None:
         """With `--cluster kubernetes`, print a note that `what` is missing because only a server has it."""
@@ -136,19 +136,19 @@ class Session:
 
     def call(self, ask: "Callable[[Client], Awaitable[T]]", progress: Progress | None = None) -> T:
         """Return the result of `ask`, showing progress if it takes long. Raises CliError."""
-        with progress or self._progress() as shown:
+        with progress or self._new_progress() as shown:
             return self._run(ask, shown)
 
     def follow(self, show: "Callable[[Client], Awaitable[T]]") -> T | None:
         """Run a command that streams its output. Return its result, or None after Ctrl-C. Raises CliError."""
-        with self._progress() as progress:
+        with self._new_progress() as progress:
 
-            async def connected(client: "Client") -> T:
+            async def show_once_connected(client: "Client") -> T:
                 progress.stop()
                 return await show(client)
 
             try:
-                return self._run(connected, progress)
+                return self._run(show_once_connected, progress)
             except KeyboardInterrupt:
                 return None
 
@@ -171,14 +171,14 @@ class Session:
                 yield message
                 limit = self.timeout + pause
 
-    def _progress(self) -> Progress:
+    def _new_progress(self) -> Progress:
         return Progress(f"reading {self.cluster}" if self.cluster else f"waiting for {self.settings.server}")
 
     def _run(self, ask: "Callable[[Client], Awaitable[T]]", progress: Progress) -> T:
         from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
         try:
-            return asyncio.run(self._call(ask, progress))
+            return asyncio.run(self._connect_and_call(ask, progress))
         except BerthError as error:
             server = "the built-in server" if self.cluster else self.settings.server
             raise self.reworded(failure_of(error, server, embedded=bool(self.cluster))) from None
@@ -187,39 +187,46 @@ class Session:
         except (EmbeddedError, ValueError) as error:
             raise CliError(printable(str(error))) from None
 
-    async def _call(self, ask: "Callable[[Client], Awaitable[T]]", progress: Progress) -> T:
+    async def _connect_and_call(self, ask: "Callable[[Client], Awaitable[T]]", progress: Progress) -> T:
         async with AsyncExitStack() as stack:
             client = await self.connect(stack, progress)
-            # The user has named any files just now. Which cluster a server or a kubeconfig means is easy to forget.
-            reads_files = self.cluster not in ("", KUBERNETES)
-            if sys.stdout.isatty() and not reads_files and not self.is_quiet and _claim_first_call():
+            if self._should_name_source() and _claim_first_call():
                 await self._name_source(client, progress)
             return await ask(client)
+
+    def _should_name_source(self) -> bool:
+        # The user has named any files just now. Which cluster a server or a kubeconfig means is easy to forget.
+        reads_files = self.cluster not in ("", KUBERNETES)
+        return sys.stdout.isatty() and not reads_files and not self.is_quiet
 
     async def _name_source(self, client: "Client", progress: Progress) -> None:
         from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
         with suppress(BerthError, TimeoutError):  # the command's own call reports a server that does not answer
             async with asyncio.timeout(_SOURCE_SECONDS):
-                progress.mention(f"From {self.source(await client.server_info())}:")
+                info = await client.server_info()
+                progress.mention(f"From {self.source(info)}:")
 
     async def connect(self, stack: AsyncExitStack, progress: Progress) -> "Client":
         """Return a client that `stack` closes. Files or a real cluster are read now."""
         from berth.client import Client  # noqa: PLC0415 - imports gRPC
 
-        target = self.settings.server
-        credentials = _credentials(self.settings)
-        if self.kubernetes is not None:
+        credentials = _load_credentials(self.settings)
+        reads_files = self.kubernetes is None and bool(self.cluster)
+        if reads_files:
             with _without_collections():
-                target = await self._snapshot(self.kubernetes, stack, progress)
-        elif self.cluster:
+                return await stack.enter_async_context(self._client_for_files(progress))
+
+        if self.kubernetes is None:
+            address = self.settings.server
+        else:
             with _without_collections():
-                return await stack.enter_async_context(self._offline(progress))
-        client = Client(target, deadline=self.timeout, credentials=credentials)
+                address = await self._serve_snapshot(self.kubernetes, stack, progress)
+        client = Client(address, deadline=self.timeout, credentials=credentials)
         client.waits_for_leader = False  # report an outage at once, instead of repeating the call
         return await stack.enter_async_context(client)
 
-    def _offline(self, progress: Progress) -> "Client":
+    def _client_for_files(self, progress: Progress) -> "Client":
         from berth.offline import OfflineClient  # noqa: PLC0415 - imports gRPC
 
         return OfflineClient(
@@ -232,7 +239,7 @@ class Session:
             note=progress.note,
         )
 
-    async def _snapshot(self, source: Kubernetes, stack: AsyncExitStack, progress: Progress) -> str:
+    async def _serve_snapshot(self, source: Kubernetes, stack: AsyncExitStack, progress: Progress) -> str:
         """List the real cluster, serve the snapshot in this process, and return the address of that server."""
         opened = snapshot(
             source.kubeconfig,
@@ -256,7 +263,17 @@ class Session:
         """Return a reference to a Pod, or else a Run, in the session's namespace."""
         from berth.items import pod, run  # noqa: PLC0415 - imports protobuf
 
-        return (pod if kind == "Pod" else run)(name, namespace=self.settings.namespace, uid=uid)
+        if kind == "Pod":
+            return pod(name, namespace=self.settings.namespace, uid=uid)
+        return run(name, namespace=self.settings.namespace, uid=uid)
+
+
+def _name_of_cluster(info: "GetServerInfoResponse") -> str:
+    name = printable(info.cluster.name)
+    # A server that follows a real cluster has an API server, and reports the kubeconfig's context as the name.
+    if name and info.cluster.api_server:
+        return f"context {name}"
+    return name
 
 
 def _claim_first_call() -> bool:
@@ -289,7 +306,7 @@ async def now(client: "Client") -> datetime:
     return info.as_of.ToDatetime(UTC) if info.HasField("as_of") else datetime.now(UTC)
 
 
-def _credentials(settings: Settings) -> Any:
+def _load_credentials(settings: Settings) -> Any:
     if not settings.ca_file:
         return None
     from berth.tokens import tls_credentials  # noqa: PLC0415 - imports gRPC

@@ -23,7 +23,7 @@ from berth.cli.failures import CliError
 
 DEFAULT_SERVER: Final = "127.0.0.1:50051"
 DEFAULT_NAMESPACE: Final = "default"
-_FILES: Final = ("ca_file", "cert_file", "key_file", "token_file")
+_FILE_FIELDS: Final = ("ca_file", "cert_file", "key_file", "token_file")
 T = TypeVar("T")
 
 
@@ -58,18 +58,25 @@ def settings_from(environment: Mapping[str, str], given: Mapping[str, str | None
     `given` has the option values by field name. None and empty values count as unset.
     """
     path = config_path(environment)
-    context = context or environment.get("BERTH_CONTEXT")
-    resolved = _of_file(path, context, required="BERTH_CONFIG" in environment)
-    for name in (field.name for field in fields(Settings)):
-        value = given.get(name) or environment.get(f"BERTH_{name.upper()}")
+    context_name = context or environment.get("BERTH_CONTEXT")
+    resolved = _settings_in_file(path, context_name, required="BERTH_CONFIG" in environment)
+
+    for field in fields(Settings):
+        value = given.get(field.name) or environment.get(f"BERTH_{field.name.upper()}")
         if value:
-            resolved = replace(resolved, **{name: value})
-    if bool(resolved.cert_file) != bool(resolved.key_file):
-        missing = "key-file" if resolved.cert_file else "cert-file"
-        raise CliError(f"{missing}: a certificate and its key go together; set both or neither")
-    if (resolved.cert_file or resolved.token_file) and not resolved.ca_file:
-        raise CliError("ca-file: client certificates and tokens need TLS; set the CA file of the server")
+            resolved = replace(resolved, **{field.name: value})
+
+    _check_credentials(resolved)
     return resolved
+
+
+def _check_credentials(settings: Settings) -> None:
+    if bool(settings.cert_file) != bool(settings.key_file):
+        missing = "key-file" if settings.cert_file else "cert-file"
+        raise CliError(f"{missing}: a certificate and its key go together; set both or neither")
+    has_credentials = settings.cert_file or settings.token_file
+    if has_credentials and not settings.ca_file:
+        raise CliError("ca-file: client certificates and tokens need TLS; set the CA file of the server")
 
 
 def names_server(environment: Mapping[str, str], context: str | None) -> bool:
@@ -82,13 +89,17 @@ def names_server(environment: Mapping[str, str], context: str | None) -> bool:
     path = config_path(environment)
     if "BERTH_CONFIG" not in environment and not path.is_file():
         return False
-    content = _read(path)
-    contexts = content.contexts or {}
+    return _file_names_server(_read_settings_file(path), context)
+
+
+def _file_names_server(content: _SettingsFile, context: str | None) -> bool:
     # A malformed file counts as a configured server, so that `settings_from` runs and reports the error.
+    contexts = content.contexts or {}
     if not isinstance(contexts, dict):
         return True
     if context in contexts:
         return True
+
     current = content.current_context
     if current is None:
         return False
@@ -100,37 +111,54 @@ def names_server(environment: Mapping[str, str], context: str | None) -> bool:
 
 def config_path(environment: Mapping[str, str]) -> Path:
     """Return the path of the configuration file, which need not exist."""
-    if named := environment.get("BERTH_CONFIG"):
-        return Path(named)
-    home = Path(environment.get("XDG_CONFIG_HOME") or Path(environment.get("HOME", ""), ".config"))
-    return home / "berth" / "config.yaml"
+    explicit_path = environment.get("BERTH_CONFIG")
+    if explicit_path:
+        return Path(explicit_path)
+    default_config_home = Path(environment.get("HOME", ""), ".config")
+    config_home = Path(environment.get("XDG_CONFIG_HOME") or default_config_home)
+    return config_home / "berth" / "config.yaml"
 
 
-def _of_file(path: Path, context: str | None, *, required: bool) -> Settings:
+def _settings_in_file(path: Path, context: str | None, *, required: bool) -> Settings:
     """Return the settings of `context`, or else of the current context. Unless `required`, the file may be missing."""
     if not required and not path.is_file():
         if context:
             raise CliError(f"context {context}: the configuration file {path} does not exist")
         return Settings()
-    content = _read(path)
+
+    content = _read_settings_file(path)
     contexts = content.contexts or {}
     if not isinstance(contexts, dict):
         raise CliError(f"{path}: contexts must be a mapping of names to settings")
+
     name = context or content.current_context
     if name is None:
         return Settings()
     if name not in contexts:
         known = ", ".join(sorted(map(str, contexts))) or "none"
         raise CliError(f"{path}: there is no context {name}; known contexts: {known}")
-    settings = _converted(contexts[name], Settings, path, f"contexts.{name}")
-    for key, value in (contexts[name] or {}).items():
+    settings = _parse_context(contexts[name], name, path)
+    return _with_files_relative_to(path.parent, settings)
+
+
+def _parse_context(values: Any, name: str, path: Path) -> Settings:
+    settings = _convert_yaml(values, Settings, path, f"contexts.{name}")
+    for key, value in (values or {}).items():
         if not value:  # in Settings, that would mean unset
             raise CliError(f"{path}: contexts.{name}.{key}: must be a non-empty string")
-    files = {name: str(path.parent / getattr(settings, name)) for name in _FILES if getattr(settings, name)}
-    return replace(settings, **files)
+    return settings
 
 
-def _read(path: Path) -> _SettingsFile:
+def _with_files_relative_to(folder: Path, settings: Settings) -> Settings:
+    full_paths = {}
+    for field_name in _FILE_FIELDS:
+        file = getattr(settings, field_name)
+        if file:
+            full_paths[field_name] = str(folder / file)
+    return replace(settings, **full_paths)
+
+
+def _read_settings_file(path: Path) -> _SettingsFile:
     import yaml  # noqa: PLC0415 - takes 15 ms, and most users have no such file
 
     from berth.manifests.limits import read_utf8  # noqa: PLC0415 - as above
@@ -142,10 +170,10 @@ def _read(path: Path) -> _SettingsFile:
         raise CliError(f"{path}: {error.strerror}") from None
     except yaml.YAMLError as error:
         raise CliError(f"{path}: invalid YAML: {' '.join(str(error).split())}") from None
-    return _converted(content, _SettingsFile, path)
+    return _convert_yaml(content, _SettingsFile, path)
 
 
-def _converted(data: object, schema: type[T], file: Path, path: str = "") -> T:
+def _convert_yaml(data: object, schema: type[T], file: Path, path: str = "") -> T:
     """Build the dataclass `schema` from YAML data, whose keys have dashes. `path` is where `data` is in the file."""
     from berth.manifests.schema import SchemaError, convert  # noqa: PLC0415 - imports msgspec
 

@@ -77,32 +77,35 @@ def simulate(
     strict: bool,
     helm: bool,
     force_conflicts: bool,
-    **given: Any,
+    **scenario_fields: Any,
 ) -> None:
     """Place Runs, Pods and groups one after another on a copy of the cluster."""
     from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
 
-    # `given` has the remaining arguments and options, whose names are those of the fields of Scenario.
-    places_existing = bool(given["names"] or given["drain"])
-    if not (files or places_existing):
+    # `scenario_fields` has the remaining arguments and options, whose names are those of the fields of Scenario.
+    names = scenario_fields["names"]
+    places_existing_objects = bool(names or scenario_fields["drain"])
+    if not files and not places_existing_objects:
         raise click.UsageError("name items or groups, or give manifests with -f")
+    if force_conflicts and not helm:
+        raise click.UsageError("--force-conflicts needs --helm")
+
     if helm:
         from berth.cli import helm_upgrade  # noqa: PLC0415 - imports yaml
 
         upgrade = helm_upgrade.read(session, files, kinds_file, force=force_conflicts)
         application = upgrade.application
-        # The dry runs on the API server show which objects it refuses, which the upgrade deletes, and in which cluster.
-        given |= {"update": True, "refused": upgrade.refused, "dropped": upgrade.dropped, "cluster": upgrade.cluster}
-    elif force_conflicts:
-        raise click.UsageError("--force-conflicts needs --helm")
+        scenario_fields["update"] = True
+        report = upgrade.add_findings_to(Scenario(session, application, **scenario_fields).run(profile))
     else:
-        application = inputs.read_manifests(session, files, kinds_file, required=not places_existing)
-    report = Scenario(session, application, **given).run(profile)
+        application = inputs.read_manifests(session, files, kinds_file, required=not places_existing_objects)
+        report = Scenario(session, application, **scenario_fields).run(profile)
+
     data = report.data()
     if output_format in ("json", "yaml"):
         print_data(data, output_format)
     else:
         # Invalid fields of the manifests were printed as warnings. Their results follow those of the named objects.
-        report.refer_to_warnings(first=len(given["names"]))
+        report.refer_to_warnings(first=len(names))
         print_lines(report.lines(wide=output_format == "wide"))
     inputs.exit_if_flags_ask(report.verdict, data, application, exit_code=exit_code, strict=strict)

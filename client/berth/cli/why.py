@@ -21,7 +21,7 @@ from berth.cli.session import Session
 
 if TYPE_CHECKING:
     from berth.application import Application
-    from berth.cli.explanation import Explanation
+    from berth.cli.explanation_parts import Explanation
     from berth.cli.simulation_report import SimulationReport
     from berth.client import Client
 
@@ -154,7 +154,7 @@ class _Question:
     async def _several(
         self, client: "Client", named: Sequence[tuple[str, str]]
     ) -> "tuple[Explanation, list[CliError]]":
-        from berth.cli.explanation import Explanation  # noqa: PLC0415 - imports gRPC
+        from berth.cli.explanation_parts import Explanation  # noqa: PLC0415 - imports gRPC
         from berth.cli.verdicts import first_negative  # noqa: PLC0415 - imports gRPC
         from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
@@ -178,7 +178,8 @@ class _Question:
 
 def _of_files(session: Session, application: "Application", profile: str) -> "Explanation":
     """Explain one Pod, Run or tree in full. Simulate anything larger, and keep the JSON fields of its first Pod."""
-    from berth.cli.explanation import Explanation, explained  # noqa: PLC0415 - imports gRPC
+    from berth.cli.explanation import explained  # noqa: PLC0415 - imports gRPC
+    from berth.cli.explanation_parts import Explanation  # noqa: PLC0415 - imports gRPC
     from berth.cli.item_text import caveat  # noqa: PLC0415 - imports protobuf
     from berth.cli.previews import add_previews  # noqa: PLC0415 - imports gRPC
     from berth.cli.scenario import TAINT_CAVEAT, Scenario  # noqa: PLC0415 - imports gRPC

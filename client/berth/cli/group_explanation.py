@@ -1,0 +1,259 @@
+"""Makes the calls behind `berth why` for a group, or for a member of a group.
+
+A dry run of PlanGroup says whether the group fits, but has no cause and no remedies. For a group in the cluster, these
+come from Explain for one of its members. For a group in manifests, they come from a simulation.
+
+This module imports gRPC, so verbs import it only when they are about to call a server.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
+
+from berth.cli import advice_text, group_text, groups, item_text, pending_text, previews, status_text
+from berth.cli.explanation_parts import (
+    Explanation,
+    drop_caveat_if_previewed,
+    name_of_item,
+    namespace_of_item,
+    preview_fields,
+    preview_lines,
+)
+from berth.cli.failures import ServerError, is_not_watched, skip_if_unavailable
+from berth.cli.lines import as_line, indented
+from berth.cli.lookup import watched_kinds
+from berth.cli.options import ANY_GROUP
+from berth.cli.printing import to_json_dict
+from berth.cli.session import Session
+from berth.cli.verdicts import as_member, verdict_of
+from berth.client import Client
+from berth.errors import BerthError
+from berth.v1.group_service_pb2 import (
+    GROUP_OUTCOME_FITS,
+    GROUP_OUTCOME_UNSCHEDULABLE,
+    MemberResult,
+    PlanGroupRequest,
+    PlanGroupResponse,
+)
+from berth.v1.inspection_service_pb2 import ExplainResponse
+from berth.v1.preemption_pb2 import PreviewPreemptionResponse
+from berth.v1.resources_pb2 import Item
+
+# The JSON fields that the answer for a group takes from the answer for one of its members.
+_REPORT_FIELDS: Final = ("reports", "notes")
+_ADVICE_FIELDS: Final = ("cause", "remedies", "remediesIncomplete", *_REPORT_FIELDS)
+
+
+@dataclass(frozen=True, slots=True)
+class _PlanAdvice:
+    """What a further call adds to the plan of a group: lines before and after those of the plan, and JSON fields."""
+
+    before: Sequence[str] = ()
+    after: Sequence[str] = ()
+    json_fields: dict[str, Any] = field(default_factory=dict)
+
+    def around(self, plan_lines: Sequence[str]) -> list[str]:
+        return [*self.before, *plan_lines, *self.after]
+
+
+async def explain_group_in_manifests(
+    client: Client, session: Session, tree: PlanGroupRequest, profile: str
+) -> Explanation:
+    """Explain a group that is given as manifests."""
+    plan = await groups.plan_dry_run(client, session, tree, profile)
+    preview = await _preview_if_capacity_lacks(client, session, tree, plan, profile)
+    advice = await _simulate_advice(client, tree, plan, profile)
+    return _join_parts(plan, advice, preview)
+
+
+async def explain_named_group(client: Client, session: Session, group: groups.Named, profile: str) -> Explanation:
+    """Explain a group in the cluster, and any workload that has yet to create members of the group."""
+    kind, name = group
+    try:
+        plan = await groups.plan_dry_run(client, session, group, profile)
+    except (BerthError, ServerError) as error:
+        if error.reason != "UNKNOWN_ITEM" and not is_not_watched(error):
+            raise
+        # A gang that labels declare does not exist before its first Pod, but its workload may.
+        of_workload = await _explain_stalled_workload(client, session, name)
+        if of_workload is not None:
+            return of_workload
+        if kind == ANY_GROUP and "Pod" in watched_kinds(await client.server_info()):
+            raise _undeclared_group_error(session, name, error) from None
+        raise
+
+    of_group = await _explain_plan_of_named_group(client, session, group, plan, profile)
+    of_workload = await _explain_stalled_workload(client, session, name)
+    if of_workload is None:
+        return of_group
+    new_lines = [line for line in of_workload.lines if line not in of_group.lines]
+    data = of_group.data | {"stalled": of_workload.data["stalled"]}
+    return replace(of_group, lines=[*new_lines, *of_group.lines], data=data)
+
+
+def _undeclared_group_error(session: Session, name: str, error: Exception) -> ServerError:
+    message = f"there is no group {session.settings.namespace}/{name}: no Pod has a label that declares it"
+    if is_not_watched(error):
+        message += ", and this server does not watch PodGroups"
+    return ServerError("UNKNOWN_ITEM", message)
+
+
+async def _explain_stalled_workload(client: Client, session: Session, group_name: str) -> Explanation | None:
+    """Explain the workload that has yet to create members of the group, if there is one and the caller may see it."""
+    with skip_if_unavailable([], "its workload"):
+        answer = await client.explain_pending(namespace=session.settings.namespace, workload=f"PodGroup/{group_name}")
+        if answer.stalled:
+            lines = [*pending_text.stalled(answer, namespaces=False), *map(as_line, answer.notes)]
+            return Explanation(lines, to_json_dict(answer), verdict_of(answer))
+    return None
+
+
+async def _explain_plan_of_named_group(
+    client: Client, session: Session, group: groups.Named, plan: PlanGroupResponse, profile: str
+) -> Explanation:
+    preview = await _preview_if_capacity_lacks(client, session, group, plan, profile)
+    member = _choose_waiting_member(plan)
+    if member is None:
+        _, group_name = group
+        return _join_parts(plan, await _quote_reports_on_pending_pod(client, session, group_name), preview)
+
+    # All members share one queue entry and their remedies, so any member has those of the group.
+    item = session.item_ref(member.kind, member.item.name)
+    member_answer = await client.explain(item, profile=profile)
+    advice_fields = _select_fields(to_json_dict(member_answer), _ADVICE_FIELDS)
+    data = to_json_dict(plan) | preview_fields(preview) | advice_fields
+
+    plan_lines = list(group_text.paragraph(plan))
+    if member_answer.cause.reason == "MemberOfGroup":
+        # The lines of the plan already start with the message of this cause, so only its facts are new.
+        plan_lines += indented(member_answer.cause.facts)
+        member_answer.ClearField("cause")
+    lines = list(_surround_with_member_answer(plan_lines, preview, member_answer, item))
+    return Explanation(lines, data, verdict_of(plan), preview=preview)
+
+
+def _choose_waiting_member(plan: PlanGroupResponse) -> MemberResult | None:
+    """Return a member that is not scheduled. One that a filter rejects is best, because it has the most exact cause."""
+    waiting = [member for member in group_text.members_of(plan) if not member.scheduled]
+    for member in waiting:
+        if member.HasField("diagnosis"):
+            return member
+    return waiting[0] if waiting else None
+
+
+async def _quote_reports_on_pending_pod(client: Client, session: Session, group_name: str) -> _PlanAdvice:
+    """Return what other programs report about a member that is Pending although it is gated or bound."""
+    with skip_if_unavailable([], "its Pods"):
+        namespace = session.settings.namespace
+        page = await client.list_pods(namespace=namespace, group=group_name, phases=["Pending"], page_size=1)
+        if page.pods:
+            pod_name = page.pods[0].key.name
+            answer = await client.explain(session.item_ref("Pod", pod_name))
+            lines: list[str] = []
+            if answer.reports:
+                lines += item_text.cause(answer, pod_name)
+                lines += item_text.reports(answer, pod_name)
+            lines += map(as_line, answer.notes)
+            return _PlanAdvice(after=lines, json_fields=_select_fields(to_json_dict(answer), _REPORT_FIELDS))
+    return _PlanAdvice()
+
+
+async def explain_member(
+    client: Client, session: Session, item: Item, answer: ExplainResponse, profile: str
+) -> Explanation:
+    """Explain a member by the plan of its group. `answer` is the response of Explain for the member alone."""
+    tree = as_member(item)
+    plan = await client.plan_group(tree, profile=profile)
+    preview = await _preview_if_capacity_lacks(client, session, tree, plan, profile)
+    advice = _PlanAdvice()
+    if isinstance(tree, PlanGroupRequest):
+        advice = await _simulate_advice(client, tree, plan, profile)
+    drop_caveat_if_previewed(answer, preview)
+
+    plan_lines = advice.around([*group_text.paragraph(plan), *_outcome_for_member(plan, item)])
+    lines = list(_surround_with_member_answer(plan_lines, preview, answer, item))
+
+    verdict = verdict_of(plan)
+    group_fields = {"group": to_json_dict(plan), "verdict": to_json_dict(verdict)}
+    data = to_json_dict(answer) | group_fields | preview_fields(preview) | advice.json_fields
+    return Explanation(lines, data, verdict, answer, preview)
+
+
+def _outcome_for_member(plan: PlanGroupResponse, item: Item) -> Iterator[str]:
+    """Yield a line that says where the item would go, if its group can be placed."""
+    member = _find_member(plan, item)
+    if member is None or group_text.is_blocked(plan):
+        return
+    if member.HasField("candidate"):
+        yield f"This member would go to {member.candidate.name}."
+    else:
+        yield f"This member would be left out: {member.message}."
+
+
+def _find_member(plan: PlanGroupResponse, item: Item) -> MemberResult | None:
+    is_run = item.HasField("run") or to_json_dict(item.manifest).get("kind") == "Run"
+    kind = "Run" if is_run else "Pod"
+    name = name_of_item(item)
+    for member in group_text.members_of(plan):
+        # The name alone is not enough, because the Pod of a template has another name than its manifest.
+        is_only_in_request = not member.item.uid
+        if member.kind == kind and (member.item.name == name or is_only_in_request):
+            return member
+    return None
+
+
+async def _preview_if_capacity_lacks(
+    client: Client, session: Session, group: previews.Preemptor, plan: PlanGroupResponse, profile: str
+) -> PreviewPreemptionResponse | None:
+    """Preview a preemption if the tree, or a member beyond its minimum, does not fit."""
+    fits_partly = plan.outcome == GROUP_OUTCOME_FITS and plan.root.placed < plan.root.pending
+    if fits_partly or plan.outcome == GROUP_OUTCOME_UNSCHEDULABLE:
+        return await previews.summary(client, session, group, profile)
+    return None
+
+
+async def _simulate_advice(
+    client: Client, tree: PlanGroupRequest, plan: PlanGroupResponse, profile: str
+) -> _PlanAdvice:
+    """Return the cause and the remedies for a group of Pods in manifests, if the group does not fit."""
+    pods = [member for member in group_text.members_of(plan) if member.kind == "Pod"]
+    if not pods or plan.outcome != GROUP_OUTCOME_UNSCHEDULABLE:
+        return _PlanAdvice()
+
+    simulation = await client.simulate(tree, remedies=True, profile=profile)
+    result = simulation.results[0]
+    cause: list[str] = []
+    if result.HasField("cause"):
+        cause += advice_text.cause("A member does not fit", result.cause)
+    remedies = list(advice_text.remedies(simulation.remedies, pods[0].item.namespace, "The group"))
+    json_fields = _select_fields(to_json_dict(result) | to_json_dict(simulation), _ADVICE_FIELDS)
+    return _PlanAdvice(before=cause, after=remedies, json_fields=json_fields)
+
+
+def _join_parts(plan: PlanGroupResponse, advice: _PlanAdvice, preview: PreviewPreemptionResponse | None) -> Explanation:
+    plan_lines = list(group_text.paragraph(plan))
+    lines = advice.around(plan_lines) + preview_lines(preview)
+    data = to_json_dict(plan) | preview_fields(preview) | advice.json_fields
+    return Explanation(lines, data, verdict_of(plan), preview=preview)
+
+
+def _surround_with_member_answer(
+    plan_lines: Sequence[str], preview: PreviewPreemptionResponse | None, answer: ExplainResponse, member: Item
+) -> Iterator[str]:
+    """Yield a member's cause, the lines about its group's plan, and then the remedies, the preview and the status."""
+    if answer.HasField("cause"):
+        yield from item_text.cause(answer, name_of_item(member))
+        yield from item_text.reports(answer, name_of_item(member))
+        yield from plan_lines
+    else:
+        yield from plan_lines
+        # No line has named the member so far. Without a name to leave out, each report says which Pod it is about.
+        yield from item_text.reports(answer, name="")
+    yield from item_text.advice(answer, namespace_of_item(member), "The group")
+    yield from preview_lines(preview)
+    yield from map(as_line, answer.notes)
+    yield from status_text.status_lines(answer)
+
+
+def _select_fields(data: dict[str, Any], names: Sequence[str]) -> dict[str, Any]:
+    return {name: value for name, value in data.items() if name in names}
