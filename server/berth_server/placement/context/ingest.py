@@ -280,7 +280,8 @@ class Ingest(Timed):
             if not self._lists.open_page(page):
                 return False
             for _ in self._lists.apply_page(page):
-                await pause()
+                if pause.is_used_up():  # cheaper than an `await` for each of 150,000 Pods
+                    await pause()
         return True
 
     def _rewind(self, kind: str) -> None:
