@@ -16,7 +16,7 @@ from typing import Final
 
 from berth_server.observability.logging import Log
 
-YOUNG: Final = 10_000
+YOUNG_GENERATION_THRESHOLD: Final = 10_000
 """The allocation count that triggers a collection of generation 0. A few placements would exceed the default, 700."""
 PERIOD_SECONDS: Final = 0.5
 PAUSE_SECONDS: Final = 0.003
@@ -38,7 +38,7 @@ def reading_much() -> Iterator[None]:
     try:
         yield
         gc.freeze()
-        gc.set_threshold(YOUNG)
+        gc.set_threshold(YOUNG_GENERATION_THRESHOLD)
     finally:
         gc.enable()
 
@@ -57,7 +57,7 @@ class Collector:
         self._cpu = cpu
         self._thaw_at = monotonic() + THAW_SECONDS
         self._trim_at = monotonic() + TRIM_SECONDS
-        self._blocks = sys.getallocatedblocks()
+        self._blocks_after_thaw = sys.getallocatedblocks()
         """The size of the heap, in allocated blocks, after the last thaw or at the start."""
 
     async def run(self) -> None:
@@ -68,17 +68,22 @@ class Collector:
 
     def collect(self) -> None:
         """Collect what is not frozen. Once an hour, if the heap has grown by a quarter, collect everything."""
+        self._collect_unfrozen()
+        self._thaw_if_due()
+        self._trim_if_due()
+
+    def _collect_unfrozen(self) -> None:
         began = self._cpu()
         gc.collect()
         if self._cpu() - began > PAUSE_SECONDS:
-            gc.freeze()
-        if self._monotonic() >= self._thaw_at:
-            self._thaw_at = self._monotonic() + THAW_SECONDS
-            if sys.getallocatedblocks() > THAW_GROWTH * self._blocks:
-                self._thaw()
-        if _MALLOC_TRIM is not None and self._monotonic() >= self._trim_at:
-            self._trim_at = self._monotonic() + TRIM_SECONDS
-            _MALLOC_TRIM(ctypes.c_size_t(0))  # 0: keep no spare bytes at the top of the heap
+            gc.freeze()  # the next collection skips the survivors, and is short again
+
+    def _thaw_if_due(self) -> None:
+        if self._monotonic() < self._thaw_at:
+            return
+        self._thaw_at = self._monotonic() + THAW_SECONDS
+        if sys.getallocatedblocks() > THAW_GROWTH * self._blocks_after_thaw:
+            self._thaw()
 
     def _thaw(self) -> None:
         """Run a full collection, which is the only way to free reference cycles among frozen objects."""
@@ -86,5 +91,13 @@ class Collector:
         gc.unfreeze()
         freed = gc.collect()
         gc.freeze()
-        self._blocks = sys.getallocatedblocks()
+        self._blocks_after_thaw = sys.getallocatedblocks()
         self._log.info("full garbage collection", objects_freed=freed, seconds=round(self._cpu() - began, 3))
+
+    def _trim_if_due(self) -> None:
+        """Return free heap pages to the operating system, if the C library is glibc."""
+        if _MALLOC_TRIM is None or self._monotonic() < self._trim_at:
+            return
+        self._trim_at = self._monotonic() + TRIM_SECONDS
+        spare_bytes_to_keep = ctypes.c_size_t(0)
+        _MALLOC_TRIM(spare_bytes_to_keep)

@@ -49,8 +49,9 @@ class Pair:
         read_bytes(self.key)
         context.load_cert_chain(self.certificate, self.key)
         if self.client_ca is not None:
-            # PEM is ASCII outside of its comments. The line end makes an empty file an SSLError like any other.
-            context.load_verify_locations(cadata=read_bytes(self.client_ca).decode("ascii", errors="ignore") + "\n")
+            ca_text = read_bytes(self.client_ca).decode("ascii", errors="ignore")  # only PEM's comments are not ASCII
+            # With the added line end, an empty file raises SSLError, as any other invalid file does.
+            context.load_verify_locations(cadata=ca_text + "\n")
             context.verify_mode = ssl.CERT_REQUIRED
         return context
 
@@ -88,17 +89,20 @@ def serve_metrics(
     """
     if host == "::" and not socket.has_dualstack_ipv6():
         host = "0.0.0.0"  # noqa: S104 -- the caller asked for every address
+
     app: App = make_wsgi_app(registry)
     if token_file is not None:
         # Read the file once now, so that a missing token fails at the start and not at the first scrape.
         _token_in(token_file)
-        app = _requiring_token(token_file, app)
+        app = _require_token(token_file, app)
+
     encryption = None if tls is None else _Encryption(tls)
     try:
-        server = make_server(host, port, app, _server_of(host, encryption), handler_class=_Silent)
+        server = make_server(host, port, app, _server_class_for(host, encryption), handler_class=_Silent)
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
         raise ExpositionError(f"cannot serve metrics on {host}:{port}: {reason}") from error
+
     thread = Thread(target=server.serve_forever, args=(_POLL_SECONDS,), name="metrics", daemon=True)
     thread.start()
     return Exposition(server.server_port, server, thread)
@@ -115,20 +119,27 @@ def _token_in(file: Path) -> bytes:
     return token
 
 
-def _requiring_token(file: Path, app: App) -> App:
-    def guarded(environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
-        scheme, _, given = environ.get("HTTP_AUTHORIZATION", "").partition(" ")
-        try:
-            is_authorized = scheme.lower() == "bearer" and hmac.compare_digest(given.strip().encode(), _token_in(file))
-        except ExpositionError:
-            # Fail closed while the file is missing.
-            is_authorized = False
-        if is_authorized:
+def _require_token(token_file: Path, app: App) -> App:
+    """Wrap a WSGI application, so that it answers only requests with the token."""
+
+    def check_token_and_serve(environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
+        if _is_authorized(environ.get("HTTP_AUTHORIZATION", ""), token_file):
             return app(environ, start_response)
         start_response("401 Unauthorized", [("WWW-Authenticate", "Bearer"), ("Content-Type", "text/plain")])
         return [_REFUSED]
 
-    return guarded
+    return check_token_and_serve
+
+
+def _is_authorized(authorization_header: str, token_file: Path) -> bool:
+    scheme, _, given_token = authorization_header.partition(" ")
+    if scheme.lower() != "bearer":
+        return False
+    try:
+        expected_token = _token_in(token_file)
+    except ExpositionError:
+        return False  # reject every scrape while the file is missing
+    return hmac.compare_digest(given_token.strip().encode(), expected_token)
 
 
 class _Encryption:
@@ -142,7 +153,7 @@ class _Encryption:
         except OSError as error:
             raise ExpositionError(f"cannot serve metrics with the certificate {files.certificate}: {error}") from None
 
-    def around(self, plain: socket.socket) -> ssl.SSLSocket:
+    def encrypt(self, plain: socket.socket) -> ssl.SSLSocket:
         """Encrypt a connection. The handshake is left to the thread that reads from it."""
         # Keep the previous certificate while the files are half written.
         with suppress(OSError):
@@ -160,20 +171,21 @@ class _Connections:
         self._lock = Lock()
         self._open: list[socket.socket] = []
 
-    def opened(self, connection: socket.socket) -> None:
+    def add(self, connection: socket.socket) -> None:
         with self._lock, suppress(OSError):
             self._open.append(connection)
             if len(self._open) > MAX_CONNECTIONS:
+                oldest = self._open.pop(0)
                 # Call the base class: SSLSocket.shutdown would remove the TLS layer while another thread reads from it.
-                socket.socket.shutdown(self._open.pop(0), socket.SHUT_RDWR)
+                socket.socket.shutdown(oldest, socket.SHUT_RDWR)
 
-    def closing(self, connection: socket.socket) -> None:
+    def remove(self, connection: socket.socket) -> None:
         # A connection that was shut down at the limit has left the list already.
         with self._lock, suppress(ValueError):
             self._open.remove(connection)
 
 
-def _server_of(host: str, encryption: _Encryption | None) -> type[WSGIServer]:
+def _server_class_for(host: str, encryption: _Encryption | None) -> type[WSGIServer]:
     """Return a server class for `make_server`, which takes a class and cannot pass it these options."""
     connections = _Connections()
 
@@ -194,13 +206,13 @@ def _server_of(host: str, encryption: _Encryption | None) -> type[WSGIServer]:
             """Accept a connection."""
             connection, address = super().get_request()
             if encryption is not None:
-                connection = encryption.around(connection)
-            connections.opened(connection)
+                connection = encryption.encrypt(connection)
+            connections.add(connection)
             return connection, address
 
         def shutdown_request(self, request: Any) -> None:
             """Close a connection."""
-            connections.closing(request)
+            connections.remove(request)
             super().shutdown_request(request)
 
         def handle_error(self, request: Any, client_address: Any) -> None:

@@ -51,22 +51,41 @@ def configure_logging(
     stream = stream or sys.stdout
     threshold = logging.getLevelNamesMapping()[level.upper()]
     is_text = stream.isatty() if log_format is None else log_format == "text"
-    shared: list[Processor] = [] if trace_id is None else [_with_trace(trace_id)]
-    tail = _text_tail(stream) if is_text else [_as_json]
+
+    first_processors: list[Processor] = [] if trace_id is None else [_trace_id_processor(trace_id)]
+    renderers: list[Processor] = _text_renderers(stream) if is_text else [_render_json]
+    _configure_structlog(stream, threshold, [*first_processors, *renderers])
+    _configure_library_logs(stream, threshold, first_processors, renderers)
+
+
+def _configure_structlog(stream: TextIO, threshold: int, processors: list[Processor]) -> None:
+    """Configure the server's own log."""
+
+    def new_writer(*logger_names: str) -> WrappedLogger:
+        if _AUDIT in logger_names:
+            return _BatchWriter(stream)
+        return structlog.WriteLogger(stream)
+
     structlog.configure(
-        processors=[*shared, *tail],
+        processors=processors,
         wrapper_class=structlog.make_filtering_bound_logger(threshold),
-        logger_factory=lambda *names: _BatchWriter(stream) if _AUDIT in names else structlog.WriteLogger(stream),
+        logger_factory=new_writer,
         cache_logger_on_first_use=False,  # loggers of modules are made before this call
     )
-    handler = logging.StreamHandler(stream)
-    handler.setFormatter(
-        structlog.stdlib.ProcessorFormatter(
-            foreign_pre_chain=shared,
-            processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, *tail],
-        )
+
+
+def _configure_library_logs(
+    stream: TextIO, threshold: int, first_processors: list[Processor], renderers: list[Processor]
+) -> None:
+    """Give the records of Python's `logging` module, which libraries use, the same format as the server's own log."""
+    formatter = structlog.stdlib.ProcessorFormatter(
+        foreign_pre_chain=first_processors,
+        processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, *renderers],
     )
+    handler = logging.StreamHandler(stream)
+    handler.setFormatter(formatter)
     handler.addFilter(_is_about_the_server)
+
     root = logging.getLogger()
     root.handlers[:] = [handler]
     # The info logs of libraries are of no use to operators.
@@ -119,9 +138,12 @@ class _JsonLines:
         """The text after the last newline, which waits for the rest of its line."""
 
     def write(self, text: str) -> int:
-        *lines, self._unfinished = (self._unfinished + text).split("\n")
-        for line in filter(None, lines):
-            self._stream.write(_as_json(None, "error", {"event": line}) + "\n")
+        lines = (self._unfinished + text).split("\n")
+        self._unfinished = lines.pop()
+        for line in lines:
+            if line:
+                json_line = _render_json(None, "error", {"event": line})
+                self._stream.write(json_line + "\n")
         return len(text)
 
     def flush(self) -> None:
@@ -143,23 +165,32 @@ def log_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> 
         loop.default_exception_handler(context)
 
 
-def _as_json(logger: WrappedLogger, method: str, event: EventDict) -> str:
+def _render_json(logger: WrappedLogger, method: str, event: EventDict) -> str:
     """Render a JSON line. One processor replaces five of structlog's for speed: every external Plan call is logged."""
     if "exc_info" in event:
         event = structlog.processors.format_exc_info(logger, method, event)
-    now = msgspec.to_builtins(datetime.now(UTC))  # a string in RFC 3339
-    line = {"ts": now, "level": "error" if method == "exception" else method, "msg": event.pop("event"), **event}
+    line = {
+        "ts": msgspec.to_builtins(datetime.now(UTC)),  # a string in RFC 3339
+        "level": "error" if method == "exception" else method,
+        "msg": event.pop("event"),
+    }
+    line.update(event)
+    return _encode_json(line)
+
+
+def _encode_json(line: dict[str, Any]) -> str:
     # Use the faster msgspec only if all values are ASCII strings. It escapes fewer characters than `json`, and it would
     # print the fields that an object's repr hides.
     try:
-        if "".join(line.values()).isascii():
+        all_values = "".join(line.values())
+        if all_values.isascii():
             return msgspec.json.encode(line).decode()
     except TypeError:
         pass  # some value is not a plain string
     return json.dumps(line, default=repr, separators=(",", ":"))
 
 
-def _text_tail(stream: TextIO) -> list[Processor]:
+def _text_renderers(stream: TextIO) -> list[Processor]:
     """Return the last processors of the text format, which add the level and the time and render the line."""
     colors = stream.isatty() and not os.environ.get("NO_COLOR")
     renderer = structlog.dev.ConsoleRenderer(
@@ -173,11 +204,11 @@ def _text_tail(stream: TextIO) -> list[Processor]:
     return [structlog.processors.add_log_level, stamper, structlog.processors.EventRenamer("msg"), renderer]
 
 
-def _with_trace(trace_id: Callable[[], str]) -> Processor:
-    def add(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
+def _trace_id_processor(trace_id: Callable[[], str]) -> Processor:
+    def add_trace_id(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
         current = trace_id()
         if current:
             event["trace_id"] = current
         return event
 
-    return add
+    return add_trace_id

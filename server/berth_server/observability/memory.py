@@ -4,6 +4,7 @@ The kernel kills a replica that reaches its limit. All replicas hold the same cl
 at each start. The alert and `doctor` therefore warn well before that.
 """
 
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -16,17 +17,28 @@ _UNLIMITED: Final = 2**60
 def memory_limit(root: Path = Path("/")) -> int:
     """Return the lowest limit of this process's cgroup and its parents in bytes, or 0 if there is none."""
     limits = []
-    for line in _text_of(root / "proc/self/cgroup").splitlines():
-        _, controller, name = line.split(":", 2)
+    for path in _limit_files(root):
+        text = _read_text_or_empty(path).strip()
+        # Without a limit, cgroup v2 writes "max".
+        if text.isdecimal() and int(text) < _UNLIMITED:
+            limits.append(int(text))
+    return min(limits, default=0)
+
+
+def _limit_files(root: Path) -> Iterator[Path]:
+    """Yield the files that may have a memory limit: that of this process's cgroup, and those of its parents."""
+    # A line is `ID:CONTROLLER:CGROUP`, such as `0::/kubepods/pod1` in cgroup v2, or `4:memory:/kubepods/pod1` in v1.
+    for line in _read_text_or_empty(root / "proc/self/cgroup").splitlines():
+        _, controller, cgroup_name = line.split(":", 2)
         if controller not in _LIMIT_FILES:
             continue
-        # A container may see its own cgroup at the mount point, although the name is the one that the host uses.
-        own = Path(name.lstrip("/"))
-        for group in (own, *own.parents):
-            text = _text_of(root / "sys/fs/cgroup" / controller / group / _LIMIT_FILES[controller]).strip()
-            if text.isdecimal() and int(text) < _UNLIMITED:
-                limits.append(int(text))
-    return min(limits, default=0)
+
+        # The last parent is the mount point itself. A container may see its own cgroup there, although the cgroup's
+        # name is the one that the host uses.
+        mount_point = root / "sys/fs/cgroup" / controller
+        own_cgroup = Path(cgroup_name.lstrip("/"))
+        for cgroup in (own_cgroup, *own_cgroup.parents):
+            yield mount_point / cgroup / _LIMIT_FILES[controller]
 
 
 def memory_counts() -> dict[str, int]:
@@ -40,7 +52,7 @@ def memory_counts() -> dict[str, int]:
     return {"memory_limit_bytes": limit, "memory_peak_bytes": peak_kibibytes * 1024}
 
 
-def _text_of(path: Path) -> str:
+def _read_text_or_empty(path: Path) -> str:
     try:
         return path.read_text(encoding="utf-8", errors="replace")
     except OSError:

@@ -77,6 +77,10 @@ class _Series(Mapping[_K, _M]):
     def __len__(self) -> int:
         return len(self._labels)
 
+    def create_all(self) -> None:
+        """Create the series that nobody has used yet. Looking a series up creates it."""
+        list(self.values())
+
 
 class _NoMetric:
     """Stands in for any metric of a server that nobody can scrape, and does nothing."""
@@ -98,7 +102,13 @@ def _factory(metric_type: str, registry: CollectorRegistry | None) -> Callable[.
 
 
 def _one_label(values: Iterable[str]) -> dict[str, tuple[str]]:
+    """Return the labels of series that are looked up by the value of their only label."""
     return {value: (value,) for value in values}
+
+
+def _two_labels(pairs: Iterable[tuple[str, str]]) -> dict[tuple[str, str], tuple[str, str]]:
+    """Return the labels of series that are looked up by the pair of their label values."""
+    return {pair: pair for pair in pairs}
 
 
 class Metrics:
@@ -137,7 +147,7 @@ class Metrics:
         Call this before the first scrape: Prometheus misses the first increase of a series that did not start at 0.
         """
         for series in self._labelled:
-            list(series.values())
+            series.create_all()
 
     def set_build(self, version: str, revision: str = "") -> None:
         """Publish the versions of Berth, Python and grpcio."""
@@ -153,15 +163,16 @@ class Metrics:
         The code is a name such as NOT_FOUND, and the duration is in seconds. Pass only methods that exist on the
         server, so that a client cannot create series by inventing names.
         """
-        handling = self._grpc_handling.labels(service, method)
-        handled: dict[str, Counter] = {}
+        durations = self._grpc_handling.labels(service, method)
+        counter_by_code: dict[str, Counter] = {}
 
         def observe(code: str, seconds: float) -> None:
-            counter = handled.get(code)
+            counter = counter_by_code.get(code)
             if counter is None:
-                counter = handled[code] = self._grpc_handled.labels(service, method, code)
+                counter = self._grpc_handled.labels(service, method, code)
+                counter_by_code[code] = counter
             counter.inc()
-            handling.observe(seconds)
+            durations.observe(seconds)
 
         return observe
 
@@ -179,7 +190,7 @@ class Metrics:
 
     def _add_scheduling(self, rejections: Iterable[tuple[str, str]]) -> None:
         prefix = "kruntimes_scheduler_"
-        self.sync = self._counters(
+        self.sync = self._labelled_counter(
             f"{prefix}sync_total", "Completed scheduling attempts, by result.", "result", SYNC_RESULTS
         )
         self.sync_duration = self._histogram(
@@ -198,20 +209,20 @@ class Metrics:
             "Runtime Pods and Nodes that a filter rejected in a scheduling cycle, by plugin and reason.",
             ["plugin", "reason"],
         )
-        self.filter_rejections = self._series(family, {pair: pair for pair in rejections})
-        self.reservation_conflicts = self._counters(
+        self.filter_rejections = self._series(family, _two_labels(rejections))
+        self.reservation_conflicts = self._labelled_counter(
             f"{prefix}reservation_conflicts_total",
             "Reservations and binds that failed because the cluster changed after the decision, by stage.",
             "stage",
             CONFLICT_STAGES,
         )
-        self.pending_run_wakeups = self._counters(
+        self.pending_run_wakeups = self._labelled_counter(
             f"{prefix}pending_run_wakeups_total",
             "Pending Runs and Pods that were requeued because capacity became available, by source.",
             "source",
             WAKEUP_SOURCES,
         )
-        self.queue_activations = self._counters(
+        self.queue_activations = self._labelled_counter(
             "berth_queue_activations_total",
             "Pending Runs, Pods and groups that were queued for a reason other than new capacity, by cause. "
             "Only `sweep` means a lost wake-up. `group_sweep` counts groups that a periodic retry found to fit, "
@@ -235,7 +246,7 @@ class Metrics:
             buckets=CALL_BUCKETS,
         )
         self.plugin_duration = self._series(durations, _one_label(plugins))
-        self.plugin_errors = self._counters(
+        self.plugin_errors = self._labelled_counter(
             "berth_plugin_errors_total",
             "Times that a custom plugin raised an exception or returned an invalid answer, by plugin.",
             "plugin",
@@ -243,13 +254,13 @@ class Metrics:
         )
 
     def _add_state(self) -> None:
-        self.pending = self._gauges(
+        self.pending = self._labelled_gauge(
             "berth_pending",
             "Pending Runs, Pods and groups, by queue. `gated` counts Pods that wait for their scheduling gates.",
             "queue",
             QUEUES,
         )
-        self.waiting = self._gauges(
+        self.waiting = self._labelled_gauge(
             "berth_waiting",
             "Runs, Pods and groups that wait in the queue, by what holds them back.",
             "reason",
@@ -265,7 +276,7 @@ class Metrics:
         self.inflight_events = self._gauge(
             "berth_inflight_events", "Cluster events that the queue keeps for scheduling attempts in progress."
         )
-        self.history = self._gauges(
+        self.history = self._labelled_gauge(
             "berth_history_entries",
             "Entries kept for decision watches and replays, by buffer.",
             "buffer",
@@ -285,11 +296,11 @@ class Metrics:
         self.overcommits = self._counter(
             "berth_overcommits_total", "Times that a Runtime Pod or Node became overcommitted."
         )
-        self.events = self._counters(
+        self.events = self._labelled_counter(
             "berth_events_total", "Kubernetes Events that were sent, were dropped or failed.", "result", EVENT_RESULTS
         )
         self.standing = self._gauge("berth_standing_reservations", "Items and groups for which capacity is being kept.")
-        self.standing_changes = self._counters(
+        self.standing_changes = self._labelled_counter(
             "berth_standing_reservation_changes_total",
             "Changes of standing reservations. `ended` means that the owner was placed, was deleted or cannot fit.",
             "change",
@@ -307,14 +318,14 @@ class Metrics:
         )
 
     def _add_preemption(self) -> None:
-        self.preemptions = self._counters(
+        self.preemptions = self._labelled_counter(
             "berth_preemptions_total",
             "Finished preemptions, by result. `displaced` means that the freed capacity went to something else, and "
             "`timed_out` that a victim did not terminate.",
             "result",
             PREEMPTION_RESULTS,
         )
-        self.preemptions_limited = self._counters(
+        self.preemptions_limited = self._labelled_counter(
             "berth_preemptions_limited_total",
             "Preemptions that were put off by one preemptor's repeats, the rate of evictions, or a place that another"
             " scheduler took.",
@@ -333,22 +344,26 @@ class Metrics:
         )
 
     def _add_watches(self) -> None:
-        by_kind = {kind: (resource,) for kind, resource in self._resources.items()}
+        # Code looks these series up by kind, such as `Pod`, but their label is the resource, such as `pods`.
+        labels_by_kind = {kind: (resource,) for kind, resource in self._resources.items()}
         ages = self._new_gauge(
             "berth_watch_last_event_age_seconds", "Seconds since the last watch event, by resource.", ["resource"]
         )
-        self.watch_last_event_age = self._series(ages, by_kind)
+        self.watch_last_event_age = self._series(ages, labels_by_kind)
         undecodable = self._new_gauge(
             "berth_undecodable_objects", "Objects whose current version cannot be decoded, by resource.", ["resource"]
         )
-        self.undecodable_objects = self._series(undecodable, by_kind)
+        self.undecodable_objects = self._series(undecodable, labels_by_kind)
         restarts = self._new_counter(
             "berth_watch_restarts_total",
             "Restarts of watches on the API server, by resource and cause.",
             ["resource", "cause"],
         )
-        pairs = product(by_kind, WATCH_RESTART_CAUSES)
-        self.watch_restarts = self._series(restarts, {(kind, cause): (*by_kind[kind], cause) for kind, cause in pairs})
+        restart_labels = {}
+        for kind, resource in self._resources.items():
+            for cause in WATCH_RESTART_CAUSES:
+                restart_labels[kind, cause] = (resource, cause)
+        self.watch_restarts = self._series(restarts, restart_labels)
 
     def _add_extender(self) -> None:
         requests = self._new_counter(
@@ -356,9 +371,7 @@ class Metrics:
             "Requests to the HTTP extender, by verb and result. `refused` counts binds that failed their check.",
             ["verb", "result"],
         )
-        self.extender_requests = self._series(
-            requests, {pair: pair for pair in product(EXTENDER_VERBS, EXTENDER_RESULTS)}
-        )
+        self.extender_requests = self._series(requests, _two_labels(product(EXTENDER_VERBS, EXTENDER_RESULTS)))
         durations = self._new_histogram(
             "berth_extender_request_duration_seconds",
             "Duration of a request to the HTTP extender, in seconds.",
@@ -366,7 +379,7 @@ class Metrics:
             buckets=CALL_BUCKETS,
         )
         self.extender_duration = self._series(durations, _one_label(EXTENDER_VERBS))
-        self.extender_rejections = self._counters(
+        self.extender_rejections = self._labelled_counter(
             "berth_extender_rejections_total",
             "Nodes that the extender's filter rejected, by cause.",
             "cause",
@@ -375,7 +388,7 @@ class Metrics:
         self.extender_waiting = self._gauge(
             "berth_extender_waiting_pods", "Pods that the extender rejected on every offered Node, and will wake."
         )
-        self.extender_wakeups = self._counters(
+        self.extender_wakeups = self._labelled_counter(
             "berth_extender_wakeups_total",
             "Annotations that the extender wrote to make kube-scheduler retry a Pod, by result.",
             "result",
@@ -396,10 +409,10 @@ class Metrics:
     def _histogram(self, name: str, text: str, buckets: Sequence[float]) -> Histogram:
         return self._new_histogram(name, text, buckets=buckets)
 
-    def _counters(self, name: str, text: str, label: str, values: Iterable[str]) -> Mapping[str, Counter]:
+    def _labelled_counter(self, name: str, text: str, label: str, values: Iterable[str]) -> Mapping[str, Counter]:
         family = self._new_counter(name, text, [label])
         return self._series(family, _one_label(values))
 
-    def _gauges(self, name: str, text: str, label: str, values: Iterable[str]) -> Mapping[str, Gauge]:
+    def _labelled_gauge(self, name: str, text: str, label: str, values: Iterable[str]) -> Mapping[str, Gauge]:
         family = self._new_gauge(name, text, [label])
         return self._series(family, _one_label(values))

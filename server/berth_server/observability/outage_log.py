@@ -22,9 +22,9 @@ class OutageLog(Log):
     def __init__(self, log: Log, monotonic: Callable[[], float] = time.monotonic) -> None:
         self._log = log
         self._monotonic = monotonic
-        self._unanswered: set[str] = set()
+        self._failing_witnesses: set[str] = set()
         """The kinds of the witnesses that get no answer."""
-        self._began = 0.0
+        self._outage_began_at = 0.0
         self._logged_at = 0.0
 
     @classmethod
@@ -35,24 +35,26 @@ class OutageLog(Log):
     @property
     def in_outage(self) -> bool:
         """Whether an outage has begun and not ended."""
-        return bool(self._unanswered)
+        return bool(self._failing_witnesses)
 
     def unanswered(self, kind: str, reason: str) -> None:
         """Record that the witness `kind` got no answer. This begins an outage, or continues one."""
         now = self._monotonic()
         if not self.in_outage:
-            self._began = self._logged_at = now
+            self._outage_began_at = now
+            self._logged_at = now
             self._log.warning("the API server is unavailable", kind=kind, reason=reason)
         elif now - self._logged_at >= SAY_AGAIN_SECONDS:
             self._logged_at = now
             self._log.info("the API server is still unavailable", kind=kind, reason=reason)
-        self._unanswered.add(kind)
+        self._failing_witnesses.add(kind)
 
     def answered(self, kind: str) -> None:
         """Record that the witness `kind` got an answer. The outage ends if no other witness lacks one."""
-        if self._unanswered == {kind}:
-            self._log.info("the API server answers again", after_seconds=round(self._monotonic() - self._began, 1))
-        self._unanswered.discard(kind)
+        if self._failing_witnesses == {kind}:
+            outage_seconds = self._monotonic() - self._outage_began_at
+            self._log.info("the API server answers again", after_seconds=round(outage_seconds, 1))
+        self._failing_witnesses.discard(kind)
 
     @override
     def info(self, event: str, **values: Any) -> None:
@@ -61,8 +63,10 @@ class OutageLog(Log):
     @override
     def warning(self, event: str, **values: Any) -> None:
         # A single witness may have a lasting problem of its own, which must not hide other warnings.
-        write = self._log.info if len(self._unanswered) > 1 else self._log.warning
-        write(event, **values)
+        if len(self._failing_witnesses) > 1:
+            self._log.info(event, **values)
+        else:
+            self._log.warning(event, **values)
 
     @override
     def error(self, event: str, **values: Any) -> None:

@@ -75,12 +75,15 @@ class OtelTracer(Tracer):
         self._provider = TracerProvider(resource=Resource.create({"service.name": SERVICE_NAME}))
         self._provider.add_span_processor(processor)
         self._tracer = self._provider.get_tracer("berth_server")
-        self._attach = context.attach
-        self._detach = context.detach
-        self._current = context.get_current
+
+        # Keep what the other methods need from these imports.
+        self._attach_context = context.attach
+        self._detach_context = context.detach
+        self._current_context = context.get_current
         self._current_span = trace.get_current_span
-        self._error = trace.StatusCode.ERROR
+        self._error_status = trace.StatusCode.ERROR
         self._w3c = tracecontext.TraceContextTextMapPropagator()
+
         # These loggers would log every malformed header, including text that the caller controls.
         for name in (tracecontext.__name__, trace.TraceState.__module__):
             logging.getLogger(name).setLevel(logging.ERROR)
@@ -94,14 +97,14 @@ class OtelTracer(Tracer):
             name, context=parent, attributes=attributes, record_exception=False, set_status_on_exception=False
         ):
             try:
-                yield self._current()
+                yield self._current_context()
             except Exception as error:
                 self.failed(error)
                 raise
 
     @override
     def failed(self, error: Exception) -> None:
-        self._current_span().set_status(self._error, type(error).__name__)
+        self._current_span().set_status(self._error_status, type(error).__name__)
 
     @override
     def annotate(self, key: str, value: str) -> None:
@@ -113,16 +116,12 @@ class OtelTracer(Tracer):
 
         If the metadata has no valid trace context, each span starts a new trace.
         """
-        carrier: dict[str, str] = {}
-        for key, value in metadata:
-            if isinstance(value, str):
-                # Repeated keys form one comma-separated list (RFC 9110, section 5.3).
-                carrier[key] = f"{carrier[key]},{value}" if key in carrier else value
-        token = self._attach(self._w3c.extract(carrier))
+        callers_context = self._w3c.extract(_as_http_headers(metadata))
+        token = self._attach_context(callers_context)
         try:
             yield
         finally:
-            self._detach(token)
+            self._detach_context(token)
 
     def headers(self) -> Mapping[str, str]:
         """Return the headers that propagate the current span, or no headers if this process has no open span."""
@@ -140,6 +139,19 @@ class OtelTracer(Tracer):
     def close(self) -> None:
         """Export the remaining spans and shut down."""
         self._provider.shutdown()
+
+
+def _as_http_headers(metadata: Iterable[tuple[str, str | bytes]]) -> dict[str, str]:
+    """Convert gRPC metadata to headers, without its binary values."""
+    headers: dict[str, str] = {}
+    for key, value in metadata:
+        if not isinstance(value, str):
+            continue
+        if key in headers:
+            headers[key] += f",{value}"  # repeated keys form one comma-separated list (RFC 9110, section 5.3)
+        else:
+            headers[key] = value
+    return headers
 
 
 def otlp_tracer() -> OtelTracer:
