@@ -29,9 +29,10 @@ from berth_server.kinds.pod.model.points import (
 from berth_server.kinds.pod.model.taints import _MAX_TOLERATIONS
 from berth_server.kinds.pod.simulation.admission import cost
 from berth_server.rpc.codec import inline_group
+from berth_server.rpc.codec.cluster_changes import MAX_ADDED
 from berth_server.rpc.codec.decode import MAX_BATCH
 from berth_server.rpc.codec.fields import MAX_ROWS
-from berth_server.rpc.codec.simulation import MAX_ADDED, MAX_OBJECTS, MAX_STEPS
+from berth_server.rpc.codec.simulation import MAX_OBJECTS, MAX_STEPS
 from berth_server.rpc.server import MAX_REQUEST_BYTES
 
 Json = dict[str, Any]

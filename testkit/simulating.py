@@ -7,7 +7,7 @@ from berth import whatif
 from berth.v1 import simulation_pb2 as pb
 from berth.v1.simulation_pb2 import SimulateResponse
 from berth_server.rpc.codec.responses import encoded
-from berth_server.rpc.codec.simulation import simulate_question
+from berth_server.rpc.codec.simulation import simulate_request
 from testkit.fakes.clock import no_pause
 from testkit.harness import Harness
 from testkit.invariants import canonical
@@ -18,7 +18,7 @@ async def simulate(
 ) -> list[pb.SimulationResult]:
     """Return the result of each step."""
     built = [each if isinstance(each, pb.SimulationStep) else whatif.step(each) for each in steps]
-    question = await simulate_question(pb.SimulateRequest(steps=built, changes=changes), no_pause(), deadline=deadline)
+    question = await simulate_request(pb.SimulateRequest(steps=built, changes=changes), no_pause(), deadline=deadline)
     return list(encoded(SimulateResponse, await harness.inspector.simulate(question)).results)
 
 

@@ -4,7 +4,7 @@ from berth import whatif
 from berth.v1 import simulation_pb2 as pb
 from berth.v1.simulation_pb2 import SimulateResponse
 from berth_server.rpc.codec.responses import encoded
-from berth_server.rpc.codec.simulation import simulate_question
+from berth_server.rpc.codec.simulation import simulate_request
 from testkit.fakes.clock import no_pause
 from testkit.group_objects import stage
 from testkit.pods import node_json
@@ -20,7 +20,7 @@ async def ask(*manifests, objects=(), cluster=(), **fields):
     for each in objects:
         request.objects.add().update(each)
     return encoded(
-        SimulateResponse, await harness.inspector.simulate(await simulate_question(request, no_pause(), deadline=None))
+        SimulateResponse, await harness.inspector.simulate(await simulate_request(request, no_pause(), deadline=None))
     )
 
 

@@ -14,7 +14,7 @@ from berth.v1.simulation_pb2 import SimulateResponse
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.rpc.codec.responses import encoded
-from berth_server.rpc.codec.simulation import simulate_question
+from berth_server.rpc.codec.simulation import simulate_request
 from testkit.cluster.api import admin
 from testkit.cluster.controllers import WORKLOADS, controlling
 from testkit.cluster.gates import admission_flags
@@ -70,7 +70,7 @@ def _sorted(pods, *, is_daemon):
 
 async def _predicted(harness, manifest):
     """Return as many Pods as a simulation requests, from the Creator that a simulation uses."""
-    request = await simulate_question(pb.SimulateRequest(steps=[whatif.step(manifest)]), no_pause(), deadline=None)
+    request = await simulate_request(pb.SimulateRequest(steps=[whatif.step(manifest)]), no_pause(), deadline=None)
     (result,) = encoded(SimulateResponse, await harness.inspector.simulate(request)).results
     creator = Creator(harness.service.reader, SimulationLimits(harness.clock, no_pause(), inf), lambda _: False)
     made = [(await creator.item(request.steps[0].what, "step")).admitted for _ in range(result.requested)]

@@ -11,7 +11,7 @@ from berth import whatif
 from berth.v1 import simulation_pb2 as pb
 from berth_server.api.ports import KubeError
 from berth_server.api.verdict import VerdictCode
-from berth_server.rpc.codec.simulation import simulate_question
+from berth_server.rpc.codec.simulation import simulate_request
 from testkit.cluster import refusals
 from testkit.cluster.api import admin
 from testkit.cluster.gates import admission_flags
@@ -73,5 +73,5 @@ async def _predicted(harness, manifest):
     request = pb.SimulateRequest(steps=[whatif.step(manifest if is_pod else refusals.probe_pod("default"))])
     if not is_pod:
         request.objects.add().update(manifest)
-    verdict = (await harness.inspector.simulate(await simulate_question(request, no_pause(), deadline=None))).verdict
+    verdict = (await harness.inspector.simulate(await simulate_request(request, no_pause(), deadline=None))).verdict
     return verdict.message if verdict.code in (VerdictCode.REFUSED, VerdictCode.INVALID) else ""

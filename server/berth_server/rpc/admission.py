@@ -24,11 +24,13 @@ class CallLimiter:
         """`what` is the plural noun for the counted calls in error messages, such as "watches"."""
         self._what = what
         self._limit = limit
+        self._limit_per_caller = limit - limit // 4  # three quarters
+
         self._in_progress = 0
-        self._share = limit - limit // 4  # three quarters
-        """The limit for one authenticated caller."""
-        self._by_caller: dict[str, int] = {}
-        self._closed = False
+        self._in_progress_by_caller: dict[str, int] = {}
+        """Only authenticated callers that have a call in progress have an entry."""
+
+        self._is_closed = False
         self._turned_away = 0
 
     @property
@@ -43,28 +45,19 @@ class CallLimiter:
 
     def close(self) -> None:
         """Reject all new calls. Calls in progress continue."""
-        self._closed = True
+        self._is_closed = True
 
     def __enter__(self) -> Self:
-        if self._closed:
+        if self._is_closed:
             self._turned_away += 1
             raise shutting_down()
         if self._in_progress >= self._limit:
-            raise PlacementError(
-                Reason.OVER_LIMIT,
-                f"The server has {self._limit} {self._what} in progress, which is its limit: try again in a second.",
-                metadata={"limit": str(self._limit), "subject": f"concurrent {self._what}"},
-            )
-        # The name is empty if the caller is trusted or authentication is off. Such callers have no share of their own.
-        if caller := known_caller():
-            count = self._by_caller.get(caller, 0)
-            if count >= self._share:
-                raise PlacementError(
-                    Reason.OVER_LIMIT,
-                    f"{caller} has {count} {self._what} in progress, the limit for one caller: wait for one to end.",
-                    metadata={"limit": str(self._share), "subject": caller},
-                )
-            self._by_caller[caller] = count + 1
+            raise self._server_limit_error()
+
+        # The name is empty if the caller is trusted or authentication is off. Such callers have no limit of their own.
+        caller = known_caller()
+        if caller:
+            self._add_call_of(caller)
         self._in_progress += 1
         return self
 
@@ -72,10 +65,34 @@ class CallLimiter:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._in_progress -= 1
-        if caller := known_caller():
-            count = self._by_caller.pop(caller)
-            if count > 1:  # a caller without calls keeps no entry
-                self._by_caller[caller] = count - 1
+        caller = known_caller()
+        if caller:
+            self._remove_call_of(caller)
+
+    def _add_call_of(self, caller: str) -> None:
+        count = self._in_progress_by_caller.get(caller, 0)
+        if count >= self._limit_per_caller:
+            raise self._caller_limit_error(caller, count)
+        self._in_progress_by_caller[caller] = count + 1
+
+    def _remove_call_of(self, caller: str) -> None:
+        self._in_progress_by_caller[caller] -= 1
+        if self._in_progress_by_caller[caller] == 0:
+            del self._in_progress_by_caller[caller]
+
+    def _server_limit_error(self) -> PlacementError:
+        return PlacementError(
+            Reason.OVER_LIMIT,
+            f"The server has {self._limit} {self._what} in progress, which is its limit: try again in a second.",
+            metadata={"limit": str(self._limit), "subject": f"concurrent {self._what}"},
+        )
+
+    def _caller_limit_error(self, caller: str, count: int) -> PlacementError:
+        return PlacementError(
+            Reason.OVER_LIMIT,
+            f"{caller} has {count} {self._what} in progress, the limit for one caller: wait for one to end.",
+            metadata={"limit": str(self._limit_per_caller), "subject": caller},
+        )
 
 
 def shutting_down() -> PlacementError:

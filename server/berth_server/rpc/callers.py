@@ -27,14 +27,20 @@ def identity_of(context: Context) -> str:
     peer_properties = context.auth_context()
     # Take the certificate's first name, and prefer its common name.
     for key in ("x509_common_name", "x509_subject_alternative_name"):
-        for name in peer_properties.get(key) or ():
-            return CERTIFICATE + name.decode(errors="replace")
+        names = list(peer_properties.get(key) or ())
+        if names:
+            return CERTIFICATE + names[0].decode(errors="replace")
     return LOCAL_IDENTITY
 
 
 def token_of(context: Context) -> str:
     """Return the call's bearer token. Return the empty string if the call has no token or more than one."""
-    given = [value for key, value in context.invocation_metadata() or () if key == "authorization"]
-    if len(given) != 1 or not isinstance(given[0], str) or not given[0].lower().startswith(_SCHEME):
+    metadata = context.invocation_metadata() or ()
+    headers = [value for key, value in metadata if key == "authorization"]
+    if len(headers) != 1:
         return ""
-    return given[0][len(_SCHEME) :].strip()
+
+    header = headers[0]
+    if not isinstance(header, str) or not header.lower().startswith(_SCHEME):
+        return ""
+    return header[len(_SCHEME) :].strip()

@@ -1,12 +1,21 @@
 """Call deadlines. The server sets one for a call that has none, so that no call waits forever."""
 
-from typing import Any
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
 
 import grpc.aio
 import msgspec
 
 from berth_server.objects.clock import Clock, SystemClock
 from berth_server.objects.frozen import Frozen
+
+DEADLINE_KEY: Final = "berth-deadline-seconds"
+"""The trailer that tells a client without a deadline which default deadline its call had."""
+
+
+class DefaultDeadlineError(Exception):
+    """The server's default deadline has expired."""
 
 
 class CallDeadlines(Frozen):
@@ -17,8 +26,29 @@ class CallDeadlines(Frozen):
 
     def until(self, context: grpc.aio.ServicerContext[Any, Any]) -> float:
         """Return the call's deadline in monotonic seconds."""
-        remaining = time_remaining(context)
-        return self.clock.monotonic() + (self.default if remaining is None else remaining)
+        seconds_left = time_remaining(context)
+        if seconds_left is None:
+            seconds_left = self.default
+        return self.clock.monotonic() + seconds_left
+
+    async def run_with_default_deadline(
+        self, respond: Callable[[], Awaitable[Any]], context: grpc.aio.ServicerContext[Any, Any]
+    ) -> Any:
+        """Run `respond`. Raises DefaultDeadlineError if the client set no deadline, and the default one expires."""
+        if time_remaining(context) is not None:
+            return await respond()  # gRPC enforces a client's deadline itself
+
+        seconds = f"{self.default:g}"
+        context.set_trailing_metadata(((DEADLINE_KEY, seconds),))
+        timeout = asyncio.timeout(self.default)
+        try:
+            async with timeout:
+                return await respond()
+        except TimeoutError:
+            if not timeout.expired():
+                raise  # `respond` itself has raised it
+            message = f"No answer within {seconds} s, the limit for a call without a deadline."
+            raise DefaultDeadlineError(message) from None
 
 
 def time_remaining(context: grpc.aio.ServicerContext[Any, Any]) -> float | None:

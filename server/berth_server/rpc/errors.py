@@ -22,60 +22,72 @@ from berth_server.objects.frozen import Frozen
 from berth_server.observability.host_log import StdlibLog
 
 DOMAIN: Final = "berth.dev"
-_MAX_MESSAGE: Final = 1024  # bytes
-_MAX_VALUE: Final = 256  # bytes of one metadata value or one violation's text
-_MAX_VIOLATIONS: Final = 2048  # bytes of all violations together
+_MAX_MESSAGE_BYTES: Final = 1024
+_MAX_VALUE_BYTES: Final = 256
+"""The limit for one metadata value, or one text of a violation."""
+_MAX_VIOLATIONS_BYTES: Final = 2048
+"""The limit for all violations together."""
 Detail = Any  # a google.rpc message; that package has no type stubs
 
 
-class _Rule(Frozen):
-    """The status code and details of one reason.
+_RESOURCE_TYPE_BY_KIND: Final = {
+    "Pod": "Pod",
+    "PodGroup": "scheduling.k8s.io/PodGroup",
+    "CompositePodGroup": "scheduling.k8s.io/CompositePodGroup",
+}
 
-    `retry_after` is the default retry delay in seconds, which an error can override. If there is no delay in either the
-    rule or the error, the status has no RetryInfo.
-    """
+
+class _Rule(Frozen):
+    """The status code and details of one reason."""
 
     code: StatusCode
-    detail: Callable[[PlacementError], Detail] | None = None
+    build_detail: Callable[[PlacementError], Detail] | None = None
+    """Builds the detail that the status has in addition to the ErrorInfo, which every status has."""
     retry_after: float | None = None
+    """The retry delay in seconds, unless the error has its own. Without any delay, the status has no RetryInfo."""
 
 
 def _bad_request(error: PlacementError) -> Detail:
     violations = error.violations
     if not violations and "field" in error.metadata:
         violations = (FieldViolation(error.metadata["field"], error.message),)
-    return details_pb.BadRequest(field_violations=_fitting(violations))
+    return details_pb.BadRequest(field_violations=_violations_that_fit(violations))
 
 
-def _resource_info(default_type: str, key: str, **by_kind: str) -> Callable[[PlacementError], Detail]:
-    """Return a builder of the ResourceInfo for a missing object. `key` is the metadata key of the object's name.
+def _missing_item(error: PlacementError) -> Detail:
+    kind = error.metadata.get("kind", "")
+    resource_type = _RESOURCE_TYPE_BY_KIND.get(kind, "kruntimes.io/Run")
+    return _resource_info(error, resource_type, name=error.metadata.get("name", ""))
 
-    `by_kind` overrides `default_type` for the given kinds of item. For example, `Pod="Node"` says that the missing
-    candidate of a Pod is a Node.
-    """
 
-    def build(error: PlacementError) -> Detail:
-        name = _cut(error.metadata.get(key, ""), _MAX_VALUE)
-        namespace = error.metadata.get("namespace")
-        return details_pb.ResourceInfo(
-            resource_type=by_kind.get(error.metadata.get("kind", ""), default_type),
-            resource_name=f"{namespace}/{name}" if namespace else name,
-            description=_cut(error.message, _MAX_VALUE),
-        )
+def _missing_candidate(error: PlacementError) -> Detail:
+    # `kind` is that of the item. The candidate of a Pod is a Node, and that of a Run is a Pod.
+    resource_type = "Node" if error.metadata.get("kind") == "Pod" else "Pod"
+    return _resource_info(error, resource_type, name=error.metadata.get("candidate", ""))
 
-    return build
+
+def _missing_reservation(error: PlacementError) -> Detail:
+    return _resource_info(error, "berth.dev/Reservation", name=error.metadata.get("reservation_id", ""))
+
+
+def _resource_info(error: PlacementError, resource_type: str, name: str) -> Detail:
+    short_name = _truncate(name, _MAX_VALUE_BYTES)
+    namespace = error.metadata.get("namespace")
+    return details_pb.ResourceInfo(
+        resource_type=resource_type,
+        resource_name=f"{namespace}/{short_name}" if namespace else short_name,
+        description=_truncate(error.message, _MAX_VALUE_BYTES),
+    )
 
 
 def _quota_failure(error: PlacementError) -> Detail:
-    violation = {"subject": error.metadata.get("subject", "server"), "description": _cut(error.message, _MAX_VALUE)}
+    violation = {
+        "subject": error.metadata.get("subject", "server"),
+        "description": _truncate(error.message, _MAX_VALUE_BYTES),
+    }
     return details_pb.QuotaFailure(violations=[violation])
 
 
-_ITEM_TYPES: Final = {
-    "Pod": "Pod",
-    "PodGroup": "scheduling.k8s.io/PodGroup",
-    "CompositePodGroup": "scheduling.k8s.io/CompositePodGroup",
-}
 _INVALID: Final = _Rule(StatusCode.INVALID_ARGUMENT, _bad_request)
 _ABORTED: Final = _Rule(StatusCode.ABORTED, retry_after=0.1)
 _PRECONDITION: Final = _Rule(StatusCode.FAILED_PRECONDITION)
@@ -86,13 +98,9 @@ TABLE: Final[Mapping[Reason, _Rule]] = MappingProxyType(
         Reason.INVALID_FIELD: _INVALID,
         Reason.INLINE_NOT_ALLOWED: _INVALID,
         Reason.UID_REQUIRED: _INVALID,
-        # A missing item is reported as a Run, unless the error's metadata has one of the kinds in _ITEM_TYPES.
-        Reason.UNKNOWN_ITEM: _Rule(StatusCode.NOT_FOUND, _resource_info("kruntimes.io/Run", "name", **_ITEM_TYPES)),
-        # The candidate of a Run is a Pod, and that of a Pod is a Node.
-        Reason.UNKNOWN_CANDIDATE: _Rule(StatusCode.NOT_FOUND, _resource_info("Pod", "candidate", Pod="Node")),
-        Reason.UNKNOWN_RESERVATION: _Rule(
-            StatusCode.NOT_FOUND, _resource_info("berth.dev/Reservation", "reservation_id")
-        ),
+        Reason.UNKNOWN_ITEM: _Rule(StatusCode.NOT_FOUND, _missing_item),
+        Reason.UNKNOWN_CANDIDATE: _Rule(StatusCode.NOT_FOUND, _missing_candidate),
+        Reason.UNKNOWN_RESERVATION: _Rule(StatusCode.NOT_FOUND, _missing_reservation),
         Reason.RESERVATION_CONFLICT: _ABORTED,
         Reason.STALE_TARGET: _ABORTED,
         Reason.STALE_ITEM: _ABORTED,
@@ -128,17 +136,28 @@ def status_of(error: PlacementError) -> grpc.Status:
 def message_of(error: PlacementError) -> Detail:
     """Convert an error to a google.rpc.Status."""
     rule = TABLE[error.reason]
-    message = _cut(error.message, _MAX_MESSAGE)
-    metadata = {key: _cut(value, _MAX_VALUE) for key, value in sent_metadata(error.reason, error.metadata).items()}
-    details = [details_pb.ErrorInfo(reason=error.reason.value, domain=DOMAIN, metadata=metadata)]
-    if rule.detail is not None:
-        details.append(rule.detail(error))
+    return status_pb2.Status(
+        code=number_of(rule.code),
+        message=_truncate(error.message, _MAX_MESSAGE_BYTES),
+        details=[_pack_as_any(detail) for detail in _details_of(error, rule)],
+    )
+
+
+def _details_of(error: PlacementError, rule: _Rule) -> list[Detail]:
+    details = [_error_info(error)]
+    if rule.build_detail is not None:
+        details.append(rule.build_detail(error))
+
     retry_after = rule.retry_after if error.retry_after is None else error.retry_after
     if retry_after is not None:
         details.append(_retry_info(retry_after))
-    return status_pb2.Status(
-        code=number_of(rule.code), message=message, details=[_packed(detail) for detail in details]
-    )
+    return details
+
+
+def _error_info(error: PlacementError) -> Detail:
+    metadata = sent_metadata(error.reason, error.metadata)
+    truncated = {key: _truncate(value, _MAX_VALUE_BYTES) for key, value in metadata.items()}
+    return details_pb.ErrorInfo(reason=error.reason.value, domain=DOMAIN, metadata=truncated)
 
 
 def sent_metadata(reason: Reason, metadata: Mapping[str, str]) -> Mapping[str, str]:
@@ -184,19 +203,20 @@ def _retry_info(seconds: float) -> Detail:
     return info
 
 
-def _packed(message: Detail) -> AnyMessage:
+def _pack_as_any(message: Detail) -> AnyMessage:
     packed = AnyMessage()
     packed.Pack(message)
     return packed
 
 
-def _fitting(violations: Sequence[FieldViolation]) -> list[Detail]:
+def _violations_that_fit(violations: Sequence[FieldViolation]) -> list[Detail]:
     """Return as many violations as fit in the trailers. If some are omitted, a last entry counts them."""
     fitting: list[Detail] = []
-    bytes_left = _MAX_VIOLATIONS
+    bytes_left = _MAX_VIOLATIONS_BYTES
     for index, violation in enumerate(violations):
         row = details_pb.BadRequest.FieldViolation(
-            field=_cut(violation.field, _MAX_VALUE), description=_cut(violation.description, _MAX_VALUE)
+            field=_truncate(violation.field, _MAX_VALUE_BYTES),
+            description=_truncate(violation.description, _MAX_VALUE_BYTES),
         )
         bytes_left -= row.ByteSize()
         if bytes_left < 0:
@@ -207,9 +227,10 @@ def _fitting(violations: Sequence[FieldViolation]) -> list[Detail]:
     return fitting
 
 
-def _cut(text: str, most: int) -> str:
-    """Shorten `text` to at most `most` bytes of UTF-8, ending in "..." if anything was cut."""
+def _truncate(text: str, max_bytes: int) -> str:
+    """Shorten `text` to at most `max_bytes` of UTF-8, ending in "..." if anything was cut."""
     raw = text.encode()
-    if len(raw) <= most:
+    if len(raw) <= max_bytes:
         return text
-    return raw[: most - len("...")].decode(errors="ignore") + "..."
+    kept = raw[: max_bytes - len("...")]
+    return kept.decode(errors="ignore") + "..."  # the cut may have split a character

@@ -41,9 +41,8 @@ class InspectionServicer(InspectionServiceServicer):
 
     @override
     async def Explain(self, request: pb.ExplainRequest, context: Context) -> pb.ExplainResponse:
-        # `encoded` copies a result into a message. For a large result, `pause` lets other tasks run in between.
-        pause = ShortSteps(self._deadlines.clock)
-        decoded = decode_inspection.explain_question(request, deadline=self._deadlines.until(context))
+        pause = ShortSteps(self._deadlines.clock)  # lets other tasks run while a large result is encoded
+        decoded = decode_inspection.explain_request(request, deadline=self._deadlines.until(context))
         return await encoded.in_steps(pb.ExplainResponse, await self._inspection.explain(decoded), pause)
 
     @override
@@ -54,7 +53,7 @@ class InspectionServicer(InspectionServiceServicer):
     @override
     async def Simulate(self, request: SimulateRequest, context: Context) -> SimulateResponse:
         pause = ShortSteps(self._deadlines.clock)
-        decoded = await simulation.simulate_question(request, pause, deadline=self._deadlines.until(context))
+        decoded = await simulation.simulate_request(request, pause, deadline=self._deadlines.until(context))
         return await encoded.in_steps(SimulateResponse, await self._inspection.simulate(decoded), pause)
 
     @override
@@ -66,13 +65,12 @@ class InspectionServicer(InspectionServiceServicer):
 
     @override
     async def ListRuns(self, request: pb.ListRunsRequest, context: Context) -> pb.ListRunsResponse:
-        query = decode_inspection.list_query(request, RUN)
+        query = decode_inspection.list_query(request, default_kind=RUN)
         return encoded(pb.ListRunsResponse, await self._inspection.list_items(query))
 
     @override
     async def ListPods(self, request: pb.ListPodsRequest, context: Context) -> pb.ListPodsResponse:
-        # The second argument is the kind of item to list.
-        query = decode_inspection.list_query(request, POD)
+        query = decode_inspection.list_query(request, default_kind=POD)
         return encoded(pb.ListPodsResponse, await self._inspection.list_items(query))
 
     @override
@@ -82,7 +80,7 @@ class InspectionServicer(InspectionServiceServicer):
 
     @override
     async def ListCandidates(self, request: pb.ListCandidatesRequest, context: Context) -> pb.ListCandidatesResponse:
-        query = decode_inspection.list_query(request, RUN)
+        query = decode_inspection.list_query(request, default_kind=RUN)
         return encoded(pb.ListCandidatesResponse, await self._inspection.list_candidates(query))
 
     @override
@@ -105,7 +103,7 @@ class InspectionServicer(InspectionServiceServicer):
     async def WatchDecisions(
         self, request: history_pb.WatchDecisionsRequest, context: Context
     ) -> AsyncIterator[history_pb.WatchDecisionsResponse]:
-        decoded = history.decisions_question(request)
+        decoded = history.decisions_request(request)
         with self._watches:
             async with aclosing(watch(self._inspection, decoded, self._deadlines.clock)) as answers:
                 async for answer in answers:
@@ -117,14 +115,13 @@ class InspectionServicer(InspectionServiceServicer):
     @override
     async def Dump(self, request: history_pb.DumpRequest, context: Context) -> AsyncIterator[history_pb.DumpResponse]:
         # This is the only read that is audited.
-        # `line` has the fields of the audit log's line.
-        line = {"verb": "dump", "caller": audited_caller(), "redacted": not request.unredacted}
+        audit_fields = {"verb": "dump", "caller": audited_caller(), "redacted": not request.unredacted}
         try:
             with self._dumps:
                 async with aclosing(await self._inspection.dump(redact=not request.unredacted)) as chunks:
-                    self._audit.info("call", outcome="Dumped", **line)
+                    self._audit.info("call", outcome="Dumped", **audit_fields)
                     async for chunk in chunks:
                         yield history_pb.DumpResponse(chunk=chunk)
         except PlacementError as error:
-            self._audit.info("call", outcome=error.reason.value, **line)
+            self._audit.info("call", outcome=error.reason.value, **audit_fields)
             raise

@@ -19,7 +19,7 @@ from berth_server.rpc.tls import Certificates
 
 SOCKET_MODE: Final = 0o660
 _PROBE_SECONDS: Final = 1.0
-_NOT_HERE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+_MACHINE_LACKS_ADDRESS: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 """The errors for an IP address or an address family that this machine does not have."""
 
 
@@ -35,14 +35,14 @@ def check_addresses(addresses: Iterable[ListenAddress], *, authenticated: bool =
     for address in addresses:
         if isinstance(address, UnixAddress):
             _check_unix(address)
-            continue
-        if not authenticated and not address.is_loopback:
+        elif authenticated or address.is_loopback:
+            _check_tcp(address)
+        else:
             raise ListenError(
                 f"cannot listen on {address}: without authentication only loopback addresses and unix sockets are"
                 f" allowed, such as 127.0.0.1:{address.port}; for other addresses, use TLS with --tls-client-ca-file"
                 " or --auth kubernetes"
             )
-        _check_tcp(address)
 
 
 def open_address(
@@ -66,24 +66,28 @@ def open_address(
 
 
 def _check_tcp(address: TcpAddress) -> None:
+    """Bind briefly to each IP address of the host.
+
+    A name such as localhost may also resolve to an address that this machine lacks, such as ::1 without IPv6. That is
+    an error only if the machine lacks all of the addresses.
+    """
     try:
-        addresses = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        resolved = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except OSError as error:
         raise ListenError(f"cannot listen on {address}: the host is unknown") from error
-    missing_here = 0
-    for family, kind, protocol, _, where in addresses:
+
+    lacking_count = 0
+    for family, socket_type, protocol, _, socket_address in resolved:
         try:
-            with socket.socket(family, kind, protocol) as probe:
+            with socket.socket(family, socket_type, protocol) as probe:
                 probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                probe.bind(where)
+                probe.bind(socket_address)
         except OSError as error:
-            if error.errno not in _NOT_HERE:
-                raise _refusal(address, error) from error
-            # A name such as localhost may also resolve to an address family that this machine lacks. That is an error
-            # only if no address is left.
-            missing_here += 1
-            if missing_here == len(addresses):
-                raise _refusal(address, error) from error
+            if error.errno not in _MACHINE_LACKS_ADDRESS:
+                raise _listen_error(address, error) from error
+            lacking_count += 1
+            if lacking_count == len(resolved):
+                raise _listen_error(address, error) from error
 
 
 def _check_unix(address: UnixAddress) -> None:
@@ -94,7 +98,7 @@ def _check_unix(address: UnixAddress) -> None:
         try:
             probe.bind(os.fspath(address.path))
         except OSError as error:
-            raise _refusal(address, error) from error
+            raise _listen_error(address, error) from error
     address.path.unlink()  # the probe's bind has created the file
 
 
@@ -114,11 +118,11 @@ def _remove_dead_socket(address: UnixAddress) -> None:
         except ConnectionRefusedError:
             path.unlink()
         except OSError as error:
-            raise _refusal(address, error) from error
+            raise _listen_error(address, error) from error
         else:
             raise ListenError(f"cannot listen on {address}: another server is listening there")
 
 
-def _refusal(address: ListenAddress, error: OSError) -> ListenError:
+def _listen_error(address: ListenAddress, error: OSError) -> ListenError:
     reason = (error.strerror or str(error)).lower()
     return ListenError(f"cannot listen on {address}: {reason}")

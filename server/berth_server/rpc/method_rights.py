@@ -46,8 +46,15 @@ RIGHTS: Final[Mapping[str, tuple[Right, ...]]] = {
 An empty tuple admits any authenticated caller. If there are several rights, the request determines which are needed.
 """
 
-_READING: Final = frozenset({rights.READ, rights.ITEMS, rights.CANDIDATES, rights.RESERVATIONS, rights.PENDING})
 SERVER_INFO: Final = "/berth.v1.InspectionService/GetServerInfo"
 """A busy server delays this read but does not reject it, because it is used to diagnose the server."""
-READS: Final = frozenset(method for method, needed in RIGHTS.items() if _READING.issuperset(needed)) - {SERVER_INFO}
-"""The RPCs that are throttled as reads: all that need only rights in _READING, except SERVER_INFO."""
+_READ_RIGHTS: Final = frozenset({rights.READ, rights.ITEMS, rights.CANDIDATES, rights.RESERVATIONS, rights.PENDING})
+
+
+def _is_throttled_read(method: str) -> bool:
+    needs_only_read_rights = _READ_RIGHTS.issuperset(RIGHTS[method])
+    return needs_only_read_rights and method != SERVER_INFO
+
+
+READS: Final = frozenset(method for method in RIGHTS if _is_throttled_read(method))
+"""The RPCs that a busy server throttles, and may reject."""

@@ -24,26 +24,28 @@ class PlacementServicer(PlacementServiceServicer):
 
     @override
     async def Filter(self, request: pb.FilterRequest, context: Context) -> pb.FilterResponse:
-        decoded = decode.filter_question(request, deadline=self._deadlines.until(context))
+        decoded = decode.filter_request(request, deadline=self._deadlines.until(context))
         return encode.filter_response(await self._service.filter(decoded))
 
     @override
     async def Score(self, request: pb.ScoreRequest, context: Context) -> pb.ScoreResponse:
-        decoded = decode.score_question(request, deadline=self._deadlines.until(context))
+        decoded = decode.score_request(request, deadline=self._deadlines.until(context))
         return encode.score_response(await self._service.score(decoded))
 
     @override
     async def Plan(self, request: pb.PlanRequest, context: Context) -> pb.PlanResponse:
         if _is_read(request):
             await self._read_throttle.wait()
-        decoded = decode.plan_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
+        decoded = decode.plan_request(request, identity=caller_of(context), deadline=self._deadlines.until(context))
         return encode.plan_response(await self._service.plan(decoded))
 
     @override
     async def PlanBatch(self, request: pb.PlanBatchRequest, context: Context) -> pb.PlanBatchResponse:
         # Look no further than the limit of a batch: the decoder refuses a longer one.
-        if any(map(_is_read, request.plans[: decode.MAX_BATCH])):
+        plans = request.plans[: decode.MAX_BATCH]
+        if any(_is_read(plan) for plan in plans):
             await self._read_throttle.wait()
+
         pause = ShortSteps(self._deadlines.clock)  # lets other tasks run while a large batch is decoded and encoded
         batch = await decode.plan_batch(
             request, pause, identity=caller_of(context), deadline=self._deadlines.until(context)
@@ -53,14 +55,14 @@ class PlacementServicer(PlacementServiceServicer):
 
     @override
     async def Reserve(self, request: pb.ReserveRequest, context: Context) -> pb.ReserveResponse:
-        decoded = decode.reserve_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
+        decoded = decode.reserve_request(request, identity=caller_of(context), deadline=self._deadlines.until(context))
         return encode.reserve_response(await self._service.reserve(decoded))
 
     @override
     async def RenewReservation(
         self, request: pb.RenewReservationRequest, context: Context
     ) -> pb.RenewReservationResponse:
-        decoded = decode.renew_question(request, identity=caller_of(context))
+        decoded = decode.renew_request(request, identity=caller_of(context))
         response = pb.RenewReservationResponse()
         encode.put_reservation(response.reservation, await self._service.renew(decoded))
         return response
@@ -68,7 +70,7 @@ class PlacementServicer(PlacementServiceServicer):
     @override
     async def GetReservation(self, request: pb.GetReservationRequest, context: Context) -> pb.GetReservationResponse:
         # This is decoded as a renewal for 0 seconds, which only reads the reservation.
-        decoded = decode.renew_question(request, identity=caller_of(context))
+        decoded = decode.renew_request(request, identity=caller_of(context))
         response = pb.GetReservationResponse()
         encode.put_reservation(response.reservation, await self._service.renew(decoded))
         return response
@@ -98,12 +100,12 @@ class PlacementServicer(PlacementServiceServicer):
 
     @override
     async def Release(self, request: pb.ReleaseRequest, context: Context) -> pb.ReleaseResponse:
-        decoded = decode.release_question(request, identity=caller_of(context))
+        decoded = decode.release_request(request, identity=caller_of(context))
         return pb.ReleaseResponse(released=await self._service.release(decoded))
 
     @override
     async def Bind(self, request: pb.BindRequest, context: Context) -> pb.BindResponse:
-        decoded = decode.bind_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
+        decoded = decode.bind_request(request, identity=caller_of(context), deadline=self._deadlines.until(context))
         return encode.bind_response(await self._service.bind(decoded))
 
 

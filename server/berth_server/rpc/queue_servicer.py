@@ -13,8 +13,8 @@ from berth_server.rpc.callers import Context, caller_of
 from berth_server.rpc.codec import queue
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.deadlines import CallDeadlines
-from berth_server.rpc.stream.session import StreamRules, StreamSession
-from berth_server.rpc.stream.verbs import ANSWER_SECONDS
+from berth_server.rpc.stream.rules import StreamRules
+from berth_server.rpc.stream.session import StreamSession
 
 
 class QueueServicer(QueueServiceServicer):
@@ -30,9 +30,7 @@ class QueueServicer(QueueServiceServicer):
     async def Pop(self, request: pb.PopRequest, context: Context) -> pb.PopResponse:
         clock = self._deadlines.clock
         arguments = queue.pop_arguments(request)
-        # Stop waiting just before the deadline. A late response would leave the items idle until their leases expire.
-        seconds_left = self._deadlines.until(context) - clock.monotonic() - ANSWER_SECONDS
-        wait = max(min(arguments.wait, seconds_left), 0.0)
+        wait = arguments.wait_within(self._deadlines.until(context) - clock.monotonic())
         popped = await self._service.pop(max_items=arguments.max_items, wait=wait, lease=arguments.lease)
         return queue.pop_response(popped, clock)
 
@@ -58,6 +56,6 @@ class QueueServicer(QueueServiceServicer):
     def Drive(
         self, request_iterator: AsyncIterator[pb.DriveRequest], context: Context
     ) -> AsyncGenerator[pb.DriveResponse, None]:
-        # `known_caller` is empty for a trusted caller, which has no rate limit.
-        session = StreamSession(self._service, self._rules, caller_of(context), has_quota=bool(known_caller()))
+        is_trusted = not known_caller()
+        session = StreamSession(self._service, self._rules, caller_of(context), is_rate_limited=not is_trusted)
         return session.serve(request_iterator)

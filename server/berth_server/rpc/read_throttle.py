@@ -4,8 +4,9 @@ Without the throttle, reads that arrive together would all run in one iteration 
 a lease renewal. If iterations are slow despite the throttle, a read that cannot start at once is rejected with a retry
 delay. The throttle treats all callers alike, and writes bypass it.
 
-A *read* is a read-only RPC, such as Filter or Explain. A long read works in short steps (`objects.steps`). The throttle
-sets NEXT_STEP for the read's task, so that the steps of all running reads also take turns.
+A *read* is a read-only RPC, such as Filter or Explain. A long read works in short steps (`objects.steps`). Between two
+steps, a task awaits the function in the context variable NEXT_STEP. The throttle sets that variable for each read, so
+that the steps of all running reads also take turns.
 """
 
 import asyncio
@@ -32,64 +33,74 @@ class ReadThrottle:
         self, clock: Clock, *, late: float = LATE_SECONDS, most: int = MOST_WAITING, retry: float = RETRY_SECONDS
     ) -> None:
         self._now = clock.monotonic
-        self._late = late
-        self._most = most
-        self._retry = retry
+        self._slow_iteration_seconds = late
+        self._max_waiting = most
+        self._retry_seconds = retry
+
         self._has_started_a_read = False
         """Whether a read has started in this iteration, so that further reads must wait."""
         self._waiting: deque[asyncio.Future[None]] = deque()
-        self._stepping = asyncio.Lock()
-        """Lets only one running read begin its next step in each iteration."""
+        """A future for each read that waits to start, oldest first."""
         self._last_iteration_seconds = 0.0
-        """The duration in seconds of the last iteration in which a read started."""
+        """The duration of the last iteration in which a read started."""
+
+        self._step_lock = asyncio.Lock()
+        """Lets only one running read begin its next step in each iteration."""
 
     async def take(self) -> None:
         """Wait until this read may start. Reads start in order of arrival.
 
         Raises PlacementError OVER_LIMIT instead of waiting if iterations are slow or too many reads are waiting.
         """
-        NEXT_STEP.set(self._next_step)  # a context variable: what this task awaits between two of its steps
-        if self._has_started_a_read:
-            if self._last_iteration_seconds > self._late or len(self._waiting) >= self._most:
-                raise self._refusal()
-            turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            self._waiting.append(turn)
-            # If this read is cancelled just as its turn comes, `_end` is already scheduled and wakes the next one.
-            await turn
+        NEXT_STEP.set(self._wait_for_next_step)
+        if not self._has_started_a_read:
+            self._claim_this_iteration()
             return
-        self._begin()
+        if self._is_overloaded():
+            raise self._busy_error()
+
+        turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiting.append(turn)
+        # If this read is cancelled just as its turn comes, `_start_next_read` is already scheduled for the next one.
+        await turn
 
     async def wait(self) -> None:
         """Like `take`, for a read that is never rejected. It starts in turn with the steps of the running reads."""
-        NEXT_STEP.set(self._next_step)
-        await self._next_step()
+        NEXT_STEP.set(self._wait_for_next_step)
+        await self._wait_for_next_step()
 
-    async def _next_step(self) -> None:
-        # The lock is fair, and its next owner wakes only after this task has run its step.
-        async with self._stepping:
+    async def _wait_for_next_step(self) -> None:
+        # Each read holds the lock for one iteration. The lock is fair, and its next owner wakes only after this task
+        # has run its step.
+        async with self._step_lock:
             await asyncio.sleep(0)
 
-    def _begin(self) -> None:
-        """Give this iteration to one read, and schedule `_end` for the next iteration."""
+    def _claim_this_iteration(self) -> None:
+        """Give this iteration to one read, and let the next read start in the next iteration."""
         self._has_started_a_read = True
-        asyncio.get_running_loop().call_soon(self._end, self._now())
+        asyncio.get_running_loop().call_soon(self._start_next_read, self._now())
 
-    def _end(self, began: float) -> None:
-        """Wake the next waiting read. This runs one iteration of the event loop after `_begin`."""
-        self._last_iteration_seconds = self._now() - began
+    def _start_next_read(self, last_read_started_at: float) -> None:
+        """Wake the read that has waited longest, if any read waits."""
+        self._last_iteration_seconds = self._now() - last_read_started_at
         while self._waiting:
             turn = self._waiting.popleft()
-            if not turn.done():  # a cancelled read is done
-                turn.set_result(None)
-                self._begin()
-                return
+            if turn.cancelled():
+                continue
+            turn.set_result(None)
+            self._claim_this_iteration()
+            return
         self._has_started_a_read = False
 
-    def _refusal(self) -> PlacementError:
+    def _is_overloaded(self) -> bool:
+        is_loop_slow = self._last_iteration_seconds > self._slow_iteration_seconds
+        return is_loop_slow or len(self._waiting) >= self._max_waiting
+
+    def _busy_error(self) -> PlacementError:
+        reads_ahead = len(self._waiting) + 1  # one more has started in this iteration
         return PlacementError(
             Reason.OVER_LIMIT,
-            f"The server is busy, with {len(self._waiting) + 1} reads ahead of this one: try again in"
-            f" {self._retry:g} s.",
-            metadata={"limit": str(self._most), "subject": "reads"},
-            retry_after=self._retry,
+            f"The server is busy, with {reads_ahead} reads ahead of this one: try again in {self._retry_seconds:g} s.",
+            metadata={"limit": str(self._max_waiting), "subject": "reads"},
+            retry_after=self._retry_seconds,
         )

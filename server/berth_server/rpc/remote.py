@@ -61,35 +61,38 @@ class RemotePlacing(Placing):
     @override
     async def pop(self, *, max_items: int, wait: float) -> Sequence[PoppedItem]:
         """Retries until a server responds. Raises PlacementError if a retry cannot help."""
-        tries = 0
+        earlier_failures = 0
         while True:
             try:
                 popped = await self._client.pop(max_items=max_items, wait=wait, lease=self._lease)
             except berth.BerthError as error:
-                failure = _failure(error)
-                if failure.reason in _PERMANENT:
-                    raise failure from None
-                if not tries:
-                    self._log.info("cannot pop from the server; retrying", reason=str(error))
-                elif tries == len(PAUSES):  # a change of leader would be over by now
-                    self._log.warning("still cannot pop from the server; retrying", reason=str(error))
-                await asyncio.sleep(PAUSES[min(tries, len(PAUSES) - 1)])
-                tries += 1
+                await self._back_off_or_raise(error, earlier_failures)
+                earlier_failures += 1
             else:
-                until = self._clock.monotonic() + self._lease
-                return [_popped(item, until) for item in popped]
+                lease_until = self._clock.monotonic() + self._lease
+                return [_decode_popped(item, lease_until) for item in popped]
+
+    async def _back_off_or_raise(self, error: berth.BerthError, earlier_failures: int) -> None:
+        """Pause after a failed Pop. Raises PlacementError if a retry cannot help."""
+        failure = _as_placement_error(error)
+        if failure.reason in _PERMANENT:
+            raise failure from None
+
+        if earlier_failures == 0:
+            self._log.info("cannot pop from the server; retrying", reason=str(error))
+        elif earlier_failures == len(PAUSES):  # a change of leader would be over by now
+            self._log.warning("still cannot pop from the server; retrying", reason=str(error))
+
+        pause_index = min(earlier_failures, len(PAUSES) - 1)
+        await asyncio.sleep(PAUSES[pause_index])
 
     @override
     async def plan(self, request: PlanRequest) -> _Decided:
+        item = _encode_item(existing(request.item))  # a driver plans only items of the cluster, never manifests
         try:
-            answer = await self._client.plan(
-                # A driver plans only items of the cluster, never manifests.
-                _item(existing(request.item)),
-                attempt_id=request.attempt_id,
-                owner_token=request.owner,
-            )
+            answer = await self._client.plan(item, attempt_id=request.attempt_id, owner_token=request.owner)
         except berth.BerthError as error:
-            raise _failure(error) from None
+            raise _as_placement_error(error) from None
         # At most one of the two is set. The ID is empty if the item does not fit.
         return _Decided(answer.reserved.id or answer.already_reserved.id)
 
@@ -106,14 +109,14 @@ class RemotePlacing(Placing):
         try:
             # `brief` leaves out the explanation, which the driver does not read.
             return await self._client.reserve_group(
-                _group(request.what), attempt_id=request.attempt_id, owner_token=request.owner, brief=True
+                _encode_group(request.what), attempt_id=request.attempt_id, owner_token=request.owner, brief=True
             )
         except berth.BerthError as error:
-            raise _failure(error) from None
+            raise _as_placement_error(error) from None
 
     @override
     async def bind_group(self, request: BindGroupRequest) -> object:
-        group = _group(request.what)
+        group = _encode_group(request.what)
         return await _bind_until_answered(
             partial(self._client.bind_group, group, attempt_id=request.attempt_id, owner_token=request.owner)
         )
@@ -123,7 +126,7 @@ class RemotePlacing(Placing):
         try:
             await self._client.done(attempt_id)
         except berth.BerthError as error:
-            raise _failure(error) from None
+            raise _as_placement_error(error) from None
 
 
 async def _bind_until_answered(bind: Callable[[], Awaitable[object]]) -> object:
@@ -139,34 +142,50 @@ async def _bind_until_answered(bind: Callable[[], Awaitable[object]]) -> object:
             if is_repeat and error.reason == Reason.UNKNOWN_RESERVATION.value:
                 return None  # the writes ended between the two calls, and the server has recorded how
             if error.code is not grpc.StatusCode.DEADLINE_EXCEEDED:
-                raise _failure(error) from None
+                raise _as_placement_error(error) from None
         is_repeat = True
 
 
-def _popped(item: queue_pb.PoppedItem, until: float) -> PoppedItem:
-    """Convert a popped item or root group from protobuf. `until` is the end of its lease, in monotonic seconds."""
-    for kind, root in ((POD_GROUP, item.pod_group), (COMPOSITE_POD_GROUP, item.composite_pod_group)):
-        # Protobuf returns an empty message for a field that is not set.
-        if root.uid:
-            named = ExistingItem(kind, root.namespace, root.name, root.uid)
-            return PoppedItem(item.attempt_id, named, item.attempt, until, is_group=True)
-    kind = RUN if item.item.WhichOneof("item") == "run" else POD
-    key = item.item.run if kind == RUN else item.item.pod
-    named = ExistingItem(kind, key.namespace, key.name, key.uid)
-    return PoppedItem(item.attempt_id, named, item.attempt, until, is_independent=item.independent)
+def _decode_popped(popped: queue_pb.PoppedItem, lease_until: float) -> PoppedItem:
+    """Convert a popped item or root group from protobuf. `lease_until` is in monotonic seconds."""
+    group = _group_in(popped)
+    if group is not None:
+        return PoppedItem(popped.attempt_id, group, popped.attempt, lease_until, is_group=True)
+    item = _decode_item(popped.item)
+    return PoppedItem(popped.attempt_id, item, popped.attempt, lease_until, is_independent=popped.independent)
 
 
-def _item(item: ExistingItem) -> pb.Item:
+def _group_in(popped: queue_pb.PoppedItem) -> ExistingItem | None:
+    # Protobuf returns an empty message for a field that is not set.
+    if popped.pod_group.uid:
+        return _decode_key(POD_GROUP, popped.pod_group)
+    if popped.composite_pod_group.uid:
+        return _decode_key(COMPOSITE_POD_GROUP, popped.composite_pod_group)
+    return None
+
+
+def _decode_item(item: pb.Item) -> ExistingItem:
+    if item.HasField("run"):
+        return _decode_key(RUN, item.run)
+    return _decode_key(POD, item.pod)
+
+
+def _decode_key(kind: str, key: pb.ObjectKey) -> ExistingItem:
+    return ExistingItem(kind, key.namespace, key.name, key.uid)
+
+
+def _encode_item(item: ExistingItem) -> pb.Item:
     key = pb.ObjectKey(namespace=item.namespace, name=item.name, uid=item.uid)
     return pb.Item(run=key) if item.kind == RUN else pb.Item(pod=key)
 
 
-def _group(root: GroupRef | ExistingItem) -> GroupLike:
-    named = berth.pod_group if root.kind == POD_GROUP else berth.composite_pod_group
-    return named(root.name, namespace=root.namespace, uid=root.uid)
+def _encode_group(root: GroupRef | ExistingItem) -> GroupLike:
+    if root.kind == POD_GROUP:
+        return berth.pod_group(root.name, namespace=root.namespace, uid=root.uid)
+    return berth.composite_pod_group(root.name, namespace=root.namespace, uid=root.uid)
 
 
-def _failure(error: berth.BerthError) -> PlacementError:
+def _as_placement_error(error: berth.BerthError) -> PlacementError:
     """Convert an SDK error to a PlacementError. A transport error, which has no known reason, becomes NO_LEADER."""
     reason = _REASONS_BY_NAME.get(error.reason, Reason.NO_LEADER)
     return PlacementError(reason, error.message, metadata=error.metadata)

@@ -33,7 +33,7 @@ from berth_server.rpc.placement_servicer import PlacementServicer
 from berth_server.rpc.queue_servicer import QueueServicer
 from berth_server.rpc.reflection import SERVICE_NAME as REFLECTION
 from berth_server.rpc.reflection import add_reflection
-from berth_server.rpc.stream.session import StreamRules
+from berth_server.rpc.stream.rules import StreamRules
 from berth_server.rpc.tls import Certificates
 
 MAX_REQUEST_BYTES: Final = 4 * 2**20
@@ -126,11 +126,14 @@ class RpcServer:
         self.guard.drain()
         with suppress(TimeoutError):
             async with asyncio.timeout(DRAIN_LIMIT):
-                # Wait until the count of rejected calls stops growing. -1 is no count, so there is at least one wait.
-                seen = -1
-                while seen != self.guard.turned_away:
-                    seen = self.guard.turned_away
-                    await asyncio.sleep(DRAIN_QUIET)
+                await self._wait_until_no_calls_arrive()
+
+    async def _wait_until_no_calls_arrive(self) -> None:
+        while True:
+            rejected_before = self.guard.turned_away
+            await asyncio.sleep(DRAIN_QUIET)
+            if self.guard.turned_away == rejected_before:
+                return
 
     async def stop(self, grace: float) -> None:
         """Report NOT_SERVING, reject new calls, and give calls in progress `grace` seconds before cancelling them."""
@@ -172,37 +175,69 @@ def build_server(
 
     Raises ListenError. All addresses are probed first, so the error usually comes before any port is opened.
     """
-    # Callers are authenticated only over TLS: by a client certificate, or by a token that `access` checks.
-    authenticated = certificates is not None and (certificates.authenticates or access is not None)
-    check_addresses(addresses, authenticated=authenticated)
+    check_addresses(addresses, authenticated=_authenticates_callers(certificates, access))
     if health_address is not None:
         check_addresses([health_address], authenticated=True)  # this port exposes no cluster data
+
     server = grpc.aio.server(options=OPTIONS)
     # Without a port of their own, probes must reach the health service here, and they have no credentials.
-    open_to_all = () if health_address is not None else (health.SERVICE_NAME,)
-    admission = CallLimiter(call_limit)
+    open_to_all = (health.SERVICE_NAME,) if health_address is None else ()
     guard = CallGuard(
-        server, admission, metrics, deadlines, tracer, access.authenticator if access else None, open_to_all, forwarder
+        server,
+        CallLimiter(call_limit),
+        metrics,
+        deadlines,
+        tracer=tracer,
+        authenticator=access.authenticator if access else None,
+        open_to_all=open_to_all,
+        forwarder=forwarder,
     )
-    # An embedded server needs neither of the modules that are imported below.
+
     if access is not None:
-        from berth_server.auth.authorizing import AuthorizingInspection, AuthorizingService  # noqa: PLC0415
-
-        service = AuthorizingService(service, access.authorizer)
-        inspection = AuthorizingInspection(inspection, access.authorizer)
+        service, inspection = _with_authorization(service, inspection, access)
     if audit is None:
-        from berth_server.observability.log_setup import audit_log  # noqa: PLC0415
-
-        audit = audit_log()
-    service = AuditedService(service, audit)
-    rules = StreamRules(admission, guard.rate_limiter, guard.read_throttle, metrics, deadlines)
-    # The guard can replace the server here, because generated code only calls its methods that add handlers.
-    registrar = cast("grpc.aio.Server", guard)
-    add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines, guard.read_throttle), registrar)
-    add_GroupServiceServicer_to_server(GroupServicer(service, deadlines), registrar)
-    add_InspectionServiceServicer_to_server(InspectionServicer(inspection, deadlines, audit), registrar)
-    add_QueueServiceServicer_to_server(QueueServicer(service, inspection, deadlines, rules), registrar)
+        audit = _default_audit_log()
+    _add_services(guard, AuditedService(service, audit), inspection, metrics, deadlines, audit)
     if reflection_enabled:
-        add_reflection(registrar, (PLACEMENT, GROUPS, INSPECTION, QUEUE, health.SERVICE_NAME, REFLECTION))
-    opened = [open_address(server, address, certificates) for address in addresses]
-    return RpcServer(server, guard, opened, health_address)
+        add_reflection(_as_server(guard), (PLACEMENT, GROUPS, INSPECTION, QUEUE, health.SERVICE_NAME, REFLECTION))
+
+    opened_addresses = [open_address(server, address, certificates) for address in addresses]
+    return RpcServer(server, guard, opened_addresses, health_address)
+
+
+def _authenticates_callers(certificates: Certificates | None, access: AccessControl | None) -> bool:
+    """Callers are authenticated only over TLS: by a client certificate, or by a token that `access` checks."""
+    if certificates is None:
+        return False
+    return certificates.authenticates or access is not None
+
+
+def _with_authorization(service: Service, inspection: Inspection, access: AccessControl) -> tuple[Service, Inspection]:
+    """Wrap both, so that each call first checks the caller's rights."""
+    # This is imported late, because an embedded server does not need it.
+    from berth_server.auth.authorizing import AuthorizingInspection, AuthorizingService  # noqa: PLC0415
+
+    return AuthorizingService(service, access.authorizer), AuthorizingInspection(inspection, access.authorizer)
+
+
+def _default_audit_log() -> Log:
+    from berth_server.observability.log_setup import audit_log  # noqa: PLC0415 - an embedded server does not need it
+
+    return audit_log()
+
+
+def _add_services(
+    guard: CallGuard, service: Service, inspection: Inspection, metrics: Metrics, deadlines: CallDeadlines, audit: Log
+) -> None:
+    """Register Berth's four gRPC services behind the guard."""
+    stream_rules = StreamRules(guard.admission, guard.rate_limiter, guard.read_throttle, metrics, deadlines)
+    server = _as_server(guard)
+    add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines, guard.read_throttle), server)
+    add_GroupServiceServicer_to_server(GroupServicer(service, deadlines), server)
+    add_InspectionServiceServicer_to_server(InspectionServicer(inspection, deadlines, audit), server)
+    add_QueueServiceServicer_to_server(QueueServicer(service, inspection, deadlines, stream_rules), server)
+
+
+def _as_server(guard: CallGuard) -> grpc.aio.Server:
+    """Let the guard stand in for the server. Generated code calls only the methods that add handlers."""
+    return cast("grpc.aio.Server", guard)

@@ -6,7 +6,6 @@ written or briefly missing, the previous certificate stays in use. gRPC supports
 
 import ssl
 import threading
-from functools import lru_cache
 from pathlib import Path
 
 import grpc
@@ -15,16 +14,22 @@ from berth.manifests.limits import problem_of, read_bytes
 from berth_server.config.settings import TlsFiles
 from berth_server.objects.frozen import Frozen
 from berth_server.observability.logging import Log
-
-_Stamp = tuple[tuple[int, int, int], ...]
-"""The modification time, inode and size of each file. The files are read again only if this changes."""
+from berth_server.rpc.server_name import best_server_name
 
 
 class ListenerTlsError(Exception):
     """The certificate files are unusable. The message is one sentence for the operator."""
 
 
-class _Content(Frozen):
+class _FileStamp(Frozen):
+    """A fingerprint that changes with a file, including when Kubernetes swaps a symlink to it."""
+
+    modified_ns: int
+    inode: int
+    size: int
+
+
+class _PemContent(Frozen):
     certificate: bytes
     key: bytes
     client_ca: bytes | None
@@ -45,11 +50,12 @@ class Certificates:
         self._files = files
         self._log = log
         self._lock = threading.Lock()
-        self._stamp = self._stamps()
-        self._logged_error = ""
-        self._content = self._read()
-        self._previous = self._content
+        self._stamps = _stamp_files(files)
+        """The files are read again only if their stamps change."""
+        self._content = _read_and_validate(files)
+        self._previous_content = self._content
         """The content before the last change, which other replicas may still serve."""
+        self._last_logged_error = ""
 
     @property
     def authenticates(self) -> bool:
@@ -68,10 +74,10 @@ class Certificates:
                 if served is self._content:
                     return None
                 served = self._content
-                return _configuration(served)
+                return _grpc_configuration(served)
 
         return grpc.dynamic_ssl_server_credentials(
-            _configuration(served),
+            _grpc_configuration(served),
             fetch,  # type: ignore[arg-type] # the stubs do not allow None, which means unchanged
             require_client_authentication=self.authenticates,
         )
@@ -82,94 +88,94 @@ class Certificates:
         The previous certificate counts too, because the replicas do not get a new one at the same moment.
         """
         self._reload()
-        own = self._content.certificate
-        return PeerTrust(own + b"\n" + self._previous.certificate, _name_in(own))
+        own_certificate = self._content.certificate
+        trusted = own_certificate + b"\n" + self._previous_content.certificate
+        return PeerTrust(trusted, best_server_name(own_certificate))
 
     def _reload(self) -> None:
+        """Read the files again if they have changed. Keep the old content if they are unusable."""
         with self._lock:
             try:
-                stamp = self._stamps()
-                if stamp == self._stamp:
+                stamps = _stamp_files(self._files)
+                if stamps == self._stamps:
                     return
-                content = self._read()
+                content = _read_and_validate(self._files)
             except ListenerTlsError as error:
-                if str(error) != self._logged_error:
-                    self._logged_error = str(error)
-                    self._log.warning("cannot reload the certificate; keeping the old one", reason=str(error))
+                self._warn_once(str(error))
                 return
-            self._stamp = stamp
-            self._logged_error = ""
-            if content == self._content:
-                return
-            self._previous = self._content
-            self._content = content
-            self._log.info("loaded a new certificate", file=str(self._files.certificate))
 
-    def _stamps(self) -> _Stamp:
-        return tuple(_stamp(path) for path in self._paths)
+            self._stamps = stamps
+            self._last_logged_error = ""
+            if content != self._content:
+                self._switch_to(content)
 
-    @property
-    def _paths(self) -> tuple[Path, ...]:
-        files = self._files
-        return (files.certificate, files.key, *([] if files.client_ca is None else [files.client_ca]))
+    def _warn_once(self, reason: str) -> None:
+        """Every handshake tries to reload, so do not repeat the last warning."""
+        if reason != self._last_logged_error:
+            self._last_logged_error = reason
+            self._log.warning("cannot reload the certificate; keeping the old one", reason=reason)
 
-    def _read(self) -> _Content:
-        files = self._files
-        content = _Content(
-            _bytes(files.certificate), _bytes(files.key), None if files.client_ca is None else _bytes(files.client_ca)
-        )
-        # gRPC would accept a key that does not match the certificate, and then fail every handshake.
-        try:
-            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(files.certificate, files.key)
-        except (ssl.SSLError, OSError) as error:
-            raise ListenerTlsError(f"{files.certificate} and {files.key} are not a valid key pair: {error}") from None
-        if files.client_ca is not None:
-            try:
-                ssl.create_default_context(cafile=str(files.client_ca))
-            except (ssl.SSLError, OSError) as error:
-                raise ListenerTlsError(f"{files.client_ca} has no certificate: {error}") from None
-        return content
+    def _switch_to(self, content: _PemContent) -> None:
+        self._previous_content = self._content
+        self._content = content
+        self._log.info("loaded a new certificate", file=str(self._files.certificate))
 
 
-@lru_cache(maxsize=1)
-def _name_in(chain: bytes) -> str:
-    """Return the name that best identifies the server. A CA may have issued `localhost` or a short name to others."""
-    from cryptography import x509  # noqa: PLC0415 - a server without TLS need not load it
-
-    try:
-        certificate = x509.load_pem_x509_certificate(chain)
-        all_extensions = [extension.value for extension in certificate.extensions]
-    except ValueError:
-        return ""  # OpenSSL accepts more than this parser. Without a name, a standby redirects and cannot forward.
-    names: list[str] = []
-    for extension in all_extensions:
-        if isinstance(extension, x509.SubjectAlternativeName):
-            # The name to verify must be a concrete host, so give a wildcard some label that it matches.
-            hosts = [host.replace("*", "berth") for host in extension.get_values_for_type(x509.DNSName)]
-            # A Service's name comes first, then other names with a dot, then short names, and `localhost` last.
-            names += sorted(hosts, key=lambda host: (not host.endswith(".svc"), "." not in host, host == "localhost"))
-            names += map(str, extension.get_values_for_type(x509.IPAddress))
-    names += (str(name.value) for name in certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME))
-    return next(iter(names), "")
+def _stamp_files(files: TlsFiles) -> list[_FileStamp]:
+    paths = [files.certificate, files.key]
+    if files.client_ca is not None:
+        paths.append(files.client_ca)
+    return [_stamp_file(path) for path in paths]
 
 
-def _configuration(content: _Content) -> grpc.ServerCertificateConfiguration:
-    return grpc.ssl_server_certificate_configuration(
-        [(content.key, content.certificate)], root_certificates=content.client_ca
-    )
-
-
-def _bytes(path: Path) -> bytes:
-    try:
-        return read_bytes(path)
-    except OSError as error:
-        raise ListenerTlsError(f"{path} can't be read: {problem_of(error)}") from None
-
-
-def _stamp(path: Path) -> tuple[int, int, int]:
-    """Return a fingerprint that changes with the file, including when Kubernetes swaps a symlink to it."""
+def _stamp_file(path: Path) -> _FileStamp:
     try:
         stat = path.stat()
     except OSError as error:
-        raise ListenerTlsError(f"{path} can't be read: {problem_of(error)}") from None
-    return stat.st_mtime_ns, stat.st_ino, stat.st_size
+        raise _unreadable_error(path, error) from None
+    return _FileStamp(stat.st_mtime_ns, stat.st_ino, stat.st_size)
+
+
+def _read_and_validate(files: TlsFiles) -> _PemContent:
+    """Raises ListenerTlsError if a file is unreadable or unusable."""
+    content = _PemContent(
+        certificate=_read_file(files.certificate),
+        key=_read_file(files.key),
+        client_ca=None if files.client_ca is None else _read_file(files.client_ca),
+    )
+    _check_key_pair(files)
+    if files.client_ca is not None:
+        _check_client_ca(files.client_ca)
+    return content
+
+
+def _read_file(path: Path) -> bytes:
+    try:
+        return read_bytes(path)
+    except OSError as error:
+        raise _unreadable_error(path, error) from None
+
+
+def _check_key_pair(files: TlsFiles) -> None:
+    # gRPC would accept a key that does not match the certificate, and then fail every handshake.
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(files.certificate, files.key)
+    except (ssl.SSLError, OSError) as error:
+        raise ListenerTlsError(f"{files.certificate} and {files.key} are not a valid key pair: {error}") from None
+
+
+def _check_client_ca(path: Path) -> None:
+    try:
+        ssl.create_default_context(cafile=str(path))
+    except (ssl.SSLError, OSError) as error:
+        raise ListenerTlsError(f"{path} has no certificate: {error}") from None
+
+
+def _unreadable_error(path: Path, error: OSError) -> ListenerTlsError:
+    return ListenerTlsError(f"{path} can't be read: {problem_of(error)}")
+
+
+def _grpc_configuration(content: _PemContent) -> grpc.ServerCertificateConfiguration:
+    return grpc.ssl_server_certificate_configuration(
+        [(content.key, content.certificate)], root_certificates=content.client_ca
+    )

@@ -7,7 +7,7 @@ from berth.application.values import put
 from berth.cli.verdicts import is_negative
 from berth.v1 import simulation_pb2 as pb
 from berth_server.rpc.codec.responses import encoded
-from berth_server.rpc.codec.simulation import simulate_question
+from berth_server.rpc.codec.simulation import simulate_request
 from testkit.cluster.forecasts.judge import Case
 from testkit.fakes.clock import no_pause
 from testkit.pods import stage
@@ -24,7 +24,7 @@ async def ask(case: Case) -> pb.SimulateResponse:
     # The judge replaces each spec, so these are the stored objects. A UID says so.
     release = [put(manifest, ("metadata", "uid"), "stored") for manifest in world.release]
     request = pb.SimulateRequest(steps=map(whatif.step, release), changes=drains, update=not drains)
-    answer = await harness.inspector.simulate(await simulate_question(request, no_pause(), deadline=None))
+    answer = await harness.inspector.simulate(await simulate_request(request, no_pause(), deadline=None))
     await harness.service.stop()
     return encoded(pb.SimulateResponse, answer)
 

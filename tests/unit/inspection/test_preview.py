@@ -18,7 +18,7 @@ from berth_server.objects import steps
 from berth_server.objects.access import Right
 from berth_server.rpc.codec.preemption import preview_request
 from berth_server.rpc.codec.responses import encoded
-from berth_server.rpc.codec.simulation import simulate_question
+from berth_server.rpc.codec.simulation import simulate_request
 from testkit.builders import metadata, run
 from testkit.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.fakes.clock import no_pause
@@ -66,7 +66,7 @@ async def preview(inspection, what):
 async def simulate(inspection, *what, **more):
     request = SimulateRequest(steps=what, preempt=True, **more)
     return encoded(
-        SimulateResponse, await inspection.simulate(await simulate_question(request, no_pause(), deadline=None))
+        SimulateResponse, await inspection.simulate(await simulate_request(request, no_pause(), deadline=None))
     )
 
 

@@ -16,7 +16,7 @@ from berth_server.api.requests import HypotheticalItem, PlanRequest
 from berth_server.inspection.simulate import tree_placer
 from berth_server.objects import steps
 from berth_server.placement.groups import describer, inline_group
-from berth_server.rpc.codec.decode_groups import plan_group_question
+from berth_server.rpc.codec.decode_groups import plan_group_request
 from testkit.builders import run, runtime_pod
 from testkit.fakes.clock import no_pause
 from testkit.group_objects import composite, member_pod, pod_group, stage
@@ -82,7 +82,7 @@ async def test_an_inline_tree_is_tried_in_a_bounded_number_of_domains(monkeypatc
     monkeypatch.setattr(inline_group, "MAX_TRIES", 11)
     harness = await stage(*NODES)
     with pytest.raises(PlacementError, match="more than 11 topology domains"):
-        await harness.service.plan_group(await plan_group_question(WIDE, no_pause(), deadline=None))
+        await harness.service.plan_group(await plan_group_request(WIDE, no_pause(), deadline=None))
     with pytest.raises(PlacementError, match=r"steps\[0\].*more than 11 topology domains"):
         await simulate(harness, WIDE)
 

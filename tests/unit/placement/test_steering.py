@@ -17,7 +17,7 @@ from berth_server.inspection.replay.restore import Restored
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.standing.rules import PERIOD_SECONDS
-from berth_server.rpc.codec.simulation import simulate_question
+from berth_server.rpc.codec.simulation import simulate_request
 from testkit.builders import run, runtime_pod
 from testkit.devices import device_claim, device_class, device_slice, uses
 from testkit.fakes.clock import no_pause
@@ -256,7 +256,7 @@ async def test_the_forecast_of_a_drain_steers_only_the_pods_of_berth(scheduler, 
     replica["metadata"]["ownerReferences"] = [{"kind": "ReplicaSet", "name": "web", "controller": True}]
     harness = await waiting(*busy("old"), empty("new"), node_json("leaving", cpu="1"), replica, *gang())
     request = SimulateRequest(changes=[whatif.drain(whatif.node("leaving"))])
-    answer = await harness.inspector.simulate(await simulate_question(request, no_pause(), deadline=None))
+    answer = await harness.inspector.simulate(await simulate_request(request, no_pause(), deadline=None))
     assert dict(answer.evicted[0].placements) == {want: 1}
 
 

@@ -14,7 +14,7 @@ from berth_server.api.requests import ExistingItem, PlanRequest
 from berth_server.api.results import Fits
 from berth_server.auth.redaction import redact_pending_cause, redact_step_result
 from berth_server.framework.contracts import CustomPluginError
-from berth_server.rpc.codec.simulation import simulate_question
+from berth_server.rpc.codec.simulation import simulate_request
 from testkit.builders import as_submitted
 from testkit.cli import Cluster
 from testkit.fakes.clock import no_pause
@@ -71,7 +71,7 @@ async def test_a_redacted_simulation_does_not_name_the_node(is_gang):
     if not is_gang:
         del bad["spec"]["schedulingGroup"]
     step = whatif.step(inline_group(pod_group(), (bad, 2)) if is_gang else bad)
-    question = await simulate_question(SimulateRequest(steps=[step]), no_pause(), deadline=None)
+    question = await simulate_request(SimulateRequest(steps=[step]), no_pause(), deadline=None)
     (result,) = (await harness.inspector.simulate(question)).results
     assert WANT in result.verdict.message
     assert result.pools

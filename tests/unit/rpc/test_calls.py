@@ -207,7 +207,7 @@ async def test_stop_may_follow_drain_while_a_stream_is_ending(rig: Rig) -> None:
             is_cancelled.set()
             await may_return.wait()
 
-    stream = asyncio.create_task(rig.server.guard._until_drained(handler()))
+    stream = asyncio.create_task(rig.server.guard._long_lived_calls.run(handler()))
     await rig.server.drain()
     await is_cancelled.wait()
     try:

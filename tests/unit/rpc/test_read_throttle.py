@@ -85,7 +85,7 @@ async def test_reads_are_sent_away_while_turns_are_long() -> None:
 @pytest.mark.parametrize(("verb", "rejected"), [("filter", 2), ("score", 2), ("plan", 0), ("bind", 0)])
 async def test_a_stream_rejects_only_what_a_unary_call_would(verb, rejected):
     turns, call = ReadThrottle(FakeClock(), most=2), Call(DriveCall(**{verb: {}}), 0.0, 1.0)
-    call.question = PlanRequest(HypotheticalItem("Pod", b"{}"), "caller", dry_run=True)
+    call.request = PlanRequest(HypotheticalItem("Pod", b"{}"), "caller", dry_run=True)
     results = await asyncio.gather(*(call.wait_for_turn(turns) for _ in range(5)), return_exceptions=True)
     assert [error.reason for error in results if error] == [Reason.OVER_LIMIT] * rejected
 

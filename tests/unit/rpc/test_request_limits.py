@@ -219,7 +219,7 @@ async def test_loops_over_a_request_yield_by_elapsed_time(harness, request_, mon
         return slowly
 
     for owner, name in (
-        (manifest, "_metadata"),
+        (manifest, "_complete_metadata"),
         (ManifestItemBuilder, "admit"),
         (Fork, "put_related"),
         (by_name.MessageEncoder, "_fill"),

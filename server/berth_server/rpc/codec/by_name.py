@@ -8,13 +8,14 @@ message is filled from its attribute in the same way. `responses` has the encode
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
 from operator import attrgetter
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
-from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescriptor
+from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.objects.steps import ShortSteps
+from berth_server.rpc.codec.field_writers import FieldWriter, UnfilledMessage, writer_for
 from berth_server.rpc.codec.times import put_instant, put_span
 
 MessageT = TypeVar("MessageT", bound=Message)
@@ -22,18 +23,16 @@ Source = str | Callable[[Any], Any]
 """Where a field's value comes from: a dotted path of attributes, or a function of the whole value."""
 Filler = Callable[[Any, Any], None]
 """Writes a value, the second argument, into a message."""
-_Part = tuple[Any, Any]
-"""A message that is still empty, and the value to fill it from."""
-_Writer = Callable[[Any, Any], Iterable[_Part] | None]
-"""Writes a value into one field of a message.
-
-For a scalar field it returns None. For a field of messages it returns those messages as parts, to be filled next.
-"""
 
 MAX_RESPONSE_BYTES: Final = 16 * 2**20
-_BITS: Final = {FieldDescriptor.CPPTYPE_INT32: 31, FieldDescriptor.CPPTYPE_INT64: 63}
-"""The bits of each signed integer type, without the sign."""
 _TIMES: Final[Mapping[str, Filler]] = {"Timestamp": put_instant, "Duration": put_span}
+
+
+class _FieldCopier(NamedTuple):
+    """How one field is filled: `read` gets its content from the value, and `write` puts that into the message."""
+
+    read: Callable[[Any], Any]
+    write: FieldWriter
 
 
 class MessageEncoder:
@@ -46,8 +45,7 @@ class MessageEncoder:
     def __init__(self, sources: Mapping[str, Mapping[str, Source]], by_hand: Mapping[str, Filler]) -> None:
         self.sources = sources
         self.by_hand = {**_TIMES, **by_hand}
-        self._steps: dict[str, list[tuple[Callable[[Any], Any], _Writer]]] = {}
-        """For each message name, the reader and the writer of each field. They are built at first use."""
+        self._copiers_by_message: dict[str, list[_FieldCopier]] = {}
 
     def __call__(self, message_type: type[MessageT], value: object) -> MessageT:
         """Return a new message for the value."""
@@ -65,77 +63,64 @@ class MessageEncoder:
         """
         message = message_type()
         size = 0
-        for part in self._fill(message, value):
-            size += part.ByteSize()
+        for filled_message in self._fill(message, value):
+            size += filled_message.ByteSize()
             if size > MAX_RESPONSE_BYTES:
-                problem = f"The response would be larger than the limit of {MAX_RESPONSE_BYTES >> 20} MiB"
-                raise PlacementError(Reason.INVALID_FIELD, f"{problem}: send fewer or smaller manifests.")
+                raise _too_large_error()
             await pause()
         return message
 
     def source(self, field: FieldDescriptor) -> Source:
         """Return where a field's value comes from."""
         assert field.containing_type is not None
-        return self.sources.get(field.containing_type.name, {}).get(field.name, field.name)
+        special_sources = self.sources.get(field.containing_type.name, {})
+        return special_sources.get(field.name, field.name)
 
     def _fill(self, message: Any, value: object) -> Iterator[Message]:
-        """Fill a message and its submessages. Yield each before its parts are filled, so that their sizes add up."""
+        """Fill a message and its submessages, and yield each of them.
+
+        A message is yielded while its submessages are still empty. So the sizes of the yielded messages count no text
+        twice.
+        """
         message.SetInParent()  # a message whose fields are all zero is still present
         descriptor: Descriptor = message.DESCRIPTOR
-        if fill := self.by_hand.get(descriptor.name):
-            fill(message, value)
+        fill_by_hand = self.by_hand.get(descriptor.name)
+        if fill_by_hand is not None:
+            fill_by_hand(message, value)
             yield message
             return
-        if descriptor.name not in self._steps:
-            self._steps[descriptor.name] = [(self._reader(field), self._writer(field)) for field in descriptor.fields]
-        inner: list[Iterable[_Part]] = []
-        for read, write in self._steps[descriptor.name]:
-            content = read(value)
-            if content is not None and (parts := write(message, content)) is not None:
-                inner.append(parts)
+
+        submessages = self._write_fields(message, descriptor, value)
         yield message
-        for part, content in chain.from_iterable(inner):
-            yield from self._fill(part, content)
+        for submessage, content in submessages:
+            yield from self._fill(submessage, content)
 
-    def _reader(self, field: FieldDescriptor) -> Callable[[Any], Any]:
+    def _write_fields(self, message: Any, descriptor: Descriptor, value: object) -> Iterator[UnfilledMessage]:
+        """Write the scalar fields of a message now, and return its submessages, which are yet to be filled."""
+        submessages_by_field: list[Iterable[UnfilledMessage]] = []
+        for read, write in self._copiers_for(descriptor):
+            content = read(value)
+            if content is None:
+                continue
+            submessages = write(message, content)
+            if submessages is not None:
+                submessages_by_field.append(submessages)
+        return chain.from_iterable(submessages_by_field)
+
+    def _copiers_for(self, descriptor: Descriptor) -> list[_FieldCopier]:
+        """Return a copier for each field of a message type. They are built at first use."""
+        copiers = self._copiers_by_message.get(descriptor.name)
+        if copiers is None:
+            copiers = [self._build_copier(field) for field in descriptor.fields]
+            self._copiers_by_message[descriptor.name] = copiers
+        return copiers
+
+    def _build_copier(self, field: FieldDescriptor) -> _FieldCopier:
         source = self.source(field)
-        return attrgetter(source) if isinstance(source, str) else source
-
-    def _writer(self, field: FieldDescriptor) -> _Writer:
-        """Return the writer for a field: a scalar, a submessage, a list of either, or a map."""
-        name = field.name
-        inner = field.message_type
-        if inner is None:  # a scalar, or a list of scalars
-            convert = _converter(field)
-            if field.is_repeated:
-                return lambda message, values: getattr(message, name).extend(map(convert, values))
-            return lambda message, value: setattr(message, name, convert(value))
-        if not field.is_repeated:  # one submessage
-            return lambda message, value: [(getattr(message, name), value)]
-        if not inner.GetOptions().map_entry:  # a list of messages
-            return lambda message, values: ((getattr(message, name).add(), value) for value in values)
-        if inner.fields_by_name["value"].message_type is not None:  # a map of messages
-            return lambda message, values: ((getattr(message, name)[key], values[key]) for key in values)
-        return lambda message, values: getattr(message, name).update(values)  # a map of scalars
+        read = attrgetter(source) if isinstance(source, str) else source
+        return _FieldCopier(read, writer_for(field))
 
 
-def _converter(field: FieldDescriptor) -> Callable[[Any], Any]:
-    """Return the function that turns a Python value into the value of a scalar field."""
-    if field.enum_type is not None:
-        numbers = enum_numbers(field.enum_type)
-        return lambda member: numbers[member.name]
-    if field.cpp_type in _BITS:
-        # A huge number in a user's object must not fail a response.
-        limit = 2 ** _BITS[field.cpp_type]
-        return lambda number: max(-limit, min(number, limit - 1))
-    return lambda value: value
-
-
-def enum_numbers(enum: EnumDescriptor) -> dict[str, Any]:
-    """Return the numbers of a protobuf enum by their names, without the prefix that all its names share.
-
-    For example, the key of RESERVATION_STATE_HELD is `HELD`.
-    """
-    # The first value of each enum is PREFIX_UNSPECIFIED.
-    prefix = enum.values[0].name.removesuffix("UNSPECIFIED")
-    return {value.name.removeprefix(prefix): value.number for value in enum.values}
+def _too_large_error() -> PlacementError:
+    problem = f"The response would be larger than the limit of {MAX_RESPONSE_BYTES // 2**20} MiB"
+    return PlacementError(Reason.INVALID_FIELD, f"{problem}: send fewer or smaller manifests.")

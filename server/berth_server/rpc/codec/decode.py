@@ -2,7 +2,7 @@
 
 This module does not read the cluster: the service checks whether a named object exists. For an invalid request, every
 function raises PlacementError INVALID_FIELD with all violations. The decoders of mutating calls can also raise
-UID_REQUIRED and INLINE_NOT_ALLOWED.
+UID_REQUIRED, and INLINE_NOT_ALLOWED: `existing(item)` raises that for an item that is given as a manifest.
 
 The helpers in `fields` and `parts` record violations in `check`, which raises them all at the end.
 """
@@ -31,6 +31,7 @@ from berth_server.api.requests import (
     existing,
 )
 from berth_server.api.results import Failure
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.steps import ShortSteps
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.violations import Violations
@@ -38,6 +39,8 @@ from berth_server.rpc.codec.violations import Violations
 DEFAULT_ROWS: Final = 10
 MAX_BATCH: Final = 1000
 DEFAULT_WAIT: Final = 30.0
+_READ_ONLY_HOLD: Final = 0.0
+"""A GetReservation is decoded as a renewal for 0 seconds, which changes nothing."""
 _WAIT_SCOPES: Final = {
     pb.WAIT_SCOPE_UNSPECIFIED: WaitScope.ANY,
     pb.WAIT_SCOPE_ITEM: WaitScope.ITEM,
@@ -45,35 +48,35 @@ _WAIT_SCOPES: Final = {
 }
 
 
-def filter_question(request: pb.FilterRequest, *, deadline: float | None) -> FilterRequest:
+def filter_request(request: pb.FilterRequest, *, deadline: float | None) -> FilterRequest:
     """Decode a Filter."""
     check = Violations()
-    question = FilterRequest(
+    decoded = FilterRequest(
         item=parts.item_ref(request.item, "item", check),
         read=parts.read_options(request.read, deadline, check),
         all_plugins=request.all_plugins,
         page_size=fields.row_count(request.page_size, "page_size", check, default=DEFAULT_ROWS),
         page_token=parts.page_token(request.page_token, check),
     )
-    return check.result_or_raise(question)
+    return check.result_or_raise(decoded)
 
 
-def score_question(request: pb.ScoreRequest, *, deadline: float | None) -> ScoreRequest:
+def score_request(request: pb.ScoreRequest, *, deadline: float | None) -> ScoreRequest:
     """Decode a Score. Duplicate candidate names are dropped."""
     check = Violations()
-    question = ScoreRequest(
+    decoded = ScoreRequest(
         item=parts.item_ref(request.item, "item", check),
         read=parts.read_options(request.read, deadline, check),
         limit=fields.row_count(request.limit, "limit", check, default=DEFAULT_ROWS),
         candidates=parts.names(request.candidates, "candidates", check),
     )
-    return check.result_or_raise(question)
+    return check.result_or_raise(decoded)
 
 
-def plan_question(request: pb.PlanRequest, *, identity: str, deadline: float | None) -> PlanRequest:
+def plan_request(request: pb.PlanRequest, *, identity: str, deadline: float | None) -> PlanRequest:
     """Decode a Plan from the caller `identity`. A dry run needs no UID, and its item need not exist."""
     check = Violations()
-    question = PlanRequest(
+    decoded = PlanRequest(
         item=parts.item_ref(request.item, "item", check, uid_required=not request.dry_run),
         owner=parts.owner_of(identity, request.owner_token, check),
         read=parts.read_options(request.read, deadline, check),
@@ -82,9 +85,9 @@ def plan_question(request: pb.PlanRequest, *, identity: str, deadline: float | N
         attempt_id=fields.bounded(request.attempt_id, "attempt_id", check),
     )
     check.raise_if_any()
-    if not question.dry_run:
-        existing(question.item)  # raises INLINE_NOT_ALLOWED for a manifest, which cannot be reserved
-    return question
+    if not decoded.dry_run:
+        existing(decoded.item)  # raises INLINE_NOT_ALLOWED for a manifest, which cannot be reserved
+    return decoded
 
 
 async def plan_batch(
@@ -95,17 +98,18 @@ async def plan_batch(
         check = Violations()
         check.add("plans", f"must have at most {MAX_BATCH} entries, not {len(request.plans)}")
         check.raise_if_any()
+
     batch: list[PlanRequest | Failure] = []
     for plan in request.plans:
         try:
-            batch.append(plan_question(plan, identity=identity, deadline=deadline))
+            batch.append(plan_request(plan, identity=identity, deadline=deadline))
         except PlacementError as error:
             batch.append(Failure.of(error))
         await pause()
     return batch
 
 
-def reserve_question(request: pb.ReserveRequest, *, identity: str, deadline: float | None) -> ReserveRequest:
+def reserve_request(request: pb.ReserveRequest, *, identity: str, deadline: float | None) -> ReserveRequest:
     """Decode a Reserve from the caller `identity`."""
     check = Violations()
     item = parts.item_ref(request.item, "item", check, uid_required=True)
@@ -117,49 +121,44 @@ def reserve_question(request: pb.ReserveRequest, *, identity: str, deadline: flo
     return ReserveRequest(existing(item), candidate, owner, hold=hold, profile=profile, deadline=deadline)
 
 
-def renew_question(request: pb.RenewReservationRequest | pb.GetReservationRequest, *, identity: str) -> RenewRequest:
+def renew_request(request: pb.RenewReservationRequest | pb.GetReservationRequest, *, identity: str) -> RenewRequest:
     """Decode a RenewReservation or a GetReservation from the caller `identity`."""
     check = Violations()
-    question = RenewRequest(
-        reservation_id=fields.required(request.reservation_id, "reservation_id", check),
-        owner=parts.owner_of(identity, request.owner_token, check),
-        # A GetReservation is a renewal for 0 seconds, which changes nothing.
-        hold=parts.hold_seconds(request.hold, check) if isinstance(request, pb.RenewReservationRequest) else 0.0,
-    )
-    return check.result_or_raise(question)
+    reservation_id = fields.required(request.reservation_id, "reservation_id", check)
+    owner = parts.owner_of(identity, request.owner_token, check)
+    if isinstance(request, pb.RenewReservationRequest):
+        hold = parts.hold_seconds(request.hold, check)
+    else:
+        hold = _READ_ONLY_HOLD
+    return check.result_or_raise(RenewRequest(reservation_id=reservation_id, owner=owner, hold=hold))
 
 
 def renew_batch(request: pb.RenewReservationsRequest, *, identity: str) -> RenewBatchRequest:
     """Decode a RenewReservations from the caller `identity`."""
     check = Violations()
-    if (
-        len(request.renewals) > MAX_BATCH
-        or sum(len(renewal.reservation_ids) for renewal in request.renewals) > MAX_BATCH
-    ):
+    if _names_too_many_reservations(request):
         check.add("renewals", f"must name at most {MAX_BATCH} reservations: send the rest in another call")
         check.raise_if_any()
-    renewals = [
-        Renewal(
-            reservation_ids=parts.names(renewal.reservation_ids[:], f"renewals[{index}].reservation_ids", check),
-            owner=parts.owner_of(identity, renewal.owner_token, check),
-            hold=parts.hold_seconds(renewal.hold, check),
-        )
-        for index, renewal in enumerate(request.renewals)
-    ]
+
+    renewals = []
+    for index, renewal in enumerate(request.renewals):
+        reservation_ids = parts.names(renewal.reservation_ids[:], f"renewals[{index}].reservation_ids", check)
+        owner = parts.owner_of(identity, renewal.owner_token, check)
+        hold = parts.hold_seconds(renewal.hold, check)
+        renewals.append(Renewal(reservation_ids=reservation_ids, owner=owner, hold=hold))
     return check.result_or_raise(RenewBatchRequest(renewals))
+
+
+def _names_too_many_reservations(request: pb.RenewReservationsRequest) -> bool:
+    if len(request.renewals) > MAX_BATCH:
+        return True  # do not iterate over a huge list
+    return sum(len(renewal.reservation_ids) for renewal in request.renewals) > MAX_BATCH
 
 
 def wait_request(request: pb.WaitForReservationRequest, *, identity: str, deadline: float | None) -> WaitRequest:
     """Decode a WaitForReservation from the caller `identity`."""
     check = Violations()
-    what: GroupRef | ItemRef
-    match request.WhichOneof("what"):
-        case "pod_group" as field:
-            what = parts.group_ref("PodGroup", request.pod_group, field, check, uid_required=True)
-        case "composite_pod_group" as field:
-            what = parts.group_ref("CompositePodGroup", request.composite_pod_group, field, check, uid_required=True)
-        case _:
-            what = parts.item_ref(request.item, "item", check, uid_required=True)
+    what = _decode_waiting_item_or_group(request, check)
     owner = parts.owner_of(identity, request.owner_token, check)
     wait = fields.seconds(request.wait, "wait", check) or DEFAULT_WAIT
     hold = parts.hold_seconds(request.hold, check)
@@ -168,8 +167,20 @@ def wait_request(request: pb.WaitForReservationRequest, *, identity: str, deadli
     elif request.scope == pb.WAIT_SCOPE_ITEM and isinstance(what, GroupRef):
         check.add("scope", "cannot be WAIT_SCOPE_ITEM in a request that names a group")
     check.raise_if_any()
+
     subject = what if isinstance(what, GroupRef) else existing(what)
     return WaitRequest(subject, owner, wait, hold, ReadOptions(deadline=deadline), _WAIT_SCOPES[request.scope])
+
+
+def _decode_waiting_item_or_group(request: pb.WaitForReservationRequest, check: Violations) -> GroupRef | ItemRef:
+    field = request.WhichOneof("what")
+    match field:
+        case "pod_group":
+            return parts.group_ref(POD_GROUP, request.pod_group, field, check, uid_required=True)
+        case "composite_pod_group":
+            return parts.group_ref(COMPOSITE_POD_GROUP, request.composite_pod_group, field, check, uid_required=True)
+        case _:
+            return parts.item_ref(request.item, "item", check, uid_required=True)
 
 
 def transfer_request(
@@ -185,32 +196,41 @@ def transfer_request(
     return TransferRequest(reservation_id, existing(item), owner, hold, ReadOptions(deadline=deadline))
 
 
-def release_question(request: pb.ReleaseRequest, *, identity: str) -> ReleaseRequest:
+def release_request(request: pb.ReleaseRequest, *, identity: str) -> ReleaseRequest:
     """Decode a Release from the caller `identity`. It names either a reservation or an item."""
-    check = Violations()
     if request.HasField("item"):
-        if request.reservation_id:
-            check.add("reservation_id", "must be empty if item is set")
-        item = parts.item_ref(request.item, "item", check, uid_required=True)
-        owner = check.result_or_raise(parts.owner_of(identity, request.owner_token, check))
-        return ReleaseRequest(reservation_id="", owner=owner, item=existing(item))
-    question = ReleaseRequest(
+        return _decode_release_of_item(request, identity)
+
+    check = Violations()
+    decoded = ReleaseRequest(
         reservation_id=fields.required(request.reservation_id, "reservation_id", check),
         owner=parts.owner_of(identity, request.owner_token, check),
     )
-    return check.result_or_raise(question)
+    return check.result_or_raise(decoded)
 
 
-def bind_question(request: pb.BindRequest, *, identity: str, deadline: float | None) -> BindRequest:
+def _decode_release_of_item(request: pb.ReleaseRequest, identity: str) -> ReleaseRequest:
+    check = Violations()
+    if request.reservation_id:
+        check.add("reservation_id", "must be empty if item is set")
+    item = parts.item_ref(request.item, "item", check, uid_required=True)
+    owner = parts.owner_of(identity, request.owner_token, check)
+    check.raise_if_any()
+    return ReleaseRequest(reservation_id="", owner=owner, item=existing(item))
+
+
+def bind_request(request: pb.BindRequest, *, identity: str, deadline: float | None) -> BindRequest:
     """Decode a Bind from the caller `identity`. It names either a reservation, or an item and a candidate."""
     check = Violations()
     owner = parts.owner_of(identity, request.owner_token, check)
     attempt_id = fields.bounded(request.attempt_id, "attempt_id", check)
+
     if request.HasField("target"):
         item = parts.item_ref(request.target.item, "target.item", check, uid_required=True)
         candidate = parts.candidate_ref(request.target.candidate, "target.candidate", check)
         check.raise_if_any()
         return BindRequest((existing(item), candidate), owner, attempt_id, deadline)
+
     if not request.reservation_id:
         check.add("reservation_id", "is required unless target is set")
     reservation_id = fields.bounded(request.reservation_id, "reservation_id", check)

@@ -15,17 +15,17 @@ from berth_server.api import results
 from berth_server.api.verdict import Verdict
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid
 from berth_server.objects.candidate import CandidateRef
-from berth_server.rpc.codec.by_name import enum_numbers
+from berth_server.rpc.codec.field_writers import enum_numbers
 from berth_server.rpc.codec.times import put_instant, put_span
 from berth_server.rpc.errors import TABLE, number_of, sent_metadata
 
 _MAX_INT64: Final = 2**63 - 1
 _MIN_INT32: Final = -(2**31)
 _MAX_INT32: Final = 2**31 - 1
-_STATE: Final = enum_numbers(pb.ReservationState.DESCRIPTOR)
-_OUTCOME: Final = enum_numbers(placement_pb.BindOutcome.DESCRIPTOR)
-_VERDICT: Final = enum_numbers(pb.VerdictCode.DESCRIPTOR)
-_INELIGIBLE_REASON: Final = enum_numbers(placement_pb.IneligibleReason.DESCRIPTOR)
+_STATE_NUMBERS: Final = enum_numbers(pb.ReservationState.DESCRIPTOR)
+_OUTCOME_NUMBERS: Final = enum_numbers(placement_pb.BindOutcome.DESCRIPTOR)
+_VERDICT_NUMBERS: Final = enum_numbers(pb.VerdictCode.DESCRIPTOR)
+_INELIGIBLE_REASON_NUMBERS: Final = enum_numbers(placement_pb.IneligibleReason.DESCRIPTOR)
 
 
 def int32(value: int) -> int:
@@ -33,11 +33,11 @@ def int32(value: int) -> int:
     return max(_MIN_INT32, min(value, _MAX_INT32))
 
 
-def filter_response(answer: results.FilterResult) -> placement_pb.FilterResponse:
+def filter_response(result: results.FilterResult) -> placement_pb.FilterResponse:
     """Encode one page of filter results."""
-    response = placement_pb.FilterResponse(next_page_token=answer.next_page_token, missing_right=answer.missing_right)
-    _put_common_fields(response, answer)
-    for row in answer.rows:
+    response = placement_pb.FilterResponse(next_page_token=result.next_page_token, missing_right=result.missing_right)
+    _put_common_fields(response, result)
+    for row in result.rows:
         into = response.rows.add(feasible=not row.rejections)
         put_candidate(into.candidate, row.candidate)
         for rejection in row.rejections:
@@ -45,53 +45,53 @@ def filter_response(answer: results.FilterResult) -> placement_pb.FilterResponse
     return response
 
 
-def score_response(answer: results.ScoreResult) -> placement_pb.ScoreResponse:
+def score_response(result: results.ScoreResult) -> placement_pb.ScoreResponse:
     """Encode a ranking."""
     response = placement_pb.ScoreResponse(
-        unknown_candidates=answer.unknown_candidates, missing_right=answer.missing_right
+        unknown_candidates=result.unknown_candidates, missing_right=result.missing_right
     )
-    _put_common_fields(response, answer)
-    if answer.chosen is not None:
-        put_candidate(response.chosen, answer.chosen)
-    _add_scored(response.rows.add, answer.rows)
+    _put_common_fields(response, result)
+    if result.chosen is not None:
+        put_candidate(response.chosen, result.chosen)
+    _add_scored(response.rows.add, result.rows)
     return response
 
 
-def plan_response(answer: results.PlanResult) -> placement_pb.PlanResponse:
+def plan_response(result: results.PlanResult) -> placement_pb.PlanResponse:
     """Encode a decision."""
     response = placement_pb.PlanResponse()
-    put_plan(response, answer)
+    put_plan(response, result)
     return response
 
 
-def reserve_response(answer: results.ReserveResult) -> placement_pb.ReserveResponse:
+def reserve_response(result: results.ReserveResult) -> placement_pb.ReserveResponse:
     """Encode a new reservation."""
     response = placement_pb.ReserveResponse()
-    put_snapshot(response.snapshot, answer.snapshot)
-    put_reservation(response.reservation, answer.reservation)
+    put_snapshot(response.snapshot, result.snapshot)
+    put_reservation(response.reservation, result.reservation)
     return response
 
 
-def bind_response(answer: results.BindResult) -> placement_pb.BindResponse:
+def bind_response(result: results.BindResult) -> placement_pb.BindResponse:
     """Encode an assignment."""
     response = placement_pb.BindResponse()
-    put_bind(response, answer)
+    put_bind(response, result)
     return response
 
 
-def put_bind(response: placement_pb.BindResponse, answer: results.BindResult) -> None:
+def put_bind(response: placement_pb.BindResponse, result: results.BindResult) -> None:
     """Fill a BindResponse."""
-    response.outcome = _OUTCOME[answer.outcome.name]
-    response.resource_version = str(answer.version)
-    put_candidate(response.candidate, answer.candidate)
+    response.outcome = _OUTCOME_NUMBERS[result.outcome.name]
+    response.resource_version = str(result.version)
+    put_candidate(response.candidate, result.candidate)
 
 
-def put_plan(response: placement_pb.PlanResponse, answer: results.PlanResult) -> None:
+def put_plan(response: placement_pb.PlanResponse, result: results.PlanResult) -> None:
     """Fill a PlanResponse."""
-    _put_common_fields(response, answer)
-    if answer.best:  # the candidates with the highest scores
-        _add_scored(response.best.add, answer.best)
-    _put_result(response, answer.result)
+    _put_common_fields(response, result)
+    if result.best:  # the candidates with the highest scores
+        _add_scored(response.best.add, result.best)
+    _put_outcome(response, result.result)
 
 
 def put_failure(into: placement_pb.Failure, failure: results.Failure) -> None:
@@ -120,7 +120,7 @@ def put_reservation(into: pb.Reservation, reservation: results.ReservationInfo) 
     requests = into.requests
     for resource, amount in reservation.requests.items():
         requests[resource] = amount
-    into.state = _STATE[reservation.state.name]
+    into.state = _STATE_NUMBERS[reservation.state.name]
     if reservation.held_until is not None:
         put_instant(into.held_until, reservation.held_until)
     into.owner = reservation.owner
@@ -133,22 +133,22 @@ def put_reservation(into: pb.Reservation, reservation: results.ReservationInfo) 
 
 def _put_common_fields(
     response: placement_pb.FilterResponse | placement_pb.ScoreResponse | placement_pb.PlanResponse,
-    answer: results.FilterResult | results.ScoreResult | results.PlanResult,
+    result: results.FilterResult | results.ScoreResult | results.PlanResult,
 ) -> None:
     """Fill what Filter, Score and Plan all return: the snapshot, the pool, the diagnosis and the verdict."""
-    put_snapshot(response.snapshot, answer.snapshot)
+    put_snapshot(response.snapshot, result.snapshot)
     pool = response.pool
     pool.SetInParent()  # protobuf's way to mark a submessage as present
-    pool.namespace = answer.pool.namespace
-    pool.runtime = answer.pool.name
-    pool.kind = answer.pool.kind
-    put_diagnosis(response.diagnosis, answer.diagnosis)
-    put_verdict(response.verdict, answer.verdict)
+    pool.namespace = result.pool.namespace
+    pool.runtime = result.pool.name
+    pool.kind = result.pool.kind
+    put_diagnosis(response.diagnosis, result.diagnosis)
+    put_verdict(response.verdict, result.verdict)
 
 
 def put_verdict(into: pb.Verdict, verdict: Verdict) -> None:
     """Fill a verdict."""
-    into.code = _VERDICT[verdict.code.name]
+    into.code = _VERDICT_NUMBERS[verdict.code.name]
     if verdict.reason:
         into.reason = verdict.reason
         into.message = verdict.message
@@ -227,7 +227,7 @@ def add_scores(add: Callable[..., Any], scores: Sequence[results.PluginScore]) -
         )
 
 
-def _put_result(response: placement_pb.PlanResponse, result: results.PlanOutcome) -> None:
+def _put_outcome(response: placement_pb.PlanResponse, result: results.PlanOutcome) -> None:
     """Fill the one field of a PlanResponse that matches the type of the outcome."""
     match result:
         case results.Reserved():
@@ -241,18 +241,24 @@ def _put_result(response: placement_pb.PlanResponse, result: results.PlanOutcome
             response.unschedulable.SetInParent()
             _put_group_and_reservation(response.unschedulable, result)
         case Ineligible():
-            response.ineligible.why = _INELIGIBLE_REASON[result.why.name]
-            response.ineligible.detail = result.detail
-            if result.until is not None:
-                put_instant(response.ineligible.until, result.until)
+            _put_ineligible(response.ineligible, result)
         case AlreadyAssigned():
             put_candidate(response.already_assigned.candidate, result.candidate)
         case Invalid():
-            response.invalid.SetInParent()
-            for violation in result.violations:
-                response.invalid.violations.add(
-                    reason=violation.reason, field=violation.field, message=violation.message
-                )
+            _put_invalid(response.invalid, result)
+
+
+def _put_ineligible(into: placement_pb.Ineligible, ineligible: Ineligible) -> None:
+    into.why = _INELIGIBLE_REASON_NUMBERS[ineligible.why.name]
+    into.detail = ineligible.detail
+    if ineligible.until is not None:
+        put_instant(into.until, ineligible.until)
+
+
+def _put_invalid(into: placement_pb.Invalid, invalid: Invalid) -> None:
+    into.SetInParent()
+    for violation in invalid.violations:
+        into.violations.add(reason=violation.reason, field=violation.field, message=violation.message)
 
 
 def _put_group_and_reservation(

@@ -15,7 +15,7 @@ MAX_NAME: Final = 253  # the longest name of a Kubernetes object (DNS subdomain,
 MAX_NAMESPACE: Final = 63  # a namespace is a DNS label
 MAX_TOKEN: Final = 2048  # far longer than any token that the server returns
 _MAX_VERSION_DIGITS: Final = 39  # KEP-5504: a resourceVersion is a decimal integer of at most 128 bits
-_NANO: Final = 10**9
+_NANOS_PER_SECOND: Final = 10**9
 _MAX_DURATION_SECONDS: Final = 315_576_000_000  # google.protobuf.Duration
 
 
@@ -44,7 +44,8 @@ def resource_version(value: str, field: str, check: Violations) -> int:
     """Parse a resourceVersion as an integer. An empty one becomes 0, which means any version."""
     if not value:
         return 0
-    if len(value) > _MAX_VERSION_DIGITS or not (value.isascii() and value.isdecimal()):
+    has_only_digits = value.isascii() and value.isdecimal()
+    if not has_only_digits or len(value) > _MAX_VERSION_DIGITS:
         check.add(field, "must be a decimal integer, as in metadata.resourceVersion")
         return 0
     return int(value)
@@ -52,11 +53,12 @@ def resource_version(value: str, field: str, check: Violations) -> int:
 
 def seconds(value: Duration, field: str, check: Violations, *, most: int = _MAX_DURATION_SECONDS) -> float:
     """Validate a duration of 0 to `most` seconds, and return its seconds as a correctly rounded float."""
-    total = value.seconds * _NANO + value.nanos
-    if abs(value.nanos) >= _NANO or value.seconds * value.nanos < 0:
+    total_nanos = value.seconds * _NANOS_PER_SECOND + value.nanos
+    signs_differ = value.seconds * value.nanos < 0
+    if signs_differ or abs(value.nanos) >= _NANOS_PER_SECOND:
         check.add(field, "is not a valid duration: seconds and nanos differ in sign, or nanos are a second or more")
-    elif total < 0:
+    elif total_nanos < 0:
         check.add(field, "must not be negative")
-    elif total > most * _NANO:
+    elif total_nanos > most * _NANOS_PER_SECOND:
         check.add(field, f"must be at most {most} s")
-    return total / _NANO
+    return total_nanos / _NANOS_PER_SECOND

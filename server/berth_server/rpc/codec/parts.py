@@ -20,7 +20,7 @@ from berth_server.api.requests import (
 )
 from berth_server.objects.candidate import CandidateRef
 from berth_server.rpc.codec import fields
-from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, hypothetical
+from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, decode_hypothetical_item
 from berth_server.rpc.codec.violations import Violations
 
 DEFAULT_HOLD: Final = 30.0
@@ -29,29 +29,37 @@ _CONSISTENCY: Final = {
     pb.CONSISTENCY_LEADER: Consistency.LEADER,
     pb.CONSISTENCY_ANY: Consistency.ANY,
 }
-_WRONG_ITEM: Final = ExistingItem("", "", "")  # placeholder for an invalid item
+_INVALID_ITEM: Final = ExistingItem("", "", "")  # placeholder for an invalid item
 
 
 def item_ref(item: pb.Item, field: str, check: Violations, *, uid_required: bool = False) -> ItemRef:
     """Decode the item to place. With `uid_required`, a reference to an existing item must have a UID."""
     match item.WhichOneof("item"):
         case "run":
-            return _existing(RUN, item.run, f"{field}.run", check, uid_required=uid_required)
+            return _decode_object_key(RUN, item.run, f"{field}.run", check, uid_required=uid_required)
         case "pod":
-            return _existing(POD, item.pod, f"{field}.pod", check, uid_required=uid_required)
+            return _decode_object_key(POD, item.pod, f"{field}.pod", check, uid_required=uid_required)
         case "manifest" if uid_required:
-            # A call that needs a UID cannot take a manifest, and its decoder will refuse this empty stand-in. Such
-            # calls are not throttled, so no time is spent on decoding the manifest.
-            kind = item.manifest.fields["kind"].string_value
-            return HypotheticalItem(RUN if kind == RUN else POD, b"")
+            return _manifest_to_refuse(item)
         case "manifest":
-            return hypothetical(item.manifest, f"{field}.manifest", check)
+            return decode_hypothetical_item(item.manifest, f"{field}.manifest", check)
         case _:
             check.add(field, "must hold a run, a pod or a manifest")
-    return _WRONG_ITEM
+    return _INVALID_ITEM
 
 
-def _existing(kind: str, key: pb.ObjectKey, field: str, check: Violations, *, uid_required: bool) -> ExistingItem:
+def _manifest_to_refuse(item: pb.Item) -> HypotheticalItem:
+    """Return an empty placeholder for a manifest in a call that needs a UID, such as Reserve.
+
+    The call's decoder will refuse any manifest. Such calls are not throttled, so no time is spent on decoding it.
+    """
+    kind = item.manifest.fields["kind"].string_value
+    return HypotheticalItem(RUN if kind == RUN else POD, b"")
+
+
+def _decode_object_key(
+    kind: str, key: pb.ObjectKey, field: str, check: Violations, *, uid_required: bool
+) -> ExistingItem:
     named = ExistingItem(
         kind=kind,
         namespace=namespace_of(key.namespace, f"{field}.namespace", check) or DEFAULT_NAMESPACE,
@@ -66,7 +74,7 @@ def _existing(kind: str, key: pb.ObjectKey, field: str, check: Violations, *, ui
 
 def group_ref(kind: str, key: pb.ObjectKey, field: str, check: Violations, *, uid_required: bool = False) -> GroupRef:
     """Decode a reference to an existing group."""
-    existing = _existing(kind, key, field, check, uid_required=uid_required)
+    existing = _decode_object_key(kind, key, field, check, uid_required=uid_required)
     return GroupRef(kind, existing.namespace, existing.name, existing.uid, existing.min_version)
 
 
@@ -104,13 +112,20 @@ def hold_seconds(hold: Duration, check: Violations) -> float:
 
 def owner_of(identity: str, token: str, check: Violations) -> str:
     """Return the owner of a reservation: the caller's identity, plus the optional token that the caller chose."""
-    token = fields.bounded(token, "owner_token", check)
-    # Escape slashes, so that the identity `a/b` differs from the identity `a` with the token `b`.
-    # An identity that looks escaped, such as `a%2Fb`, must differ from both. Any other stays as it is, because the next
-    # leader finds the owner in a Pod's status, and may be of another version.
-    if any(part in identity for part in ("/", "%2F", "%25")):
-        identity = identity.replace("%", "%25").replace("/", "%2F")
-    return f"{identity}/{token}" if token else identity
+    fields.bounded(token, "owner_token", check)
+    escaped_identity = _escape_slashes(identity)
+    return f"{escaped_identity}/{token}" if token else escaped_identity
+
+
+def _escape_slashes(identity: str) -> str:
+    """Escape an identity, so that the identity `a/b` differs from the identity `a` with the token `b`."""
+    # An identity that only looks escaped, such as `a%2Fb`, is escaped too, so that it differs from the escaped `a/b`.
+    looks_escaped = "%2F" in identity or "%25" in identity
+    if "/" in identity or looks_escaped:
+        return identity.replace("%", "%25").replace("/", "%2F")
+    # Any other identity must stay as it is, even with a `%`. The next leader reads the owner from a Pod's status, and
+    # that leader may be of another version.
+    return identity
 
 
 def namespace_of(namespace: str, field: str, check: Violations) -> str:

@@ -1,6 +1,7 @@
 """Decodes the requests and encodes the responses of QueueService, by the rules of `decode` and `encode`."""
 
 from collections.abc import Iterable
+from datetime import datetime
 from typing import Final, NamedTuple
 
 from berth.v1 import queue_service_pb2 as pb
@@ -20,6 +21,11 @@ MAX_ITEMS: Final = 256
 MAX_WAIT: Final = 60
 MAX_LEASE: Final = 300
 DEFAULT_INTERVAL: Final = 1.0
+ANSWER_SECONDS: Final = 0.2
+"""Pop stops waiting this long before its deadline, so that the response arrives in time.
+
+If the response came too late, the popped items would not be scheduled until their leases expired.
+"""
 
 
 class PopArguments(NamedTuple):
@@ -28,6 +34,11 @@ class PopArguments(NamedTuple):
     max_items: int
     wait: float
     lease: float
+
+    def wait_within(self, seconds_to_deadline: float) -> float:
+        """Return how long to wait for items: as long as requested, but ending just before the call's deadline."""
+        longest_wait = max(seconds_to_deadline - ANSWER_SECONDS, 0.0)
+        return min(self.wait, longest_wait)
 
 
 def pop_arguments(request: pb.PopRequest) -> PopArguments:
@@ -52,21 +63,26 @@ def attempt_of(request: pb.DoneRequest) -> str:
 def stats_interval(request: pb.WatchQueueStatsRequest) -> float:
     """Decode a WatchQueueStats, and return the seconds between two responses."""
     check = Violations()
-    return check.result_or_raise(fields.seconds(request.interval, "interval", check, most=MAX_WAIT) or DEFAULT_INTERVAL)
+    interval = fields.seconds(request.interval, "interval", check, most=MAX_WAIT)
+    return check.result_or_raise(interval or DEFAULT_INTERVAL)
 
 
 def pop_response(popped: Iterable[results.PoppedItem], clock: Clock) -> pb.PopResponse:
     """Encode the popped items. `clock` converts the ends of their leases to wall time."""
     response = pb.PopResponse()
     for attempt in popped:
-        # An independent item's placement stays valid wherever later items are placed.
         into = response.items.add(
             attempt_id=attempt.attempt_id, attempt=int32(attempt.attempt), independent=attempt.is_independent
         )
         _put_item(into, attempt.item, is_group=attempt.is_group)
-        left = attempt.lease_until - clock.monotonic()
-        put_instant(into.lease_until, instant(clock.wall() + round(left * SECOND)))  # in microseconds
+        put_instant(into.lease_until, _to_wall_time(attempt.lease_until, clock))
     return response
+
+
+def _to_wall_time(monotonic_seconds: float, clock: Clock) -> datetime:
+    seconds_from_now = monotonic_seconds - clock.monotonic()
+    microseconds_from_now = round(seconds_from_now * SECOND)
+    return instant(clock.wall() + microseconds_from_now)
 
 
 def _put_item(into: pb.PoppedItem, item: ExistingItem, *, is_group: bool) -> None:

@@ -14,7 +14,7 @@ from berth_server.api.errors import invalid_field
 from berth_server.api.requests import HypotheticalItem
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.template import JSON, at
-from berth_server.rpc.codec.manifest import as_json, as_object
+from berth_server.rpc.codec.manifest import decode_manifest, wrap_manifest
 from berth_server.rpc.codec.violations import Violations
 
 MAX_DEVICES: Final = 5000
@@ -25,49 +25,68 @@ MAX_SHARED: Final = 64
 async def related_objects(given: Sequence[Struct], check: Violations, pause: ShortSteps) -> list[HypotheticalItem]:
     """Decode the objects. Raises PlacementError INVALID_FIELD at the first object that exceeds a limit."""
     objects = []
-    affinities = set[bytes]()
-    devices = shared = 0
-    async for index, manifest in pause.each(enumerate(given)):
+    limits = _ObjectLimits()
+    async for index, struct in pause.each(enumerate(given)):
         field = f"objects[{index}]"
-        whole = as_json(manifest, field, check)
-        whole.pop("status", None)
-        objects.append(as_object(whole, str(whole.get("kind"))))
-        # Only a ResourceSlice has a list of devices here.
-        if isinstance(slice_devices := at(whole, "spec").get("devices"), list):
-            devices += len(slice_devices)
-        if devices > MAX_DEVICES:
-            problem = f"the objects may have at most {MAX_DEVICES:,} devices in all"
-            raise invalid_field(f"{field}.spec.devices", f"{problem}: describe one Node, and add copies of it")
-        shared += _shared(whole, affinities)
-        if shared > MAX_SHARED:
-            problem = f"the objects may have at most {MAX_SHARED} selectors and rules for several Nodes in all"
-            raise invalid_field(field, f"{problem}: leave out those that the workloads do not use")
+        manifest = decode_manifest(struct, field, check)
+        manifest.pop("status", None)  # the API server drops it on create
+        objects.append(wrap_manifest(manifest, str(manifest.get("kind"))))
+
+        limits.count_devices(manifest, field)
+        limits.count_shared_rules(manifest, field)
     return objects
 
 
-def _shared(whole: JSON, affinities: set[bytes]) -> int:
-    """Return how much an object counts toward MAX_SHARED.
+class _ObjectLimits:
+    """Adds up the objects of one request, and raises PlacementError INVALID_FIELD once a limit is exceeded."""
 
-    `affinities` collects the node affinities of the volumes so far. Volumes with equal affinities are evaluated
-    together, so only the first of them counts.
-    """
-    spec = at(whole, "spec")
-    match whole.get("kind"):
-        case "PersistentVolume":
-            affinity = msgspec.json.encode(spec.get("nodeAffinity"), order="sorted")
-            is_new = affinity not in affinities
-            affinities.add(affinity)
-            # A local volume concerns only one Node.
-            return _requirements(spec.get("nodeAffinity")) if is_new and not _is_local(spec) else 0
-        case "StorageClass":
-            return _requirements(whole.get("allowedTopologies"))
-        case "CSIStorageCapacity":
-            return max(_requirements(whole.get("nodeTopology")), 1)
-        case "ResourceSlice" if not spec.get("nodeName"):
-            return max(_requirements(spec), 1)
-        case "DeviceTaintRule":
-            return 1
-    return 0
+    def __init__(self) -> None:
+        self._device_count = 0
+        self._shared_rule_count = 0
+        self._seen_volume_affinities: set[bytes] = set()
+
+    def count_devices(self, manifest: JSON, field: str) -> None:
+        """Count an object toward MAX_DEVICES. Only a ResourceSlice has a list of devices in its spec."""
+        devices = at(manifest, "spec").get("devices")
+        if isinstance(devices, list):
+            self._device_count += len(devices)
+        if self._device_count > MAX_DEVICES:
+            problem = f"the objects may have at most {MAX_DEVICES:,} devices in all"
+            raise invalid_field(f"{field}.spec.devices", f"{problem}: describe one Node, and add copies of it")
+
+    def count_shared_rules(self, manifest: JSON, field: str) -> None:
+        """Count an object toward MAX_SHARED."""
+        self._shared_rule_count += self._shared_rules_in(manifest)
+        if self._shared_rule_count > MAX_SHARED:
+            problem = f"the objects may have at most {MAX_SHARED} selectors and rules for several Nodes in all"
+            raise invalid_field(field, f"{problem}: leave out those that the workloads do not use")
+
+    def _shared_rules_in(self, manifest: JSON) -> int:
+        spec = at(manifest, "spec")
+        match manifest.get("kind"):
+            case "PersistentVolume":
+                return self._shared_rules_in_volume(spec)
+            case "StorageClass":
+                return _count_requirements(manifest.get("allowedTopologies"))
+            case "CSIStorageCapacity":
+                return max(_count_requirements(manifest.get("nodeTopology")), 1)
+            case "ResourceSlice" if not spec.get("nodeName"):
+                return max(_count_requirements(spec), 1)
+            case "DeviceTaintRule":
+                return 1
+        return 0
+
+    def _shared_rules_in_volume(self, spec: JSON) -> int:
+        # Volumes with equal node affinities are evaluated together, so only the first of them counts.
+        affinity = spec.get("nodeAffinity")
+        affinity_as_bytes = msgspec.json.encode(affinity, order="sorted")
+        if affinity_as_bytes in self._seen_volume_affinities:
+            return 0
+        self._seen_volume_affinities.add(affinity_as_bytes)
+
+        if _is_local(spec):
+            return 0  # a local volume concerns only one Node
+        return _count_requirements(affinity)
 
 
 def _is_local(volume: JSON) -> bool:
@@ -78,9 +97,14 @@ def _is_local(volume: JSON) -> bool:
     return False
 
 
-def _requirements(value: Any) -> int:
-    """Count the requirements of all selectors in a JSON value: each `key`, and each entry of `matchLabels`."""
-    if isinstance(value, dict):
-        own = int("key" in value) + len(at(value, "matchLabels"))
-        return own + sum(map(_requirements, value.values()))
-    return sum(map(_requirements, value)) if isinstance(value, list) else 0
+def _count_requirements(value: Any) -> int:
+    """Count the requirements of all selectors anywhere in a JSON value."""
+    if isinstance(value, list):
+        return sum(_count_requirements(element) for element in value)
+    if not isinstance(value, dict):
+        return 0
+
+    count = len(at(value, "matchLabels"))
+    if "key" in value:  # the value is an expression, such as {key: zone, operator: In, values: [a]}
+        count += 1
+    return count + sum(_count_requirements(child) for child in value.values())

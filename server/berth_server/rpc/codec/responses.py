@@ -20,12 +20,15 @@ from berth_server.rpc.codec.by_name import MessageEncoder, Source
 _MAX_AMOUNT: Final = 2**62  # capacity and use saturate here
 
 
-def _within(attribute: str, *fields: str) -> dict[str, Source]:
-    """Return sources that read each of `fields` from the result's `attribute`, such as `kind` from `group.kind`."""
+def _fields_from(attribute: str, *fields: str) -> dict[str, Source]:
+    """Return sources that read each of `fields` from the result's `attribute`.
+
+    For example, `_fields_from("group", "kind", "name")` is `{"kind": "group.kind", "name": "group.name"}`.
+    """
     return {field: f"{attribute}.{field}" for field in fields}
 
 
-def _itself(value: Any) -> Any:
+def _whole_result(value: Any) -> Any:
     """The source of a field that is filled from the whole result, and not from one of its attributes."""
     return value
 
@@ -55,7 +58,7 @@ def _backoff_left(row: Any) -> Any:
     return row.backoff_left if row.not_before else None
 
 
-def _absence(view: Any) -> Any:
+def _reason_for_absence(view: Any) -> Any:
     """Return why a watched resource could not be listed, or None if it was listed."""
     return view.absent.value if view.absent else None
 
@@ -73,59 +76,59 @@ def _plan_verdict(plan: Any) -> Any:
     return plan.left_out or plan.verdict
 
 
-def _placements(step: Any) -> list[tuple[str, int]]:
+def _sorted_placements(step: Any) -> list[tuple[str, int]]:
     return sorted(step.placements.items())
 
 
-_LISTS: Final[dict[str, dict[str, Source]]] = {
+_LIST_SOURCES: Final[dict[str, dict[str, Source]]] = {
     # A listed key has the observed resourceVersion, for use in a follow-up request.
     "ObjectKey": {"min_resource_version": _observed_version},
     "ListRunsResponse": {"runs": "rows"},
-    "RunSummary": {"key": _itself, "runtime": "pool.name"},
+    "RunSummary": {"key": _whole_result, "runtime": "pool.name"},
     "ListPodsResponse": {"pods": "rows"},
-    "PodSummary": {"key": _itself},
+    "PodSummary": {"key": _whole_result},
     "ListGroupsResponse": {"groups": "rows"},
     "GroupSummary": {
         "key": "group",
         "topology_key": "group.key",
-        **_within("group", "kind", "gang", "minimum", "parent", "priority"),
+        **_fields_from("group", "kind", "gang", "minimum", "parent", "priority"),
     },
     "ListCandidatesResponse": {"candidates": "rows"},
     "CandidateSummary": {
         "runtime": "pool.name",
         "available": lambda candidate: not candidate.reason,  # `reason` says why it is unavailable
-        **_within("pool", "namespace", "kind"),
+        **_fields_from("pool", "namespace", "kind"),
     },
     "ResourceUse": {"capacity": _capacity, "used": _used},
     "ListReservationsResponse": {"reservations": "rows"},
     "ListPendingResponse": {"items": "rows"},
-    "PendingItem": {"item": _itself, "backoff_left": _backoff_left},
+    "PendingItem": {"item": _whole_result, "backoff_left": _backoff_left},
     "ViewInfo": {
         "resource_version": lambda view: str(view.version),
-        "absent": _absence,
+        "absent": _reason_for_absence,
     },
 }
-_GROUPS: Final[dict[str, dict[str, Source]]] = {
+_GROUP_SOURCES: Final[dict[str, dict[str, Source]]] = {
     "PlanGroupResponse": {"verdict": _plan_verdict},
     "GroupResult": {
-        **_within("group", "kind", "namespace", "name", "uid"),
-        **_within("counts", "minimum", "scheduled", "pending", "placed"),
+        **_fields_from("group", "kind", "namespace", "name", "uid"),
+        **_fields_from("counts", "minimum", "scheduled", "pending", "placed"),
     },
     "DomainResult": {"blocking_group": "blocker"},
-    "MemberResult": {"item": _itself, "caveats": lambda member: map(encode.caveat_text, member.caveats)},
+    "MemberResult": {"item": _whole_result, "caveats": lambda member: map(encode.caveat_text, member.caveats)},
     "MemberBinding": {
         "kind": "item.kind",
         "bound": lambda member: _unless_failure(member.result),
         "failure": lambda member: _if_failure(member.result),
     },
 }
-_ANSWERS: Final[dict[str, dict[str, Source]]] = {
-    "RenewReservationsResponse": {"failures": _itself},
-    "TransferReservationResponse": {"reservation": _itself},
-    "PlanBatchResponse": {"results": _itself},
+_OTHER_SOURCES: Final[dict[str, dict[str, Source]]] = {
+    "RenewReservationsResponse": {"failures": _whole_result},
+    "TransferReservationResponse": {"reservation": _whole_result},
+    "PlanBatchResponse": {"results": _whole_result},
     "PlanBatchResult": {"response": _unless_failure, "failure": _if_failure},
     "ExplainResponse": {"verdict": "plan.verdict"},
-    "MatrixRow": _within("scored", "candidate", "scores", "total"),
+    "MatrixRow": _fields_from("scored", "candidate", "scores", "total"),
     "PreviewPreemptionResponse": {
         "victims": lambda preview: preview.evictions.victims[:MAX_LISTED],
         "awaited": lambda preview: preview.evictions.awaited[:MAX_LISTED],
@@ -133,24 +136,24 @@ _ANSWERS: Final[dict[str, dict[str, Source]]] = {
         "missing_kinds": _missing_kinds,
         "broken_budget_count": "evictions.budget_count",
         "budget_violations": "evictions.violations",
-        **_within("evictions", "victim_count", "awaited_count"),
+        **_fields_from("evictions", "victim_count", "awaited_count"),
     },
     "SimulationResult": {
         "requested": "step.requested",
         "missing_kinds": _missing_kinds,
         "per_node": "step.per_candidate",
         "items_requested": "items",
-        "placements": _placements,
-        **_within("name", "title", "kind", "namespace", "name"),
-        **_within("obstacle", "reason", "message"),
+        "placements": _sorted_placements,
+        **_fields_from("name", "title", "kind", "namespace", "name"),
+        **_fields_from("obstacle", "reason", "message"),
     },
-    # The value is one pair from `_placements`.
+    # The value is one pair from `_sorted_placements`.
     "CandidateCount": {"candidate": itemgetter(0), "count": itemgetter(1)},
     "AddedCandidates": {"daemon_pods": "daemons"},
 }
 
 encoded: Final = MessageEncoder(
-    sources=_LISTS | _GROUPS | _ANSWERS,
+    sources=_LIST_SOURCES | _GROUP_SOURCES | _OTHER_SOURCES,
     by_hand={
         "PlanResponse": encode.put_plan,
         "BindResponse": encode.put_bind,

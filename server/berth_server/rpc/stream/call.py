@@ -4,7 +4,7 @@ An exception in any step becomes the call's answer. The steps are separate so th
 calls in a row, which keeps that code in the CPU's caches. `session` schedules the steps.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 import grpc
@@ -16,41 +16,43 @@ from berth_server.rpc import errors
 from berth_server.rpc.codec import fields
 from berth_server.rpc.codec.violations import Violations
 from berth_server.rpc.read_throttle import ReadThrottle
-from berth_server.rpc.stream.verbs import PLAN, Verb
+from berth_server.rpc.stream.verbs import PLAN, UNKNOWN_VERB, Verb
 
 MAX_TIMEOUT: Final = 300
-_OUT_OF_TIME: Final = grpc.StatusCode.DEADLINE_EXCEEDED
 
 
 class Call:
-    """The state of one call. It times out `timeout` seconds after `arrived` (monotonic seconds).
+    """The state of one call. A finished call has a `result` or an `error`, or has `timed_out`."""
 
-    `verb` is the name of the field that is set in the DriveCall, such as `plan`, or empty if none is. `question` is the
-    decoded request. A finished call has a `result` or an `error`, or has `timed_out`.
-    """
-
-    __slots__ = ("arrived", "error", "message", "question", "result", "timed_out", "timeout", "verb")
+    __slots__ = ("arrived", "error", "message", "request", "result", "timed_out", "timeout", "verb")
 
     def __init__(self, message: pb.DriveCall, arrived: float, default_timeout: float) -> None:
+        """`arrived` is in monotonic seconds."""
         self.message = message
-        self.verb: str = message.WhichOneof("call") or ""
+        self.verb: str = message.WhichOneof("call") or UNKNOWN_VERB
+        """The name of the field that is set in the message, such as `plan`."""
         self.arrived = arrived
         self.timeout = default_timeout
-        self.question: Any = None
+        self.request: Any = None
+        """The decoded request, once `decode` has run."""
+
         self.result: Any = None
         self.error: PlacementError | None = None
         self.timed_out = False
 
+    @property
+    def deadline(self) -> float:
+        """When the call times out, in monotonic seconds."""
+        return self.arrived + self.timeout
+
     def decode(self, verbs: Mapping[str, Verb[Any, Any]]) -> None:
-        """Decode the message into `timeout` and `question`, or set `error` if it is invalid."""
-        if not self.verb:
-            *others, last = verbs
-            sentence = f"call must be one that this server knows: {', '.join(others)} or {last}."
-            self.error = PlacementError(Reason.INVALID_FIELD, sentence, metadata={"field": "call"})
+        """Decode the message into `timeout` and `request`, or set `error` if it is invalid."""
+        if self.verb == UNKNOWN_VERB:
+            self.error = _unknown_verb_error(verbs)
             return
         try:
-            self.timeout = _timeout(self.message) or self.timeout
-            self.question = verbs[self.verb].decode(self.message, self.arrived + self.timeout)
+            self.timeout = _decode_timeout(self.message, default=self.timeout)
+            self.request = verbs[self.verb].decode(self.message, self.deadline)
         except Exception as error:  # noqa: BLE001 - see fail
             self.fail(error)
 
@@ -58,9 +60,14 @@ class Call:
         """Throttle a decoded read as its unary RPC is. A Plan may have to wait, but is never rejected."""
         if self.verb in ("filter", "score"):
             await read_throttle.take()  # rejects the call if the server is busy
-        # A Plan of a manifest reserves nothing, so it counts as a read.
-        elif self.verb == PLAN and isinstance(self.question.item, HypotheticalItem):
+        elif self.verb == PLAN and isinstance(self.request.item, HypotheticalItem):
+            # A Plan of a manifest reserves nothing, so it counts as a read.
             await read_throttle.wait()
+
+    def time_out(self) -> None:
+        """End the call at its deadline. A call that already has an error, such as an invalid field, reports that."""
+        if self.error is None:
+            self.timed_out = True
 
     def fail(self, error: Exception) -> None:
         """Fail the call. Any error but a PlacementError is a bug, which is logged and hidden from the caller."""
@@ -73,23 +80,42 @@ class Call:
         """Fill in the answer, and return the name of its gRPC status code."""
         into.id = self.message.id
         if self.timed_out:
-            into.failure.code = errors.number_of(_OUT_OF_TIME)
-            into.failure.message = f"No answer within {self.timeout:g} s, the timeout of the call."
-            return _OUT_OF_TIME.name
+            return _put_timeout(into, self.timeout)
         if self.error is None:
-            try:
-                verbs[self.verb].encode(into, self.result)
-            except Exception as error:  # noqa: BLE001 - see fail
-                self.fail(error)
-        return "OK" if self.error is None else _put_error(into, self.error)
+            self._encode_result(verbs[self.verb], into)  # this sets `error` if it fails
+        if self.error is not None:
+            return _put_error(into, self.error)
+        return "OK"
+
+    def _encode_result(self, verb: Verb[Any, Any], into: pb.DriveAnswer) -> None:
+        try:
+            verb.encode(into, self.result)
+        except Exception as error:  # noqa: BLE001 - see fail
+            self.fail(error)
 
 
-def _timeout(message: pb.DriveCall) -> float:
-    """Return the call's own timeout in seconds, or 0 if it has none. Raises PlacementError INVALID_FIELD."""
+def _unknown_verb_error(known_verbs: Iterable[str]) -> PlacementError:
+    *others, last = known_verbs
+    sentence = f"call must be one that this server knows: {', '.join(others)} or {last}."
+    return PlacementError(Reason.INVALID_FIELD, sentence, metadata={"field": "call"})
+
+
+def _decode_timeout(message: pb.DriveCall, default: float) -> float:
+    """Return the call's timeout in seconds, or `default` if it is unset or 0. Raises PlacementError INVALID_FIELD."""
     if not message.HasField("timeout"):
-        return 0.0
+        return default
     check = Violations()
-    return check.result_or_raise(fields.seconds(message.timeout, "timeout", check, most=MAX_TIMEOUT))
+    seconds = fields.seconds(message.timeout, "timeout", check, most=MAX_TIMEOUT)
+    check.raise_if_any()
+    return seconds or default
+
+
+def _put_timeout(into: pb.DriveAnswer, timeout: float) -> str:
+    """Fill in the answer of a call that has timed out, and return the name of its gRPC status code."""
+    code = grpc.StatusCode.DEADLINE_EXCEEDED
+    into.failure.code = errors.number_of(code)
+    into.failure.message = f"No answer within {timeout:g} s, the timeout of the call."
+    return code.name
 
 
 def _put_error(into: pb.DriveAnswer, error: PlacementError) -> str:

@@ -1,34 +1,41 @@
 """Orders the calls of one stream: calls for the same item run one at a time, in stream order.
 
-A call's subjects are the identifiers of its item, and calls that share a subject are ordered. Both the UID and the name
-of an item are subjects. An attempt ID resolves to its item if the attempt was popped on this stream. A reservation ID
-resolves to its item if the service knows the reservation.
+A call's *subjects* are the identifiers of its item, and calls that share a subject are ordered. Both the UID and the
+name of an item are subjects. An attempt ID resolves to its item if the attempt was popped on this stream. A reservation
+ID resolves to its item if the service knows the reservation.
 
 For example, a client sends a Bind and the Done of the same attempt without waiting between them. Both calls have the
 attempt ID as a subject, so the Done waits for the Bind. A Bind of another item runs at the same time.
 """
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import Final
 
 from berth.v1 import queue_service_pb2 as pb
 from berth.v1 import resources_pb2
+from berth.v1.placement_service_pb2 import BindRequest, PlanRequest
 from berth_server.api.ports import Service
 from berth_server.api.results import PoppedItem
 from berth_server.objects.frozen import Frozen
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN
 from berth_server.rpc.codec.queue import MAX_LEASE
+from berth_server.rpc.stream.call import Call
 
 QUEUE_ORDER: Final = "queue order"
 """A subject shared by all plans with an attempt ID, so that they run in the order in which the client popped them."""
+_UNKNOWN: Final = ""
+"""Stands for an identifier that a call does not give, as an unset string does in protobuf. It is no subject."""
 
 
 class _Attempt(Frozen):
-    """The UID of an attempt's item (empty for a group), and when it was popped, in monotonic seconds."""
+    """An attempt that was popped on this stream."""
 
-    uid: str
-    popped: float
+    item_uid: str
+    """_UNKNOWN if the attempt is for a group."""
+    popped_at: float
+    """In monotonic seconds."""
 
 
 class CallOrdering:
@@ -36,54 +43,45 @@ class CallOrdering:
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self._last: dict[str, asyncio.Task[None]] = {}
+        self._newest_task: dict[str, asyncio.Task[None]] = {}
         """For each subject, the task of the newest call that has not finished."""
         self._attempts: dict[str, _Attempt] = {}
         """The attempts that were popped on this stream and are not done, by ID, oldest first."""
 
-    def subjects(self, verb: str, call: pb.DriveCall) -> tuple[str, ...]:
-        """Return the call's subjects: every identifier that another call could use for the same item.
+    # --- which task waits for which -------------------------------------------------------------------------------
 
-        An identifier that is not known is an empty string, which the caller must skip.
-        """
-        if verb == "plan" and call.plan.attempt_id:
-            return *_of_item(call.plan.item), *self._of_attempt(call.plan.attempt_id), QUEUE_ORDER
-        if verb in {"plan", "reserve", "filter", "score"}:
-            return _of_item(getattr(call, verb).item)
-        if verb == "bind":
-            bind = call.bind
-            named = _of_item(bind.target.item) if bind.HasField("target") else self._of_reservation(bind.reservation_id)
-            return *named, *self._of_attempt(bind.attempt_id)
-        if verb == "release":
-            return self._of_reservation(call.release.reservation_id)
-        return self._of_attempt(call.done.attempt_id) if verb == "done" else ()
+    def tasks_to_wait_for(self, subjects: Iterable[str]) -> set[asyncio.Task[None]]:
+        """Return the tasks that must finish before a new call with these subjects may run."""
+        return {self._newest_task[subject] for subject in subjects if subject in self._newest_task}
 
-    def before(self, subject: str) -> asyncio.Task[None] | None:
-        """Return the task that a new call with this subject must wait for, if any."""
-        return self._last.get(subject)
-
-    def enter(self, subjects: Iterable[str], task: asyncio.Task[None]) -> None:
-        """Make later calls with any of these subjects wait for `task`."""
+    def add_task(self, subjects: Sequence[str], task: asyncio.Task[None]) -> None:
+        """Make later calls with any of these subjects wait until `task` has finished."""
         for subject in subjects:
-            self._last[subject] = task
+            self._newest_task[subject] = task
+        task.add_done_callback(partial(self._remove_task, subjects))
 
-    def leave(self, subjects: Iterable[str], task: asyncio.Task[None]) -> None:
-        """Record that `task` has finished."""
+    def _remove_task(self, subjects: Iterable[str], task: asyncio.Task[None]) -> None:
         for subject in subjects:
-            if self._last.get(subject) is task:
-                del self._last[subject]
+            if self._newest_task.get(subject) is task:
+                del self._newest_task[subject]
 
-    def popped(self, items: Iterable[PoppedItem], now: float) -> None:
-        """Record the item of each popped attempt, and drop expired attempts. `now` is in monotonic seconds."""
-        for item in items:
-            self._attempts[item.attempt_id] = _Attempt("" if item.is_group else item.item.uid, now)
+    # --- the attempts of this stream ------------------------------------------------------------------------------
+
+    def record_popped(self, popped: Iterable[PoppedItem], now: float) -> None:
+        """Record the item of each popped attempt. `now` is in monotonic seconds."""
+        for attempt in popped:
+            item_uid = _UNKNOWN if attempt.is_group else attempt.item.uid
+            self._attempts[attempt.attempt_id] = _Attempt(item_uid, popped_at=now)
+        self._forget_expired_attempts(now)
+
+    def _forget_expired_attempts(self, now: float) -> None:
         while self._attempts:
-            oldest = next(iter(self._attempts))
-            if now - self._attempts[oldest].popped <= MAX_LEASE:
+            oldest_id = next(iter(self._attempts))
+            if now - self._attempts[oldest_id].popped_at <= MAX_LEASE:
                 break
-            del self._attempts[oldest]
+            del self._attempts[oldest_id]
 
-    def done(self, attempt_id: str) -> None:
+    def forget_attempt(self, attempt_id: str) -> None:
         """Forget a finished attempt."""
         self._attempts.pop(attempt_id, None)
 
@@ -91,19 +89,65 @@ class CallOrdering:
         """Return the attempts that were popped on this stream and are not done; their leases may have ended."""
         return list(self._attempts)
 
-    def _of_attempt(self, attempt_id: str) -> tuple[str, str]:
-        """Return the attempt's ID and the UID of its item. The UID is empty for an unknown attempt or a group."""
-        known = self._attempts.get(attempt_id)
-        return attempt_id, "" if known is None else known.uid
+    # --- the subjects of a call -----------------------------------------------------------------------------------
 
-    def _of_reservation(self, reservation_id: str) -> tuple[str, ...]:
-        """Return the UID and the name of the reserved item, or only the ID if the reservation is unknown."""
-        held = self._service.reservation(reservation_id)
-        return (reservation_id,) if held is None else (held.uid, f"{held.kind}/{held.namespace}/{held.name}")
+    def subjects_of(self, calls: Iterable[Call]) -> list[str]:
+        """Return every identifier that another call could use for the items of `calls`."""
+        identifiers: list[str] = []
+        for call in calls:
+            identifiers += self._identifiers_in_call(call.verb, call.message)
+        return [identifier for identifier in identifiers if identifier != _UNKNOWN]
+
+    def _identifiers_in_call(self, verb: str, call: pb.DriveCall) -> list[str]:
+        match verb:
+            case "plan":
+                return self._identifiers_in_plan(call.plan)
+            case "bind":
+                return self._identifiers_in_bind(call.bind)
+            case "done":
+                return self._identifiers_of_attempt(call.done.attempt_id)
+            case "release":
+                return self._identifiers_of_reservation(call.release.reservation_id)
+            case "reserve" | "filter" | "score":
+                request = getattr(call, verb)
+                return _identifiers_of_item(request.item)
+        return []
+
+    def _identifiers_in_plan(self, plan: PlanRequest) -> list[str]:
+        identifiers = _identifiers_of_item(plan.item)
+        if plan.attempt_id:
+            identifiers += self._identifiers_of_attempt(plan.attempt_id)
+            identifiers.append(QUEUE_ORDER)
+        return identifiers
+
+    def _identifiers_in_bind(self, bind: BindRequest) -> list[str]:
+        if bind.HasField("target"):
+            identifiers = _identifiers_of_item(bind.target.item)
+        else:
+            identifiers = self._identifiers_of_reservation(bind.reservation_id)
+        return identifiers + self._identifiers_of_attempt(bind.attempt_id)
+
+    def _identifiers_of_attempt(self, attempt_id: str) -> list[str]:
+        attempt = self._attempts.get(attempt_id)
+        if attempt is None:
+            return [attempt_id]
+        return [attempt_id, attempt.item_uid]
+
+    def _identifiers_of_reservation(self, reservation_id: str) -> list[str]:
+        reservation = self._service.reservation(reservation_id)
+        if reservation is None:
+            return [reservation_id]
+        return [reservation.uid, _full_name(reservation.kind, reservation.namespace, reservation.name)]
 
 
-def _of_item(item: resources_pb2.Item) -> tuple[str, str]:
-    """Return the item's UID and its `kind/namespace/name`. Each is empty if the request does not give it."""
-    kind, key = (POD, item.pod) if item.HasField("pod") else (RUN, item.run)
-    full_name = f"{kind}/{key.namespace or DEFAULT_NAMESPACE}/{key.name}" if key.name else ""
-    return key.uid, full_name
+def _identifiers_of_item(item: resources_pb2.Item) -> list[str]:
+    is_pod = item.HasField("pod")
+    key = item.pod if is_pod else item.run
+    if not key.name:
+        return [key.uid]
+    kind = POD if is_pod else RUN
+    return [key.uid, _full_name(kind, key.namespace or DEFAULT_NAMESPACE, key.name)]
+
+
+def _full_name(kind: str, namespace: str, name: str) -> str:
+    return f"{kind}/{namespace}/{name}"

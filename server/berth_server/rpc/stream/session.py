@@ -1,11 +1,11 @@
-"""Serves one Drive stream: reads calls, runs them, writes the answers and cleans up. `verbs` defines the calls.
+"""Serves one Drive stream, on which a client sends many calls, such as pop, plan and bind, without waiting for answers.
 
-A call is in progress from when it is read until its answer is sent. At MAX_CALLS the session stops reading, which
-applies backpressure to a client that does not read its answers. All answers that are ready go into one message, because
-sending a message costs more than adding an answer to it.
+Three kinds of task share the work:
 
-Three kinds of task share the work. `_read` decodes the incoming messages, and starts a task for each call or series of
-plans. Those tasks run the calls, and add the finished calls to `_ready`. `serve` encodes and sends their answers.
+1. The reader decodes the incoming messages, and starts a task for each call or series of plans.
+2. Those tasks run the calls, and hand the finished calls to the backlog.
+3. `serve` takes the finished calls from the backlog, and sends their answers. All answers that are ready go into one
+   message, because sending a message costs more than adding an answer to it.
 """
 
 import asyncio
@@ -17,16 +17,13 @@ from typing import Final
 from berth.v1 import queue_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import Service
-from berth_server.auth.rate_limiter import RateLimiter
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
-from berth_server.observability.metrics import Metrics, ObserveCall
-from berth_server.rpc.admission import CallLimiter
-from berth_server.rpc.deadlines import CallDeadlines
-from berth_server.rpc.read_throttle import ReadThrottle
+from berth_server.rpc.stream.backlog import CallBacklog
 from berth_server.rpc.stream.call import Call
 from berth_server.rpc.stream.call_ordering import CallOrdering
-from berth_server.rpc.stream.verbs import PLAN, method_of, verbs_of
+from berth_server.rpc.stream.rules import StreamRules
+from berth_server.rpc.stream.verbs import PLAN, verbs_of
 
 MAX_CALLS: Final = 256
 """The most calls in progress on one stream, and the most in one message."""
@@ -39,204 +36,168 @@ RATE_SHARE: Final = 1 / 3
 """How much of a caller's rate limit a streamed call uses, relative to a unary call. This reflects its lower cost."""
 
 
-class StreamRules:
-    """The limits, deadlines and metrics that all streams of a server share.
-
-    `admission` limits the number of concurrent calls.
-    """
-
-    def __init__(
-        self,
-        admission: CallLimiter,
-        rate_limiter: RateLimiter,
-        read_throttle: ReadThrottle,
-        metrics: Metrics,
-        deadlines: CallDeadlines,
-    ) -> None:
-        self.admission = admission
-        self.rate_limiter = rate_limiter
-        self.read_throttle = read_throttle
-        self.deadlines = deadlines
-        self._metrics = metrics
-        self._observers: dict[str, ObserveCall] = {}
-
-    def count(self, verb: str, code: str, seconds: float) -> None:
-        """Record a call in the metrics of the unary RPC with the same name."""
-        if not verb:
-            return  # the call is of no type that this server knows
-        observe = self._observers.get(verb)
-        if observe is None:
-            observe = self._observers[verb] = self._metrics.call_observer(*method_of(verb))
-        observe(code, seconds)
-
-
 class StreamSession:
     """The state of one Drive stream. It cannot be reused."""
 
-    def __init__(self, service: Service, rules: StreamRules, identity: str, *, has_quota: bool) -> None:
-        """`identity` is the caller's, and `has_quota` is whether its calls are rate limited."""
+    def __init__(self, service: Service, rules: StreamRules, identity: str, *, is_rate_limited: bool) -> None:
+        """`identity` is the caller's."""
         self._service = service
         self._rules = rules
         self._identity = identity
-        self._has_quota = has_quota
+        self._is_rate_limited = is_rate_limited
         self._clock = rules.deadlines.clock
-        self._ordering = CallOrdering(service)
         self._verbs = verbs_of(service, self._clock, identity)
-        self._ready: list[Call] = []
-        """The finished calls whose answers are not sent yet."""
+
+        self._ordering = CallOrdering(service)
+        self._backlog = CallBacklog(MAX_CALLS)
         self._tasks = Tasks()
-        self._in_progress = 0
-        self._has_news = asyncio.Event()
-        """Wakes `serve` when an answer is ready, or when reading has ended."""
-        self._has_capacity = asyncio.Event()
-        """Wakes `_read` when answers were sent, so that fewer calls are in progress."""
 
     async def serve(self, requests: AsyncIterator[pb.DriveRequest]) -> AsyncGenerator[pb.DriveResponse, None]:
         """Yield responses until the client has closed its side and every call is answered.
 
         When the stream ends for any reason, the scheduling attempts that it popped and did not finish are abandoned.
         """
-        reading = asyncio.create_task(self._read(requests), name="read a stream of calls")
-        reading.add_done_callback(lambda _: self._has_news.set())
+        reader = asyncio.create_task(self._read_messages(requests), name="read a stream of calls")
+        reader.add_done_callback(lambda _: self._backlog.wake_sender())
         try:
-            while not (reading.done() and self._in_progress == 0):
-                await self._has_news.wait()
-                self._has_news.clear()
-                if self._ready:
-                    calls = self._ready
-                    self._ready = []
-                    yield await self._encode(calls)
-                    self._in_progress -= len(calls)
-                    self._has_capacity.set()
-            await reading
+            while not (reader.done() and self._backlog.is_empty):
+                finished_calls = await self._backlog.take_finished()
+                if finished_calls:
+                    yield await self._encode_answers(finished_calls)
+                    self._backlog.mark_answered(len(finished_calls))
+            await reader  # raises the error that has ended the reading, if there was one
         finally:
-            reading.cancel()
+            reader.cancel()
             self._tasks.cancel()  # a bind that has already sent its write continues in the background
             self._service.abandon(self._ordering.open_attempts())
 
+    async def _encode_answers(self, calls: Sequence[Call]) -> pb.DriveResponse:
+        response = pb.DriveResponse()
+        pause = ShortSteps(self._clock)
+        for call in calls:
+            await pause()
+            code = call.encode(self._verbs, response.answers.add())
+            self._rules.record_call(call.verb, code, self._clock.monotonic() - call.arrived)
+        return response
+
     # --- reading --------------------------------------------------------------------------------------------------
 
-    async def _read(self, requests: AsyncIterator[pb.DriveRequest]) -> None:
+    async def _read_messages(self, requests: AsyncIterator[pb.DriveRequest]) -> None:
         async for message in requests:
-            calls = message.calls
-            if len(calls) > MAX_REFUSED:
-                raise _too_many(len(calls))
-            # Wait for room. An oversized message never has room, so it waits only until nothing is in progress.
-            while self._in_progress and self._in_progress + len(calls) > MAX_CALLS:
-                self._has_capacity.clear()
-                await self._has_capacity.wait()
-            if len(calls) > MAX_CALLS:
-                self._refuse(calls)
+            call_count = len(message.calls)
+            if call_count > MAX_REFUSED:
+                raise _too_many_calls_error(call_count)
+
+            await self._backlog.wait_for_capacity(call_count)
+            if call_count > MAX_CALLS:
+                self._refuse_oversized(message)
                 continue
-            await self._wait_for_quota(message)
-            self._start(await self._decode(calls))
 
-    async def _wait_for_quota(self, message: pb.DriveRequest) -> None:
-        """Wait until the caller's quota allows this message. A stream is slowed down instead of rejected."""
-        if not self._has_quota:
-            return
-        count = len(message.calls)
-        # `wait` takes the tokens and returns 0, or returns the seconds until they are there. Loop, because other calls
-        # of the same caller may take them first.
-        while (wait := self._rules.rate_limiter.wait(self._identity, count * RATE_SHARE)) > 0:  # noqa: ASYNC110
-            await asyncio.sleep(wait)
+            if self._is_rate_limited:
+                await self._wait_for_rate_limit(message)
+            calls = await self._decode_calls(message)
+            self._start_calls(calls)
+
+    def _refuse_oversized(self, message: pb.DriveRequest) -> None:
+        """Answer each call of the message with an error, without running it."""
+        error = _too_many_calls_error(len(message.calls))
+        self._backlog.add(len(message.calls))
+        for call in self._new_calls(message):
+            call.fail(error)
+            self._backlog.finish(call)
+
+    async def _wait_for_rate_limit(self, message: pb.DriveRequest) -> None:
+        """Wait until the caller's rate limit allows this message. A stream is slowed down instead of rejected."""
+        rate_limiter = self._rules.rate_limiter
+        tokens = len(message.calls) * RATE_SHARE
+        # Try again after each sleep, because other calls of the same caller may have taken the new tokens.
+        while True:
+            seconds_until_available = rate_limiter.wait(self._identity, tokens)
+            if seconds_until_available <= 0:
+                break  # the tokens are taken
+            await asyncio.sleep(seconds_until_available)
+
         # A large message costs further tokens, by its size.
-        self._rules.rate_limiter.charge(self._identity, message.ByteSize(), paid=count * RATE_SHARE)
+        rate_limiter.charge(self._identity, message.ByteSize(), paid=tokens)
 
-    async def _decode(self, messages: Sequence[pb.DriveCall]) -> list[Call]:
-        calls = self._arrived(messages)
+    async def _decode_calls(self, message: pb.DriveRequest) -> list[Call]:
+        calls = self._new_calls(message)
         pause = ShortSteps(self._clock)
         for call in calls:
             await pause()
             call.decode(self._verbs)
         return calls
 
-    def _arrived(self, messages: Sequence[pb.DriveCall]) -> list[Call]:
+    def _new_calls(self, message: pb.DriveRequest) -> list[Call]:
         now = self._clock.monotonic()
-        timeout = self._rules.deadlines.default
-        return [Call(message, now, timeout) for message in messages]
+        default_timeout = self._rules.deadlines.default
+        return [Call(call_message, now, default_timeout) for call_message in message.calls]
 
-    def _refuse(self, messages: Sequence[pb.DriveCall]) -> None:
-        """Answer each call of an oversized message with an error, without running it."""
-        error = _too_many(len(messages))
-        self._in_progress += len(messages)
-        for call in self._arrived(messages):
-            call.fail(error)
-            self._queue_answer(call)
-
-    def _start(self, calls: Sequence[Call]) -> None:
+    def _start_calls(self, calls: Sequence[Call]) -> None:
         """Start the calls of one message: one task for each call, except that adjacent plans share a task."""
-        for verb, adjacent in groupby(calls, key=lambda call: call.verb):
+        for verb, adjacent_calls in groupby(calls, key=lambda call: call.verb):
             if verb == PLAN:
-                self._begin(list(adjacent))
+                self._start_task(list(adjacent_calls))
             else:
-                for call in adjacent:
-                    self._begin([call])
+                for call in adjacent_calls:
+                    self._start_task([call])
 
-    def _begin(self, calls: Sequence[Call]) -> None:
+    def _start_task(self, calls: Sequence[Call]) -> None:
         """Start one task for `calls`. The task first waits for the earlier calls about the same items."""
-        # A subject is an identifier of a call's item, such as its UID. Unknown identifiers are empty, and skipped.
-        subjects: list[str] = []
-        for call in calls:
-            subjects += filter(None, self._ordering.subjects(call.verb, call.message))
-        waits_for = {task for subject in subjects if (task := self._ordering.before(subject)) is not None}
-        task = asyncio.create_task(self._execute_all(deque(calls), waits_for))
+        item_identifiers = self._ordering.subjects_of(calls)
+        earlier_tasks = self._ordering.tasks_to_wait_for(item_identifiers)
+
+        task = asyncio.create_task(self._execute_in_order(calls, earlier_tasks))
         self._tasks.add(task)
-        self._in_progress += len(calls)
-        self._ordering.enter(subjects, task)
-        task.add_done_callback(lambda done: self._ordering.leave(subjects, done))
+        self._backlog.add(len(calls))
+        self._ordering.add_task(item_identifiers, task)
 
     # --- executing ------------------------------------------------------------------------------------------------
 
-    async def _execute_all(self, remaining: deque[Call], waits_for: set[asyncio.Task[None]]) -> None:
-        """Run calls in order, after the tasks in `waits_for`. Adjacent calls with the same timeout share a timer."""
-        if waits_for:
-            await asyncio.wait(waits_for)
+    async def _execute_in_order(self, calls: Sequence[Call], earlier_tasks: set[asyncio.Task[None]]) -> None:
+        if earlier_tasks:
+            await asyncio.wait(earlier_tasks)
+
+        remaining = deque(calls)
         pause = ShortSteps(self._clock)
         while remaining:
-            first = remaining[0]
             try:
-                async with asyncio.timeout(max(first.arrived + first.timeout - self._clock.monotonic(), 0.0)):
-                    while remaining and remaining[0].timeout == first.timeout:
-                        await pause()
-                        await self._execute(remaining[0])
-                        self._queue_answer(remaining.popleft())
+                await self._execute_under_one_timer(remaining, pause)
             except TimeoutError:
-                # A call that already has an error, such as an invalid field, reports that error and not the timeout.
-                remaining[0].timed_out = remaining[0].error is None
-                self._queue_answer(remaining.popleft())
+                interrupted_call = remaining.popleft()
+                interrupted_call.time_out()
+                self._backlog.finish(interrupted_call)
+
+    async def _execute_under_one_timer(self, remaining: deque[Call], pause: ShortSteps) -> None:
+        """Run the first calls of `remaining`, as far as they have the same timeout, and remove each when it is done.
+
+        The calls have arrived in one message, so equal timeouts end at the same time.
+        """
+        first = remaining[0]
+        seconds_left = max(first.deadline - self._clock.monotonic(), 0.0)
+        async with asyncio.timeout(seconds_left):
+            while remaining and remaining[0].timeout == first.timeout:
+                await pause()
+                await self._execute(remaining[0])
+                self._backlog.finish(remaining.popleft())
 
     async def _execute(self, call: Call) -> None:
         if call.error is not None:
-            return
+            return  # the call could not be decoded
         try:
             with self._rules.admission:
                 await call.wait_for_turn(self._rules.read_throttle)
-                call.result = await self._verbs[call.verb].ask(call.question)
+                call.result = await self._verbs[call.verb].execute(call.request)
         except Exception as error:  # noqa: BLE001 - see Call.fail
             call.fail(error)
             return
+
         if call.verb == "pop":
-            self._ordering.popped(call.result, self._clock.monotonic())
+            self._ordering.record_popped(call.result, self._clock.monotonic())
         elif call.verb == "done":
-            self._ordering.done(call.question)  # the decoded request of a Done is its attempt ID
-
-    # --- writing --------------------------------------------------------------------------------------------------
-
-    def _queue_answer(self, call: Call) -> None:
-        self._ready.append(call)
-        self._has_news.set()
-
-    async def _encode(self, calls: Sequence[Call]) -> pb.DriveResponse:
-        response = pb.DriveResponse()
-        pause = ShortSteps(self._clock)
-        for call in calls:
-            await pause()
-            code = call.encode(self._verbs, response.answers.add())
-            self._rules.count(call.verb, code, self._clock.monotonic() - call.arrived)
-        return response
+            self._ordering.forget_attempt(attempt_id=call.request)
 
 
-def _too_many(count: int) -> PlacementError:
+def _too_many_calls_error(count: int) -> PlacementError:
     sentence = f"calls must have at most {MAX_CALLS} entries, not {count}: send several messages."
     return PlacementError(Reason.INVALID_FIELD, sentence, metadata={"field": "calls"})

@@ -14,26 +14,23 @@ from berth_server.objects.clock import Clock
 from berth_server.objects.frozen import Frozen
 from berth_server.rpc.codec import decode, encode, queue
 
-Question = TypeVar("Question")
+Request = TypeVar("Request")
 Result = TypeVar("Result")
 
 PLAN: Final = "plan"
-ANSWER_SECONDS: Final = 0.2
-"""Pop stops waiting this long before its deadline, so that the response arrives in time.
-
-If the response came too late, the popped items would not be scheduled until their leases expired.
-"""
+UNKNOWN_VERB: Final = ""
+"""The verb of a call that sets no field that this server knows, as a call from a newer client may."""
 
 
-class Verb(Frozen, Generic[Question, Result]):
+class Verb(Frozen, Generic[Request, Result]):
     """The three steps of a call. Any step may raise PlacementError.
 
-    `decode` turns the message and its deadline, in monotonic seconds, into a request. `ask` passes that request to the
-    service. `encode` writes the result into the answer.
+    `decode` turns the message and its deadline, in monotonic seconds, into a request. `execute` passes that request
+    to the service. `encode` writes the result into the answer.
     """
 
-    decode: Callable[[pb.DriveCall, float], Question]
-    ask: Callable[[Question], Awaitable[Result]]
+    decode: Callable[[pb.DriveCall, float], Request]
+    execute: Callable[[Request], Awaitable[Result]]
     encode: Callable[[pb.DriveAnswer, Result], None]
 
 
@@ -42,28 +39,33 @@ def verbs_of(service: Service, clock: Clock, identity: str) -> Mapping[str, Verb
     return {**_queue_verbs(service, clock), **_placement_verbs(service, identity)}
 
 
-def method_of(verb: str) -> tuple[str, str]:
+def unary_method_of(verb: str) -> tuple[str, str]:
     """Return the service and method names under which metrics count a verb."""
     service = "berth.v1.QueueService" if verb in {"pop", "done"} else "berth.v1.PlacementService"
     return service, verb.title()
 
 
+class _PopCall(Frozen):
+    arguments: queue.PopArguments
+    deadline: float
+
+
 def _queue_verbs(service: Service, clock: Clock) -> Mapping[str, Verb[Any, Any]]:
-    async def pop(request: tuple[queue.PopArguments, float]) -> Sequence[PoppedItem]:
-        arguments, deadline = request
-        wait = max(min(arguments.wait, deadline - clock.monotonic() - ANSWER_SECONDS), 0.0)
+    async def execute_pop(request: _PopCall) -> Sequence[PoppedItem]:
+        arguments = request.arguments
+        wait = arguments.wait_within(request.deadline - clock.monotonic())
         return await service.pop(max_items=arguments.max_items, wait=wait, lease=arguments.lease)
 
     verbs: dict[str, Verb[Any, Any]] = {}
     verbs["pop"] = Verb(
-        lambda call, deadline: (queue.pop_arguments(call.pop), deadline),
-        pop,
-        lambda into, popped: into.pop.CopyFrom(queue.pop_response(popped, clock)),
+        decode=lambda call, deadline: _PopCall(queue.pop_arguments(call.pop), deadline),
+        execute=execute_pop,
+        encode=lambda answer, popped: answer.pop.CopyFrom(queue.pop_response(popped, clock)),
     )
     verbs["done"] = Verb(
-        lambda call, _: queue.attempt_of(call.done),
-        service.done,
-        lambda into, _: into.done.SetInParent(),  # the answer has no fields, so only mark it as present
+        decode=lambda call, _: queue.attempt_of(call.done),
+        execute=service.done,
+        encode=lambda answer, _: answer.done.SetInParent(),  # it has no fields, so only mark it as present
     )
     return verbs
 
@@ -71,33 +73,33 @@ def _queue_verbs(service: Service, clock: Clock) -> Mapping[str, Verb[Any, Any]]
 def _placement_verbs(service: Service, identity: str) -> Mapping[str, Verb[Any, Any]]:
     verbs: dict[str, Verb[Any, Any]] = {}
     verbs["filter"] = Verb(
-        lambda call, deadline: decode.filter_question(call.filter, deadline=deadline),
-        service.filter,
-        lambda into, answer: into.filter.CopyFrom(encode.filter_response(answer)),
+        decode=lambda call, deadline: decode.filter_request(call.filter, deadline=deadline),
+        execute=service.filter,
+        encode=lambda answer, result: answer.filter.CopyFrom(encode.filter_response(result)),
     )
     verbs["score"] = Verb(
-        lambda call, deadline: decode.score_question(call.score, deadline=deadline),
-        service.score,
-        lambda into, answer: into.score.CopyFrom(encode.score_response(answer)),
+        decode=lambda call, deadline: decode.score_request(call.score, deadline=deadline),
+        execute=service.score,
+        encode=lambda answer, result: answer.score.CopyFrom(encode.score_response(result)),
     )
     verbs[PLAN] = Verb(
-        lambda call, deadline: decode.plan_question(call.plan, identity=identity, deadline=deadline),
-        service.plan,
-        lambda into, answer: encode.put_plan(into.plan, answer),
+        decode=lambda call, deadline: decode.plan_request(call.plan, identity=identity, deadline=deadline),
+        execute=service.plan,
+        encode=lambda answer, result: encode.put_plan(answer.plan, result),
     )
     verbs["reserve"] = Verb(
-        lambda call, deadline: decode.reserve_question(call.reserve, identity=identity, deadline=deadline),
-        service.reserve,
-        lambda into, answer: into.reserve.CopyFrom(encode.reserve_response(answer)),
+        decode=lambda call, deadline: decode.reserve_request(call.reserve, identity=identity, deadline=deadline),
+        execute=service.reserve,
+        encode=lambda answer, result: answer.reserve.CopyFrom(encode.reserve_response(result)),
     )
     verbs["release"] = Verb(
-        lambda call, _: decode.release_question(call.release, identity=identity),
-        service.release,
-        lambda into, released: into.release.CopyFrom(ReleaseResponse(released=released)),
+        decode=lambda call, _: decode.release_request(call.release, identity=identity),
+        execute=service.release,
+        encode=lambda answer, released: answer.release.CopyFrom(ReleaseResponse(released=released)),
     )
     verbs["bind"] = Verb(
-        lambda call, deadline: decode.bind_question(call.bind, identity=identity, deadline=deadline),
-        service.bind,
-        lambda into, answer: into.bind.CopyFrom(encode.bind_response(answer)),
+        decode=lambda call, deadline: decode.bind_request(call.bind, identity=identity, deadline=deadline),
+        execute=service.bind,
+        encode=lambda answer, result: answer.bind.CopyFrom(encode.bind_response(result)),
     )
     return verbs

@@ -10,7 +10,7 @@ from berth_server.api.ports import RefusedError
 from berth_server.inspection.simulate.forecast.forecaster import Forecaster
 from berth_server.kube.memory.lookup import FileLookup
 from berth_server.objects.admitted_pods import annotated
-from berth_server.rpc.codec.simulation import simulate_question
+from berth_server.rpc.codec.simulation import simulate_request
 from testkit.cli import Cluster
 from testkit.fakes.clock import no_pause
 from testkit.forecasting.asking import COMPLETES, FULL, ask, check
@@ -171,7 +171,7 @@ async def test_a_custom_resource_owns_the_pods_of_its_controller(kind, owner, wa
     harness = await stage(node_json("n1", cpu="4"), node_json("n2", cpu="4"), *controllers, *running(kind))
     step = whatif.step(release(name="stand-in"))
     step.owner = owner
-    request = await simulate_question(SimulateRequest(steps=[step], update=True), no_pause(), deadline=None)
+    request = await simulate_request(SimulateRequest(steps=[step], update=True), no_pause(), deadline=None)
     assert (await harness.inspector.simulate(request)).fits == want_fits
 
 

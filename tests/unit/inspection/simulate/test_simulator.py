@@ -14,7 +14,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.inspection.simulate import limits
 from berth_server.inspection.simulate.simulator import AT_ONCE
 from berth_server.objects.steps import STEP_SECONDS
-from berth_server.rpc.codec.simulation import simulate_question
+from berth_server.rpc.codec.simulation import simulate_request
 from berth_server.state.fork import Fork
 from testkit.builders import Json, run, runtime_pod
 from testkit.fakes.clock import no_pause
@@ -157,7 +157,7 @@ async def test_forks_are_few_and_freed_at_once(monkeypatch: pytest.MonkeyPatch) 
 )
 async def test_no_cycle_keeps_a_fork_or_its_copy_alive(request, step, changes, preempt):
     harness = await stage(*CLUSTER)
-    question = await simulate_question(
+    question = await simulate_request(
         pb.SimulateRequest(steps=[step], changes=changes, preempt=preempt), no_pause(), deadline=None
     )
     gc.collect()
@@ -174,7 +174,7 @@ async def test_a_follower_answers_if_any_replica_will_do() -> None:
         await simulate(harness, RUNS)
     assert caught.value.reason is Reason.NOT_LEADER
     request = ParseDict({"read": {"consistency": "CONSISTENCY_ANY"}}, pb.SimulateRequest(steps=[RUNS]))
-    answer = await harness.inspector.simulate(await simulate_question(request, no_pause(), deadline=None))
+    answer = await harness.inspector.simulate(await simulate_request(request, no_pause(), deadline=None))
     assert (answer.results[0].placed, answer.snapshot.reservations_included) == (2, False)
 
 

@@ -10,7 +10,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.group_results import GroupOutcome, PlanGroupResult
 from berth_server.objects.admission import Admitted
 from berth_server.placement.groups.inline_group import Draft
-from berth_server.rpc.codec.decode_groups import plan_group_question
+from berth_server.rpc.codec.decode_groups import plan_group_request
 from berth_server.rpc.codec.responses import encoded
 from testkit.builders import Json
 from testkit.fakes.clock import no_pause
@@ -31,7 +31,7 @@ async def asked(harness: Harness, *objects: Any) -> PlanGroupResult:
     state = harness.service.state
     before = canonical(state), list(state.groups), state.generation
     answer = await harness.service.plan_group(
-        await plan_group_question(berth.inline_group(*objects), no_pause(), deadline=None)
+        await plan_group_request(berth.inline_group(*objects), no_pause(), deadline=None)
     )
     assert (canonical(state), list(state.groups), state.generation) == before
     return answer

@@ -59,7 +59,7 @@ def test_decodes_a_run_that_exists(key: Any, want: ExistingItem) -> None:
     """A key becomes a reference with the namespace filled in and the version as an integer."""
     item: Any = {"run": key}
     request = pb.ScoreRequest(item=item)
-    assert decode.score_question(request, deadline=None).item == want
+    assert decode.score_request(request, deadline=None).item == want
 
 
 @pytest.mark.parametrize(
@@ -79,22 +79,22 @@ def test_decodes_a_run_that_exists(key: Any, want: ExistingItem) -> None:
 def test_decodes_read_options(read: Any, want: ReadOptions) -> None:
     """An unset `max_view_age` differs from zero, and the consistency defaults to the leader."""
     request = pb.FilterRequest(item=RUN, read=read)
-    assert decode.filter_question(request, deadline=9.0).read == want
+    assert decode.filter_request(request, deadline=9.0).read == want
 
 
 def test_decodes_a_filter() -> None:
     """All fields are decoded, and the page size defaults to 10."""
     request = pb.FilterRequest(item=RUN, all_plugins=True, page_token=NEXT)
     want = FilterRequest(TRAIN, all_plugins=True, page_size=10, page_token=NEXT)
-    assert decode.filter_question(request, deadline=None) == want
-    assert decode.filter_question(pb.FilterRequest(item=RUN, page_size=1000), deadline=None).page_size == 1000
+    assert decode.filter_request(request, deadline=None) == want
+    assert decode.filter_request(pb.FilterRequest(item=RUN, page_size=1000), deadline=None).page_size == 1000
 
 
 def test_decodes_a_score() -> None:
     """Candidate names keep their order and are deduplicated. The limit defaults to 10."""
     request = pb.ScoreRequest(item=RUN, limit=3, candidates=["b", "a", "b"])
-    assert decode.score_question(request, deadline=None) == ScoreRequest(TRAIN, limit=3, candidates=("b", "a"))
-    assert decode.score_question(pb.ScoreRequest(item=RUN), deadline=None).limit == 10
+    assert decode.score_request(request, deadline=None) == ScoreRequest(TRAIN, limit=3, candidates=("b", "a"))
+    assert decode.score_request(pb.ScoreRequest(item=RUN), deadline=None).limit == 10
 
 
 @pytest.mark.parametrize(
@@ -110,7 +110,7 @@ def test_decodes_a_score() -> None:
 def test_decodes_a_hold(hold: Duration | None, want: float) -> None:
     """A zero or unset hold defaults to 30 s. Other values are kept exactly."""
     request = pb.PlanRequest(item=RUN, dry_run=True, hold=hold)
-    assert decode.plan_question(request, identity="unix", deadline=None).hold == want
+    assert decode.plan_request(request, identity="unix", deadline=None).hold == want
 
 
 @pytest.mark.parametrize(
@@ -124,12 +124,12 @@ def test_decodes_the_owner(identity: str, token: str, want: str) -> None:
     """The owner is the caller's identity, followed by the owner token if there is one."""
     request = pb.PlanRequest(item=RUN_WITH_UID, owner_token=token, attempt_id="a1")
     want_question = PlanRequest(ExistingItem("Run", "default", "train", "u"), owner=want, attempt_id="a1")
-    assert decode.plan_question(request, identity=identity, deadline=None) == want_question
+    assert decode.plan_request(request, identity=identity, deadline=None) == want_question
 
 
 def test_decodes_a_hypothetical_run_for_a_dry_run() -> None:
     request = pb.PlanRequest(item=MANIFEST, dry_run=True)
-    item = decode.plan_question(request, identity="unix", deadline=None).item
+    item = decode.plan_request(request, identity="unix", deadline=None).item
     assert isinstance(item, HypotheticalItem)
 
 
@@ -139,14 +139,14 @@ def test_decodes_a_reserve() -> None:
     want = ReserveRequest(
         ExistingItem("Run", "default", "train", "u"), CandidateRef("py-1", "c"), "unix/t", 30.0, "p", deadline=9.0
     )
-    assert decode.reserve_question(request, identity="unix", deadline=9.0) == want
+    assert decode.reserve_request(request, identity="unix", deadline=9.0) == want
 
 
 POD_REF = {"pod": {"namespace": "ns", "name": "a", "uid": "u"}}
 
 
 def test_decodes_a_release_of_an_item() -> None:
-    decoded = decode.release_question(pb.ReleaseRequest(item=POD_REF), identity="local")
+    decoded = decode.release_request(pb.ReleaseRequest(item=POD_REF), identity="local")
     assert (decoded.reservation_id, decoded.item.uid) == ("", "u")
 
 
@@ -173,12 +173,12 @@ def test_refuses_an_impossible_scope(fields: dict) -> None:
 
 def test_refuses_a_release_of_both_an_id_and_an_item() -> None:
     with pytest.raises(PlacementError, match="reservation_id"):
-        decode.release_question(pb.ReleaseRequest(reservation_id="r", item=POD_REF), identity="local")
+        decode.release_request(pb.ReleaseRequest(reservation_id="r", item=POD_REF), identity="local")
 
 
 def test_decodes_a_release() -> None:
     request = pb.ReleaseRequest(reservation_id="r", owner_token=NEXT)
-    assert decode.release_question(request, identity="local") == ReleaseRequest("r", "local/t")
+    assert decode.release_request(request, identity="local") == ReleaseRequest("r", "local/t")
 
 
 @pytest.mark.parametrize(
@@ -195,7 +195,7 @@ def test_decodes_a_release() -> None:
 def test_decodes_a_bind(what: Any, want: Any) -> None:
     """A Bind names either a reservation, or an item and a candidate."""
     request = pb.BindRequest(**what, attempt_id="a", owner_token=NEXT)
-    assert decode.bind_question(request, identity="unix", deadline=9.0) == BindRequest(want, "unix/t", "a", 9.0)
+    assert decode.bind_request(request, identity="unix", deadline=9.0) == BindRequest(want, "unix/t", "a", 9.0)
 
 
 async def test_a_wrong_plan_of_a_batch_fails_in_its_place() -> None:

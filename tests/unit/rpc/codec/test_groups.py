@@ -17,7 +17,7 @@ from berth_server.api.group_results import (
 )
 from berth_server.api.requests import Consistency, ExistingItem, GroupRef, PlanGroupRequest, ReadOptions
 from berth_server.api.verdict import InvalidField, Verdict, VerdictCode
-from berth_server.rpc.codec.decode_groups import plan_group_question
+from berth_server.rpc.codec.decode_groups import plan_group_request
 from berth_server.rpc.codec.responses import encoded
 from testkit.fakes.clock import no_pause
 from testkit.fakes.placement_service import make_diagnosis, make_pod, make_snapshot
@@ -40,7 +40,7 @@ async def test_what_is_asked_about(what: dict[str, object], want: GroupRef | Exi
     """A request names a group or one of its members. The key and the read options are decoded."""
     request = ParseDict({**what, "read": {"profile": "p", "consistency": "CONSISTENCY_ANY"}}, pb.PlanGroupRequest())
     read = ReadOptions("p", consistency=Consistency.ANY, deadline=5.0)
-    assert await plan_group_question(request, no_pause(), deadline=5.0) == PlanGroupRequest(want, read)
+    assert await plan_group_request(request, no_pause(), deadline=5.0) == PlanGroupRequest(want, read)
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ async def test_what_is_asked_about(what: dict[str, object], want: GroupRef | Exi
 async def test_wrong_requests(what: dict[str, object], field: str) -> None:
     """An invalid request has exactly one violation, which names the field."""
     with pytest.raises(PlacementError) as error:
-        await plan_group_question(ParseDict(what, pb.PlanGroupRequest()), no_pause(), deadline=None)
+        await plan_group_request(ParseDict(what, pb.PlanGroupRequest()), no_pause(), deadline=None)
     assert error.value.reason is Reason.INVALID_FIELD
     assert [each.field for each in error.value.violations] == [field]
 

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 import berth
 from berth_server.api.errors import PlacementError
-from berth_server.rpc.codec.decode_groups import plan_group_question
-from berth_server.rpc.codec.manifest import hypothetical
+from berth_server.rpc.codec.decode_groups import plan_group_request
+from berth_server.rpc.codec.manifest import decode_hypothetical_item
 from berth_server.rpc.codec.violations import Violations
 from testkit.fakes.clock import no_pause
 
@@ -31,7 +31,7 @@ def _decoded(content: dict[str, Any]) -> Any:
     struct = Struct()
     struct.update(content)
     check = Violations()
-    return msgspec.json.decode(check.result_or_raise(hypothetical(struct, "item.manifest", check)).manifest)
+    return msgspec.json.decode(check.result_or_raise(decode_hypothetical_item(struct, "item.manifest", check)).manifest)
 
 
 @pytest.mark.costly
@@ -78,7 +78,7 @@ def test_null_labels_are_empty_and_others_are_named() -> None:
     struct = Struct()
     struct.update({"kind": "Run", "metadata": {"labels": {"version": 1}}})
     check = Violations()
-    hypothetical(struct, "item.manifest", check)
+    decode_hypothetical_item(struct, "item.manifest", check)
     with pytest.raises(Exception, match=r"item\.manifest\.metadata\.labels\[version\]"):
         check.raise_if_any()
 
@@ -99,7 +99,7 @@ async def test_violations_take_bounded_memory() -> None:
     """Each violation's path repeats its parent keys, so without a limit memory is quadratic in the request size."""
     manifest = {"kind": "Run", "k" * 10_000: [math.nan] * 4000}
     with pytest.raises(PlacementError, match="10000 fields are wrong") as caught:
-        await plan_group_question(berth.inline_group(*[manifest] * 5), no_pause(), deadline=None)
+        await plan_group_request(berth.inline_group(*[manifest] * 5), no_pause(), deadline=None)
     assert sum(len(each.field) for each in caught.value.violations) < 2**23
 
 

@@ -9,7 +9,7 @@ import pytest
 from google.protobuf.struct_pb2 import Struct
 
 from berth_server.kinds.pod.simulation.admission.chain import admit
-from berth_server.rpc.codec.manifest import hypothetical
+from berth_server.rpc.codec.manifest import decode_hypothetical_item
 from berth_server.rpc.codec.violations import Violations
 from berth_server.state.indexes import Indexes
 from testkit.soaks.fuzz import MANIFESTS, VALUES
@@ -28,7 +28,7 @@ def read(content: Json) -> Json:
     struct = Struct()
     struct.update(content)
     check = Violations()
-    item = check.result_or_raise(hypothetical(struct, "item.manifest", check))
+    item = check.result_or_raise(decode_hypothetical_item(struct, "item.manifest", check))
     assert item.kind == "Pod"
     found: Json = msgspec.json.decode(item.manifest)
     return found
@@ -135,7 +135,7 @@ def test_a_part_of_a_wrong_type_never_breaks_it(manifest: Json) -> None:
     for wrong in with_each_part_wrong(whole, whole):
         struct, check = Struct(), Violations()
         struct.update(wrong)
-        item = hypothetical(struct, "item.manifest", check)
+        item = decode_hypothetical_item(struct, "item.manifest", check)
         assert item.namespace
         assert item.kind in {"Run", "Pod"}
         tried += 1

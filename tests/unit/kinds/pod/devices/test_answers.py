@@ -10,7 +10,7 @@ from berth.v1.simulation_pb2 import SimulateResponse
 from berth_server.inspection import gauges
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.rpc.codec.responses import encoded
-from berth_server.rpc.codec.simulation import simulate_question
+from berth_server.rpc.codec.simulation import simulate_request
 from testkit.builders import as_submitted
 from testkit.cli import Cluster, berth
 from testkit.devices import (
@@ -57,7 +57,7 @@ async def test_each_simulated_copy_gets_devices_of_its_own(pod, changes, want):
 
 
 async def test_a_drained_pod_takes_its_claim_to_another_node():
-    question = await simulate_question(
+    question = await simulate_request(
         pb.SimulateRequest(changes=[whatif.drain(whatif.node("n1"))]), no_pause(), deadline=None
     )
     (result,) = encoded(SimulateResponse, await (await stage(*CLUSTER, HELD)).inspector.simulate(question)).evicted
