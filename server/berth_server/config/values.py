@@ -12,11 +12,15 @@ def duration(zero: str = "") -> Meta:
 
     def parse(raw: object) -> float:
         seconds = parse_duration(str(raw))
-        if seconds is None or seconds < 0 or (seconds == 0 and not zero):
+        if seconds is None or seconds < 0:
+            raise ValueError
+        if seconds == 0 and not zero:
             raise ValueError
         return seconds
 
-    description = "a duration such as 5m" + (f", or 0 for {zero}" if zero else "")
+    description = "a duration such as 5m"
+    if zero:
+        description += f", or 0 for {zero}"
     return Meta(description=description, extra={"parse": parse})
 
 
