@@ -207,7 +207,7 @@ async def test_terminal_statuses_that_hang_do_not_stop_the_driver():
     await harness.advance(STALL_SECONDS)
     assert ("plan", "healthy") not in service.calls
     # The driver looks again on a timer of the event loop, which the test's clock does not move.
-    driver._ended.set()
+    driver._attempt_ended.set()
     await harness.rest()
     running.cancel()
     assert ("bind", "healthy") in service.calls
