@@ -35,23 +35,15 @@ class ExtenderServer:
             handler, access_log=None, logger=silent, keepalive_timeout=IDLE_SECONDS, auto_decompress=False
         )
         self._listener: asyncio.Server | None = None
-        try:
-            self._tls = None if tls is None else _Reloading(tls).context
-        except OSError as error:
-            raise ExtenderError(f"cannot load the certificates of the extender: {error}") from None
-        try:
-            self._socket = _bound(address)
-        except OSError as error:
-            # `create_server` appends " (while attempting to bind on address ...)", which the message says already.
-            reason = (error.strerror or str(error)).partition(" (")[0].lower()
-            raise ExtenderError(f"cannot serve the extender on {address}: {reason}") from None
+        self._tls = _load_tls_context(tls)
+        self._socket = _listen_on(address)
         bound_port = self._socket.getsockname()[1]  # differs from `address.port` if that is 0
         self.address = TcpAddress(address.host, bound_port)
 
     async def start(self) -> None:
         """Accept connections."""
         self._listener = await asyncio.get_running_loop().create_server(
-            self._protocol,
+            self._accept_connection,
             sock=self._socket,
             backlog=socket.SOMAXCONN,
             ssl=self._tls,
@@ -60,15 +52,28 @@ class ExtenderServer:
 
     async def stop(self, grace: float = 0.1) -> None:
         """Close the port, and give the requests in progress `grace` seconds. Calling this again has no effect."""
-        (self._listener or self._socket).close()
+        if self._listener is None:
+            self._socket.close()
+        else:
+            self._listener.close()
         self._http.pre_shutdown()
         await self._http.shutdown(grace)
 
-    def _protocol(self) -> asyncio.Protocol:
+    def _accept_connection(self) -> asyncio.Protocol:
         # At the limit, close the oldest connection, so that idle clients cannot lock kube-scheduler out.
-        if len(connections := self._http.connections) >= MAX_CONNECTIONS:
+        connections = self._http.connections
+        if len(connections) >= MAX_CONNECTIONS:
             connections[0].force_close()
         return self._http()
+
+
+def _load_tls_context(files: Pair | None) -> ssl.SSLContext | None:
+    if files is None:
+        return None
+    try:
+        return _Reloading(files).context
+    except OSError as error:
+        raise ExtenderError(f"cannot load the certificates of the extender: {error}") from None
 
 
 class _Reloading:
@@ -76,28 +81,41 @@ class _Reloading:
 
     def __init__(self, files: Pair) -> None:
         self._files = files
-        self._stamps = self._stamp()
+        self._stamps = self._read_file_stamps()
         self.context = files.context()
         self._newest = self.context
-        self.context.sni_callback = self._choose
+        self.context.sni_callback = self._use_newest_certificate
 
-    def _choose(self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:
+    def _use_newest_certificate(
+        self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _context: ssl.SSLContext
+    ) -> None:
         """Give a connection the newest certificate. `ssl` calls this in each handshake."""
         # Keep the previous certificate while the files are half written.
         with suppress(OSError):
-            if (stamps := self._stamp()) != self._stamps:
+            stamps = self._read_file_stamps()
+            if stamps != self._stamps:
                 self._newest = self._files.context()
                 self._stamps = stamps
         connection.context = self._newest
 
-    def _stamp(self) -> list[tuple[int, int, int]]:
+    def _read_file_stamps(self) -> list[tuple[int, int, int]]:
         """Return a value that changes when one of the files is rewritten or replaced."""
         files = self._files
         stats = [path.stat() for path in (files.certificate, files.key, files.client_ca) if path is not None]
         return [(stat.st_mtime_ns, stat.st_ino, stat.st_size) for stat in stats]
 
 
-def _bound(address: TcpAddress) -> socket.socket:
+def _listen_on(address: TcpAddress) -> socket.socket:
+    try:
+        return _create_socket(address)
+    except OSError as error:
+        # `create_server` appends " (while attempting to bind on address ...)", which the message says already.
+        description = error.strerror or str(error)
+        reason, _, _ = description.partition(" (")
+        raise ExtenderError(f"cannot serve the extender on {address}: {reason.lower()}") from None
+
+
+def _create_socket(address: TcpAddress) -> socket.socket:
     """Return a listening socket. The host `::` means every address, also on a machine without IPv6."""
     if address.host == "::":
         is_dual_stack = socket.has_dualstack_ipv6()

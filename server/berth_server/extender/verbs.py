@@ -32,50 +32,61 @@ class Verbs:
         }
 
     async def _filter(self, body: bytes) -> object:
-        await self._check(rights.READ, rights.CANDIDATES)
+        await self._authorize(rights.READ, rights.CANDIDATES)
         offer = wire.decode(body, wire.Offer)
-        names = offer.names()
-        rejected = self._extender.filter(bytes(offer.pod), names)  # the reason for each rejected Node
-        return offer.filtered(names, rejected)
+        names = offer.offered_names()
+        reason_by_rejected_node = self._extender.filter(bytes(offer.pod), names)
+        return offer.filter_result(names, reason_by_rejected_node)
 
     async def _prioritize(self, body: bytes) -> object:
-        await self._check(rights.READ, rights.CANDIDATES)
+        await self._authorize(rights.READ, rights.CANDIDATES)
         offer = wire.decode(body, wire.Offer)
-        names = offer.names()
+        names = offer.offered_names()
         scores = self._extender.prioritize(bytes(offer.pod), names)
         return list(map(wire.HostPriority, names, scores))
 
     async def _preempt(self, body: bytes) -> object:
-        await self._check(rights.READ, rights.CANDIDATES)
+        await self._authorize(rights.READ, rights.CANDIDATES)
         request = wire.decode(body, wire.PreemptionArgs)
-        victims = request.victims()  # by Node name: the Pods that kube-scheduler would evict there
-        uids = {name: [pod.uid for pod in offered.pods or ()] for name, offered in victims.items()}
-        kept = self._extender.preempt(bytes(request.pod), uids)  # the Nodes that Berth accepts without their victims
-        return {"NodeNameToMetaVictims": {name: victims[name] for name in kept}}
+
+        # For each Node, kube-scheduler proposes the Pods that it would evict there.
+        victims_by_node = request.victims()
+        victim_uids_by_node = {node: _uids_of(victims) for node, victims in victims_by_node.items()}
+        accepted_nodes = self._extender.preempt(bytes(request.pod), victim_uids_by_node)
+        return {"NodeNameToMetaVictims": {node: victims_by_node[node] for node in accepted_nodes}}
 
     async def _bind(self, body: bytes) -> object:
         request = wire.decode(body, wire.BindingArgs)
-        outcome = ""
         try:
-            await self._check(rights.BIND)
-            outcome = (await self._extender.bind(request.namespace, request.name, request.uid, request.node)).value
-        except BaseException as error:
-            outcome = error.reason.value if isinstance(error, PlacementError) else type(error).__name__
+            await self._authorize(rights.BIND)
+            outcome = await self._extender.bind(request.namespace, request.name, request.uid, request.node)
+        except PlacementError as error:
+            self._audit_bind(request, error.reason.value)
             raise
-        finally:
-            self._audit.info(
-                "call",
-                verb="extender_bind",
-                caller=audited_caller(),
-                outcome=outcome,
-                namespace=request.namespace,
-                item=f"Pod/{request.name}",
-                run_uid=request.uid,
-                candidate=request.node,
-            )
+        except BaseException as error:
+            self._audit_bind(request, type(error).__name__)
+            raise
+        self._audit_bind(request, outcome.value)
         return {"Error": ""}  # an empty error means success
 
-    async def _check(self, *needed: Right) -> None:
-        if self._authorizer is not None:
-            for right in needed:
-                await self._authorizer.check(right)
+    def _audit_bind(self, request: wire.BindingArgs, outcome: str) -> None:
+        self._audit.info(
+            "call",
+            verb="extender_bind",
+            caller=audited_caller(),
+            outcome=outcome,
+            namespace=request.namespace,
+            item=f"Pod/{request.name}",
+            run_uid=request.uid,
+            candidate=request.node,
+        )
+
+    async def _authorize(self, *needed: Right) -> None:
+        if self._authorizer is None:
+            return
+        for right in needed:
+            await self._authorizer.check(right)
+
+
+def _uids_of(victims: wire.MetaVictims) -> list[str]:
+    return [pod.uid for pod in victims.pods or ()]

@@ -38,7 +38,7 @@ class Offer(Struct):
     nodes: _NodeList | None = field(name="Nodes", default=None)
     node_names: list[str] | None = field(name="NodeNames", default=None)
 
-    def names(self) -> list[str]:
+    def offered_names(self) -> list[str]:
         """Return the names of the offered Nodes. Raises PlacementError INVALID_FIELD."""
         if self.node_names is not None:
             return self.node_names
@@ -46,7 +46,7 @@ class Offer(Struct):
             raise invalid_field("NodeNames", "is required, unless Nodes is set")
         return [decode(node, _Object, "Nodes.items").metadata.name for node in self.nodes.items or ()]
 
-    def filtered(self, names: Sequence[str], rejected: Mapping[str, str]) -> dict[str, Any]:
+    def filter_result(self, names: Sequence[str], rejected: Mapping[str, str]) -> dict[str, Any]:
         """Return the ExtenderFilterResult, with names or whole Nodes as in the request.
 
         `names` are the offered Nodes, and `rejected` has the reason for each rejected Node.
@@ -54,15 +54,22 @@ class Offer(Struct):
         Every rejection is unresolvable: kube-scheduler's preemption does not call filter, so it cannot tell which
         evictions would help.
         """
-        # `names()` has refused a request with neither form, so the second test is only for mypy.
-        if self.node_names is not None or self.nodes is None:
-            passed: dict[str, Any] = {
-                "NodeNames": [name for name in names if name not in rejected] if rejected else names
-            }
+        if self.node_names is not None:
+            passed: dict[str, Any] = {"NodeNames": _names_except(names, rejected)}
         else:
-            pairs = zip(names, self.nodes.items or (), strict=True)
-            passed = {"Nodes": {"items": [node for name, node in pairs if name not in rejected]}}
+            passed = {"Nodes": {"items": self._whole_nodes_except(names, rejected)}}
         return {**passed, "FailedNodes": {}, "FailedAndUnresolvableNodes": rejected, "Error": ""}
+
+    def _whole_nodes_except(self, names: Sequence[str], rejected: Mapping[str, str]) -> list[Raw]:
+        assert self.nodes is not None, "offered_names refuses a request with neither form"
+        named_nodes = zip(names, self.nodes.items or (), strict=True)
+        return [node for name, node in named_nodes if name not in rejected]
+
+
+def _names_except(names: Sequence[str], rejected: Mapping[str, str]) -> Sequence[str]:
+    if not rejected:
+        return names
+    return [name for name in names if name not in rejected]
 
 
 class HostPriority(Struct, gc=False):
@@ -84,8 +91,14 @@ class MetaVictims(Struct):
 
 
 class _Victims(Struct):
+    """The Pods to evict from one Node, as whole objects."""
+
     pods: list[_Object] | None = field(name="Pods", default=None)
     violations: int = field(name="NumPDBViolations", default=0)
+
+    def by_uid(self) -> MetaVictims:
+        pods = [_MetaPod(pod.metadata.uid) for pod in self.pods or ()]
+        return MetaVictims(pods, self.violations)
 
 
 class PreemptionArgs(Struct):
@@ -101,10 +114,7 @@ class PreemptionArgs(Struct):
             return self.by_uid
         if self.whole is None:
             raise invalid_field("NodeNameToMetaVictims", "is required, unless NodeNameToVictims is set")
-        return {
-            name: MetaVictims([_MetaPod(pod.metadata.uid) for pod in offered.pods or ()], offered.violations)
-            for name, offered in self.whole.items()
-        }
+        return {name: victims.by_uid() for name, victims in self.whole.items()}
 
 
 class BindingArgs(Struct):
@@ -119,12 +129,16 @@ class BindingArgs(Struct):
 def decode(data: bytes | Raw, into: type[T], where: str = "the request") -> T:
     """Decode JSON, and skip unknown fields. Raises PlacementError INVALID_FIELD."""
     try:
-        try:
-            return msgspec.json.decode(data, type=into)
-        except (msgspec.DecodeError, UnicodeDecodeError):
-            # Try again with repaired text: kube-scheduler passes on the managedFields of a Pod or a Node byte for byte.
-            return msgspec.json.decode(with_valid_text(bytes(data)), type=into)
+        return _decode_with_repair(data, into)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise invalid_field(where, str(error)) from None
     except RecursionError:
         raise invalid_field(where, "it is nested too deeply to be read") from None
+
+
+def _decode_with_repair(data: bytes | Raw, into: type[T]) -> T:
+    try:
+        return msgspec.json.decode(data, type=into)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        # kube-scheduler passes on the managedFields of a Pod or a Node byte for byte, even if they are not valid text.
+        return msgspec.json.decode(with_valid_text(bytes(data)), type=into)
