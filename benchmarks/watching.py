@@ -22,8 +22,8 @@ import uvloop
 from benchmarks.canned import PERIOD_SECONDS, PODS
 from benchmarks.measure import Figure
 from benchmarks.worlds import KINDS
-from berth_server.kube.client.connection import READ_BUFFER_BYTES
 from berth_server.kube.client.exchange import abort
+from berth_server.kube.client.sessions import READ_BUFFER_BYTES
 from berth_server.state.freshness import TRUST_SECONDS
 from testkit.cluster.berth import serving
 

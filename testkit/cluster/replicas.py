@@ -18,7 +18,8 @@ from typing import Self
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from berth_server.kube.client.connection import UNACKNOWLEDGED_SECONDS, WRITE_CONNECT_SECONDS
+from berth_server.kube.client.connection import WRITE_CONNECT_SECONDS
+from berth_server.kube.client.sockets import UNACKNOWLEDGED_SECONDS
 from berth_server.objects.lease_timing import Timing
 from testkit.cluster.berth import until
 from testkit.cluster.processes import Cluster

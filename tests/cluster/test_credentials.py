@@ -15,8 +15,7 @@ import pytest
 import trustme
 
 from berth_server.api.ports import RefusedError
-from berth_server.kube.client import connection as connections
-from berth_server.kube.client import credentials, service_account
+from berth_server.kube.client import service_account, sessions, user_credentials
 from berth_server.kube.client.connection import JSON_TYPE, Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from testkit.cluster.api import JSON, Api
@@ -33,7 +32,7 @@ NAMESPACES = "/api/v1/namespaces"
 @pytest.fixture
 def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Remove the minimum delay between two reloads of the credentials."""
-    monkeypatch.setattr(connections, "_RENEW_PAUSE_SECONDS", -1.0)
+    monkeypatch.setattr(sessions, "_RENEW_PAUSE_SECONDS", -1.0)
 
 
 def open_files() -> int:
@@ -88,7 +87,7 @@ async def test_the_context_stays(shared_cluster: Cluster, tmp_path: Path) -> Non
         assert await user_of(connection) == "admin"
         token.write_text("expired")
         kubeconfig(tmp_path, {"server": "https://elsewhere.example"}, **users)
-        await connection._renew()
+        await connection._sessions.renew_credentials()
         assert connection.server == shared_cluster.url
         assert await user_of(connection) == "admin"
 
@@ -144,7 +143,7 @@ async def test_a_plugin_that_hangs_later(
     shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A plugin that blocks, for example on user input, times out and is killed."""
-    monkeypatch.setattr(connections, "_RENEW_SECONDS", 0.2)
+    monkeypatch.setattr(sessions, "_RENEW_SECONDS", 0.2)
     plugin = Plugin(tmp_path)
     plugin.gives(token="expired")  # noqa: S106
     source = Source(kubeconfig(tmp_path, unverified(shared_cluster), plugin=plugin.user))
@@ -173,7 +172,7 @@ async def test_a_token_in_a_file_is_read_every_minute(
     shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A new token is used even while the old one is valid. If the file disappears, the last token stays in use."""
-    monkeypatch.setattr(credentials, "FILES_AGE", timedelta(0))
+    monkeypatch.setattr(user_credentials, "FILES_AGE", timedelta(0))
     token = tmp_path / "token"
     token.write_text(shared_cluster.tokens["admin"])
     source = Source(kubeconfig(tmp_path, unverified(shared_cluster), user={"tokenFile": "token"}))
@@ -219,7 +218,7 @@ async def test_the_token_of_a_pod_is_read_every_minute(
     shared_cluster: Cluster, inside_pod: Pod, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The API server accepts old tokens for a long time but counts them as stale, so Berth reloads early."""
-    monkeypatch.setattr(credentials, "FILES_AGE", timedelta(0))
+    monkeypatch.setattr(user_credentials, "FILES_AGE", timedelta(0))
     async with Connection(Source(), "berth-tests") as connection:
         for user in ("admin", "nobody"):
             inside_pod.token.write_text(shared_cluster.tokens[user])
@@ -331,7 +330,7 @@ async def test_what_a_plugin_gives_may_change(secured: Secured, tmp_path: Path) 
             {"token": token, "clientCertificateData": certificate, "clientKeyData": key},
         ):
             plugin.gives(**status)
-            await connection._renew()
+            await connection._sessions.renew_credentials()
             seen.append(await user_of(connection))
     assert seen == ["admin", "jane", "admin", "jane"]
 
@@ -357,22 +356,21 @@ async def test_a_watch_outlives_its_certificate(secured: Secured, tmp_path: Path
     plugin.gives_certificate(secured.issue("first"), seconds=30)
     path = kubeconfig(tmp_path, secured.entry, user=plugin.user)
     async with Connection(Source(path), "berth-tests") as connection:
-        oldest = connection._session
-        assert oldest is not None
+        oldest = connection._sessions.current
         async with connection.stream(NAMESPACES, params={"watch": "1"}, accept=JSON_TYPE, silence=60.0) as watch:
             plugin.gives_certificate(secured.issue("second"), seconds=3600)
             assert await user_of(connection) == "second"
             for user in ("third", "fourth"):
                 plugin.gives_certificate(secured.issue(user))
-                await connection._renew()
+                await connection._sessions.renew_credentials()
                 assert await user_of(connection) == user
             name = await Api(connection).new_namespace()
             while name.encode() not in await watch.content.readline():
                 pass
-            assert connection._retired == [oldest], "the others are closed already"
+            assert connection._sessions._retired == [oldest], "the others are closed already"
             assert not oldest.http.closed
         assert oldest.http.closed, "with the last that ran on it"
-        assert connection._retired == []
+        assert connection._sessions._retired == []
 
 
 @pytest.mark.usefixtures("at_once")
@@ -389,7 +387,7 @@ async def test_renewals_leave_nothing(secured: Secured, tmp_path: Path, monkeypa
         counts = []
         for number in range(1, 8):
             plugin.gives_certificate(secured.issue(str(number)))
-            await connection._renew()
+            await connection._sessions.renew_credentials()
             assert await user_of(connection) == str(number)
             counts.append(open_files())
         assert len(set(counts[2:])) == 1, counts

@@ -11,7 +11,7 @@ import trustme
 import yaml
 
 from berth_server.config.file import Config
-from berth_server.kube.client import connection as connections
+from berth_server.kube.client import sessions
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
 from berth_server.kube.informer import informer
@@ -75,7 +75,7 @@ async def test_a_server_that_is_not_trusted(
     shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Berth logs the untrusted certificate and the cause once, and finishes starting when the CA file is fixed."""
-    monkeypatch.setattr(connections, "_RENEW_PAUSE_SECONDS", 0.1)
+    monkeypatch.setattr(sessions, "_RENEW_PAUSE_SECONDS", 0.1)
     authority, path = tmp_path / "ca.crt", shared_cluster.kubeconfig()
     authority.write_bytes(trustme.CA().cert_pem.bytes())
     content = yaml.safe_load(path.read_text())

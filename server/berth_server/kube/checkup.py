@@ -15,8 +15,7 @@ from berth_server.kube.election.lease import LEASES, LeaseClient
 from berth_server.objects.followed import Api
 from berth_server.objects.frozen import Frozen
 
-_SECONDS: Final = 5.0
-"""The timeout for reading a Lease."""
+_LEASE_TIMEOUT_SECONDS: Final = 5.0
 _PAGE: Final = 500
 
 
@@ -63,19 +62,26 @@ class Checkup:
         It searches all namespaces if it may list Leases, and otherwise only `namespace`. It checks the right first,
         because denied requests raise alarms in audit logs.
         """
+        namespaces = await self._namespaces_to_search(name, namespace)
+        if namespaces is None:
+            return None
+
+        records = {}
+        for lease_namespace in namespaces:
+            lease = LeaseClient(self._client.connection, lease_namespace, name)
+            record = await lease.read(_LEASE_TIMEOUT_SECONDS)
+            if record is not None:
+                records[lease_namespace] = record
+        return records
+
+    async def _namespaces_to_search(self, name: str, namespace: str) -> list[str] | None:
         if await self.may(NeededRight("list", LEASES, name=name)):
             leases = k8s.CoordinationV1Api(self._client)
             found = await leases.list_lease_for_all_namespaces(field_selector=f"metadata.name={name}")
-            namespaces = [lease.metadata.namespace for lease in found.items]
-        elif await self.may(NeededRight("get", LEASES, namespace=namespace, name=name)):
-            namespaces = [namespace]
-        else:
-            return None
-        records = {
-            lease_namespace: await LeaseClient(self._client.connection, lease_namespace, name).read(_SECONDS)
-            for lease_namespace in namespaces
-        }
-        return {lease_namespace: record for lease_namespace, record in records.items() if record is not None}
+            return [lease.metadata.namespace for lease in found.items]
+        if await self.may(NeededRight("get", LEASES, namespace=namespace, name=name)):
+            return [namespace]
+        return None
 
     async def objects(self, api: Api, **params: str) -> AsyncIterator[dict[str, Any]]:
         """Yield the objects of a resource in all namespaces, or nothing if the resource is not served.
@@ -98,7 +104,9 @@ class Checkup:
         """Return how many objects a resource has in all namespaces, without reading them."""
         # A page of one object says how many more there are.
         page = await self._get(api.path(), limit="1")
-        return len(page.get("items") or ()) + int(page.get("metadata", {}).get("remainingItemCount", 0))
+        on_page = len(page.get("items") or ())
+        remaining = int(page.get("metadata", {}).get("remainingItemCount", 0))
+        return on_page + remaining
 
     async def _get(self, path: str, **params: str) -> Any:
         """Return plain JSON. The library's models are slow for all Pods of a cluster, and drop unknown fields."""

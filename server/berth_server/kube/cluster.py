@@ -1,75 +1,48 @@
 """The `Store` of a real cluster: reads from and writes to an API server.
 
-Lists and watches go to one `Informer` for each kind. Every write goes through `_write`, which chooses the timeout and
-turns a failure into a KubeError.
+Lists and watches go to one `Informer` for each kind. Writes are built here and sent by a `WriteSender`, which chooses
+the timeout and turns a failure into a KubeError.
 
 Writes are not retried here, because only the caller knows which other writes are in flight. If the connection closes
 during a write, the outcome is unknown and the caller must resolve it.
 """
 
-import asyncio
-from collections import deque
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import replace
-from math import inf
+from http import HTTPStatus
 from typing import Any, Final
 
 import msgspec
 from typing_extensions import override
 
-from berth_server.api.ports import (
-    KubeError,
-    Listing,
-    ObjectRef,
-    OutcomeUnknownError,
-    RefusedError,
-    Store,
-    ThrottledError,
-    WatchEvent,
-)
-from berth_server.kube.client.api_errors import DEFAULT_RETRY_AFTER, UnavailableError, read_failure, write_failure
+from berth_server.api.ports import Listing, ObjectRef, OutcomeUnknownError, RefusedError, Store, WatchEvent
+from berth_server.kube.client.api_errors import UnavailableError, read_failure
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGIC_PATCH, Connection
 from berth_server.kube.client.discovery import minor_version
 from berth_server.kube.client.exchange import Response
-from berth_server.kube.client.readiness import Start, start_of
 from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer
 from berth_server.kube.scheme import Scheme
-from berth_server.kube.write_timeout import SHORT_SECONDS, WriteTimeout
+from berth_server.kube.write_sender import WriteSender
+from berth_server.kube.write_timeout import WriteTimeout
 from berth_server.objects import wire
 from berth_server.objects.clock import Clock
 from berth_server.objects.decode import DecodeError
-from berth_server.objects.repair import decode_served, unfolded
+from berth_server.objects.repair import decode_served
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.writes import CreateObject, DeleteObject, ExactPatch, ObjectWrite, PatchObject
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
-CLIENT_MARGIN_SECONDS: Final = 1.0
-"""How long the client waits beyond the timeout at which the API server aborts a write."""
-BUSY_WRITES: Final = 16
-BUSY_SECONDS: Final = 0.25
-"""With BUSY_WRITES writes in this time the store is busy, and the event recorder delays Kubernetes Events."""
-_OK: Final = 200
-_CREATED: Final = 201
-_ACCEPTED: Final = 202
-_INVALID: Final = 422
-_SERVER_ERROR: Final = 500
-_LACKS_RIGHT: Final = 'is forbidden: User "'
-"""The words in a 403 from authorization. A 403 from admission, such as from a webhook, has other words."""
+_NO_SUBRESOURCE: Final = ""
+
+# An object in protobuf is these magic bytes and then an envelope, which has the object in one of its fields. A path
+# lists the field numbers that lead from the envelope to a value.
 _PROTOBUF: Final = "application/vnd.kubernetes.protobuf"
-_MAGIC: Final = b"k8s\0"
-"""Precedes the protobuf envelope, whose field number _OBJECT is the object."""
-_OBJECT: Final = 2
-_UID = (_OBJECT, 1, 5)
-_VERSION = (_OBJECT, 1, 6)
-"""The protobuf field numbers that lead from the envelope to `metadata.uid` and `metadata.resourceVersion`."""
-
-
-_Scope = tuple[str, str, str]
-"""The kind, namespace and subresource of the writes that a 429 pauses.
-
-Other writes continue, because the 429 may come from a webhook that applies to only one namespace.
-"""
+_PROTOBUF_MAGIC: Final = b"k8s\0"
+_OBJECT_FIELD: Final = 2
+_METADATA_FIELD: Final = 1
+_UID_PATH: Final = (_OBJECT_FIELD, _METADATA_FIELD, 5)
+_RESOURCE_VERSION_PATH: Final = (_OBJECT_FIELD, _METADATA_FIELD, 6)
 
 
 class _Written(msgspec.Struct):
@@ -78,7 +51,7 @@ class _Written(msgspec.Struct):
     metadata: Identity
 
 
-_written: Final = msgspec.json.Decoder(_Written)
+_written_decoder: Final = msgspec.json.Decoder(_Written)
 
 
 class KubernetesStore(Store):
@@ -97,11 +70,8 @@ class KubernetesStore(Store):
     ) -> None:
         self._connection = connection
         self._scheme = scheme
-        self._monotonic = clock.monotonic
-        self._paused_until: dict[_Scope, float] = {}
-        self._sent_at = deque([-inf] * BUSY_WRITES, BUSY_WRITES)
-        """When the last BUSY_WRITES writes were sent, oldest first, in monotonic seconds."""
-        self._write_timeout = write_timeout or WriteTimeout(clock.monotonic)
+        timeout = write_timeout or WriteTimeout(clock.monotonic)
+        self._sender = WriteSender(connection, scheme, timeout, clock.monotonic)
         self._informers = {
             name: Informer(followed, scheme.decoder, connection, metrics, log, clock, silence=silence)
             for name, followed in scheme.followed.items()
@@ -126,8 +96,8 @@ class KubernetesStore(Store):
         return await self._informers[kind].version_to_reach(since, namespace)
 
     def busy(self) -> bool:
-        """Whether BUSY_WRITES writes were sent within the last BUSY_SECONDS."""
-        return self._monotonic() < self._sent_at[0] + BUSY_SECONDS
+        """Whether many writes were sent just now. The event recorder then delays Kubernetes Events."""
+        return self._sender.is_busy()
 
     async def newest(self, kind: str) -> int:
         """Return the API server's current resource version for `kind`. Raises a KubeError."""
@@ -139,8 +109,9 @@ class KubernetesStore(Store):
 
     @override
     async def read(self, ref: ObjectRef) -> Resource:
-        answer = await self._connection.request("GET", self._scheme.api(ref.kind).path(ref.namespace, ref.name))
-        if answer.code != _OK:
+        path = self._scheme.api(ref.kind).path(ref.namespace, ref.name)
+        answer = await self._connection.request("GET", path)
+        if answer.code != HTTPStatus.OK:
             raise read_failure(answer.code, answer.body, answer.retry_after)
         try:
             return self._scheme.decoder.decode_served(ref.kind, answer.body)
@@ -154,9 +125,9 @@ class KubernetesStore(Store):
 
     @override
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:
-        content = STRATEGIC_PATCH if self._scheme.api(ref.kind).merges_conditions else MERGE_PATCH
+        content_type = STRATEGIC_PATCH if self._scheme.api(ref.kind).merges_conditions else MERGE_PATCH
         body = {"metadata": {"resourceVersion": str(version)}, "status": status}
-        answer = await self._write("PATCH", ref, "status", body, content)
+        answer = await self._sender.send("PATCH", ref, "status", body, content_type)
         try:
             return self._scheme.decoder.decode_served(ref.kind, answer.body)
         except DecodeError as error:
@@ -165,117 +136,84 @@ class KubernetesStore(Store):
 
     @override
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
-        await self._write("POST", ref, "binding", _binding(ref, target, resourceVersion=str(version)), JSON_TYPE)
+        binding = _binding_manifest(ref, target, resourceVersion=str(version))
+        await self._sender.send("POST", ref, "binding", binding, JSON_TYPE)
 
     @override
     async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:
-        await self._write("POST", ref, "binding", _binding(ref, target), JSON_TYPE, dry_run=True)
+        binding = _binding_manifest(ref, target)
+        await self._sender.send("POST", ref, "binding", binding, JSON_TYPE, dry_run=True)
 
     @override
     async def apply(self, write: ObjectWrite) -> Identity:
         ref = ObjectRef(write.kind, write.namespace, write.name)
-        api = self._scheme.api(write.kind)
-        # The preconditions keep the write from reaching an object that was replaced or changed meanwhile.
-        preconditions = {"uid": write.uid} | ({"resourceVersion": str(write.version)} if write.version else {})
         match write:
             case PatchObject():
-                body = {**write.body, "metadata": {**write.body.get("metadata", {}), **preconditions}}
-                try:
-                    answer = await self._write("PATCH", ref, write.subresource, body, MERGE_PATCH)
-                except RefusedError as error:
-                    if error.code != _INVALID or not isinstance(write, ExactPatch):
-                        raise
-                    # An ExactPatch is for an object with raw JSON in an immutable field. A merge patch re-encodes that
-                    # JSON, which the API server has refused as a change. An update in protobuf keeps the bytes.
-                    answer = await self._write("PUT", ref, write.subresource, await self._edited(write), _PROTOBUF)
+                return _identity_in(await self._patch_object(ref, write))
             case CreateObject():
-                answer = await self._write("POST", replace(ref, name=""), "", write.manifest(api), JSON_TYPE)
+                return _identity_in(await self._create_object(ref, write))
             case DeleteObject():
-                await self._write("DELETE", ref, "", {"preconditions": preconditions}, JSON_TYPE)
+                await self._delete_object(ref, write)
                 return Identity(write.name, write.namespace, write.uid)
             case _:
                 raise TypeError(type(write).__name__)
-        return decode_served(_written, answer.body).metadata
 
-    async def _edited(self, write: ExactPatch) -> bytes:
-        """Return the stored object in protobuf, with the patch and its preconditions. Raises a KubeError."""
-        path = self._scheme.api(write.kind).path(write.namespace, write.name)
-        answer = await self._connection.request("GET", path, accept=_PROTOBUF)
-        if answer.code != _OK:
-            raise read_failure(answer.code, answer.body, answer.retry_after)
-        # `wire.replaced` sets the protobuf field at a path of field numbers, and leaves all other bytes as they are.
-        message = wire.replaced(answer.body.removeprefix(_MAGIC), (_OBJECT, *write.path), write.values)
-        message = wire.replaced(message, _UID, [write.uid.encode()])
-        return _MAGIC + wire.replaced(message, _VERSION, [str(write.version).encode()])
+    async def _create_object(self, ref: ObjectRef, write: CreateObject) -> Response:
+        collection = replace(ref, name="")
+        manifest = write.manifest(self._scheme.api(write.kind))
+        return await self._sender.send("POST", collection, _NO_SUBRESOURCE, manifest, JSON_TYPE)
 
-    async def _write(
-        self, method: str, ref: ObjectRef, subresource: str, body: Any, content_type: str, *, dry_run: bool = False
-    ) -> Response:
-        """Send one write and return the successful response. Raises a KubeError."""
-        scope = ref.kind, ref.namespace, subresource
-        if (wait := self._paused_until.get(scope, 0.0) - self._monotonic()) > 0:
-            await asyncio.sleep(wait)
-        path = self._scheme.api(ref.kind).path(ref.namespace, ref.name) + (f"/{subresource}" if subresource else "")
-        timeout = self._write_timeout.seconds()
-        began = self._monotonic()
-        self._sent_at.append(began)
+    async def _delete_object(self, ref: ObjectRef, write: DeleteObject) -> None:
+        options = {"preconditions": _preconditions(write)}
+        await self._sender.send("DELETE", ref, _NO_SUBRESOURCE, options, JSON_TYPE)
+
+    async def _patch_object(self, ref: ObjectRef, write: PatchObject) -> Response:
+        metadata = {**write.body.get("metadata", {}), **_preconditions(write)}
+        body = {**write.body, "metadata": metadata}
         try:
-            answer = await self._connection.request(
-                method,
-                f"{path}?timeout={timeout}s&fieldManager=berth{'&dryRun=All' if dry_run else ''}",
-                # `unfolded` restores the values that were wrapped on reading because msgspec cannot decode them.
-                body=body if isinstance(body, bytes) else unfolded(msgspec.json.encode(body)),
-                content_type=content_type,
-                seconds=timeout + CLIENT_MARGIN_SECONDS,
-                # The Lease must also cover the time beyond the usual timeout.
-                extra_seconds=timeout - SHORT_SECONDS,
-            )
-        except UnavailableError as error:
-            # At its timeout, the API server may close the connection instead of answering, so later writes may need
-            # more time. If the client's own timeout has passed, that proves nothing: this process may have been paused.
-            took = self._monotonic() - began
-            if took < timeout + CLIENT_MARGIN_SECONDS:
-                self._write_timeout.answered(timeout, took, failed=True)
-            lost = OutcomeUnknownError(str(error))
-            lost.timeout = timeout
-            raise lost from None
-        took = self._monotonic() - began
-        gets_more_time = self._write_timeout.answered(timeout, took, failed=answer.code >= _SERVER_ERROR)
-        if answer.code in (_OK, _CREATED, _ACCEPTED):
-            return answer
-        failure = write_failure(answer.code, answer.body, answer.retry_after)
-        if await self._is_denied_by_a_start(failure):
-            failure = ThrottledError(f"the API server is still starting: {failure}", retry_after=DEFAULT_RETRY_AFTER)
-        if isinstance(failure, ThrottledError):
-            self._pause(scope, failure.retry_after)
-        if isinstance(failure, OutcomeUnknownError):
-            # The 5xx may come from a proxy, while the API server still works on the write.
-            failure.timeout = timeout
-            if gets_more_time:
-                # A `status` would tell the caller that more time cannot help. But a retry will get a longer timeout.
-                failure.status = ""
-        raise failure
+            return await self._sender.send("PATCH", ref, write.subresource, body, MERGE_PATCH)
+        except RefusedError as error:
+            if error.code == HTTPStatus.UNPROCESSABLE_ENTITY and isinstance(write, ExactPatch):
+                return await self._update_in_protobuf(ref, write)
+            raise
 
-    async def _is_denied_by_a_start(self, failure: KubeError) -> bool:
-        """Whether the API server has denied a write only because it is starting, and has not read Berth's roles yet.
+    async def _update_in_protobuf(self, ref: ObjectRef, write: ExactPatch) -> Response:
+        """Read the object in protobuf, apply the patch to its bytes, and write the object back.
 
-        Such a write can be repeated. Reporting it as refused would end a caller's reservation for good.
+        An ExactPatch is for an object with raw JSON in an immutable field. A merge patch re-encodes that JSON, which
+        the API server may refuse as a change. An update in protobuf keeps the bytes.
         """
-        if not isinstance(failure, RefusedError) or _LACKS_RIGHT not in str(failure):
-            return False
-        try:
-            return await start_of(self._connection) is not Start.FINISHED
-        except KubeError:
-            return False
+        path = self._scheme.api(write.kind).path(write.namespace, write.name)
+        stored = await self._connection.request("GET", path, accept=_PROTOBUF)
+        if stored.code != HTTPStatus.OK:
+            raise read_failure(stored.code, stored.body, stored.retry_after)
 
-    def _pause(self, scope: _Scope, seconds: float) -> None:
-        """Delay the writes of `scope` for at least `seconds`, and forget the pauses that have ended."""
-        now = self._monotonic()
-        self._paused_until = {paused: until for paused, until in self._paused_until.items() if until > now}
-        self._paused_until[scope] = max(self._paused_until.get(scope, now), now + seconds)
+        patched = _patch_protobuf(stored.body, write)
+        return await self._sender.send("PUT", ref, write.subresource, patched, _PROTOBUF)
 
 
-def _binding(ref: ObjectRef, target: str, **preconditions: str) -> dict[str, Any]:
+def _preconditions(write: ObjectWrite) -> dict[str, str]:
+    """Return the metadata that keeps the write from reaching an object that was replaced or changed meanwhile."""
+    preconditions = {"uid": write.uid}
+    if write.version:
+        preconditions["resourceVersion"] = str(write.version)
+    return preconditions
+
+
+def _identity_in(answer: Response) -> Identity:
+    return decode_served(_written_decoder, answer.body).metadata
+
+
+def _patch_protobuf(stored: bytes, write: ExactPatch) -> bytes:
+    """Return the stored object with the patch and its preconditions. All other bytes stay as they are."""
+    envelope = stored.removeprefix(_PROTOBUF_MAGIC)
+    envelope = wire.replaced(envelope, (_OBJECT_FIELD, *write.path), write.values)
+    envelope = wire.replaced(envelope, _UID_PATH, [write.uid.encode()])
+    envelope = wire.replaced(envelope, _RESOURCE_VERSION_PATH, [str(write.version).encode()])
+    return _PROTOBUF_MAGIC + envelope
+
+
+def _binding_manifest(ref: ObjectRef, target: str, **preconditions: str) -> dict[str, Any]:
     return {
         "apiVersion": "v1",
         "kind": "Binding",

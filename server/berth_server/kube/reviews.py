@@ -58,20 +58,22 @@ class Reviews:
 
     async def authenticate(self, token: str) -> User | None:
         """Return the user of a token, or None if the token is invalid, has expired or is not meant for Berth."""
-        return await self._confirmed(lambda: self._user_of(token))
+        return await self._review_and_confirm_denial(lambda: self._user_of(token))
 
     async def allows(self, user: User, right: Right) -> bool:
         """Whether the user has the right."""
-        return await self._confirmed(lambda: self._has_right(user, right))
+        return await self._review_and_confirm_denial(lambda: self._has_right(user, right))
 
-    async def _confirmed(self, review: Callable[[], Awaitable[Verdict]]) -> Verdict:
+    async def _review_and_confirm_denial(self, review: Callable[[], Awaitable[Verdict]]) -> Verdict:
         """Run `review`. Return a grant at once, and a denial only from an API server that has finished starting.
 
         An API server that has not yet read its roles and keys denies valid callers too.
         """
         # A grant is a User or True. A denial is None or False.
-        if granted := await review():
-            return granted
+        verdict = await review()
+        if verdict:
+            return verdict
+
         # Start.RUNNING means that the start is still in progress. A forbidden /readyz is no sign of that here: the API
         # server has allowed Berth's review, so it has read its roles.
         if await start_of(self._connection) is Start.RUNNING:
@@ -79,7 +81,7 @@ class Reviews:
         return await review()  # the API server may have finished starting only after the denial
 
     async def _user_of(self, token: str) -> User | None:
-        answer = await self._ask(TOKEN_REVIEWS, {"token": token, "audiences": [AUDIENCE]}, _TokenReview)
+        answer = await self._create_review(TOKEN_REVIEWS, {"token": token, "audiences": [AUDIENCE]}, _TokenReview)
         status = answer.status
         # An authenticator that ignores audiences returns no audiences. Its tokens are for the API server, not Berth.
         if not status.authenticated or status.user is None or AUDIENCE not in status.audiences:
@@ -98,9 +100,10 @@ class Reviews:
             "extra": {key: list(values) for key, values in user.extra.items()},
             "resourceAttributes": attributes,
         }
-        return (await self._ask(ACCESS_REVIEWS, spec, _AccessReview)).status.allowed
+        answer = await self._create_review(ACCESS_REVIEWS, spec, _AccessReview)
+        return answer.status.allowed
 
-    async def _ask(self, api: Api, spec: dict[str, Any], review: type[Review]) -> Review:
+    async def _create_review(self, api: Api, spec: dict[str, Any], review: type[Review]) -> Review:
         # `fenced=False` skips the check for leadership.
         body = {"apiVersion": f"{api.group}/{api.version}", "kind": api.name, "spec": spec}
         answer = await self._connection.request(

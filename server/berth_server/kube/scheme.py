@@ -52,8 +52,9 @@ class Scheme:
         An object without apiVersion gets the bare kind.
         """
         kind = str(raw["kind"])
-        group, slash, _ = str(raw.get("apiVersion") or "").partition("/")
-        # An apiVersion without a slash, such as `v1`, is that of the core group.
-        if not slash or self.api(kind).group == group:
+        api_version = str(raw.get("apiVersion") or "")
+        if "/" not in api_version:  # the core group, such as `v1`
             return kind
-        return f"{kind}.{group}"
+        group, _, _version = api_version.partition("/")
+        is_known_kind = self.api(kind).group == group
+        return kind if is_known_kind else f"{kind}.{group}"

@@ -17,7 +17,7 @@ from berth_server.api.ports import LONGEST_WRITE_SECONDS
 SHORT_SECONDS: Final = 5
 MEMORY_SECONDS: Final = 120.0
 """How long a slow write keeps the timeout raised. This exceeds the pause before any timed-out write is tried again."""
-_NEARLY: Final = 0.5
+_TOLERANCE_SECONDS: Final = 0.5
 """A failure that comes within this many seconds of the timeout counts as caused by the timeout."""
 
 
@@ -33,9 +33,9 @@ class WriteTimeout:
         self._monotonic = monotonic
         self._wanted_until: dict[int, float] = {}
         """Until when each number of extra seconds is wanted."""
-        self._covered = covered
+        self._covered_seconds = covered
         """Returns the extra seconds that the Lease covers now."""
-        self._grown = grown
+        self._on_growth = grown
         """Called when more time is wanted than before."""
 
     def wanted(self) -> int:
@@ -49,27 +49,35 @@ class WriteTimeout:
     def seconds(self) -> int:
         """Return the timeout for a write that is sent now."""
         wanted = self.wanted()
-        return SHORT_SECONDS + (int(min(wanted, self._covered())) if wanted else 0)
+        if wanted == 0:
+            return SHORT_SECONDS
+        extra = min(wanted, self._covered_seconds())
+        return SHORT_SECONDS + int(extra)
 
-    def answered(self, timeout: int, took: float, *, failed: bool) -> bool:
+    def record_write(self, timeout: int, took: float, *, failed: bool) -> bool:
         """Record that a write with that `timeout` ended after `took` seconds.
 
         `failed` means a 5xx or a closed connection. Return True if the write ran out of time and a retry can get a
         longer timeout.
         """
-        if failed and took >= timeout - _NEARLY:
-            self._want(LONGEST_WRITE_SECONDS)  # 34 s, the most that the API server allows a write
+        ran_out_of_time = failed and took >= timeout - _TOLERANCE_SECONDS
+        if ran_out_of_time:
+            self._raise_timeout_to(LONGEST_WRITE_SECONDS)  # 34 s, the most that the API server allows a write
             return timeout < LONGEST_WRITE_SECONDS
+
         # A write that has needed its extra time keeps the timeout raised, to its duration plus a margin. A write that
         # had only the short timeout does not count, however slow it seemed: this process may just have been paused.
-        if timeout > SHORT_SECONDS and took >= SHORT_SECONDS - _NEARLY:
-            self._want(min(ceil(took) + SHORT_SECONDS, LONGEST_WRITE_SECONDS))
+        had_extra_time = timeout > SHORT_SECONDS
+        needed_extra_time = took >= SHORT_SECONDS - _TOLERANCE_SECONDS
+        if had_extra_time and needed_extra_time:
+            duration_with_margin = ceil(took) + SHORT_SECONDS
+            self._raise_timeout_to(min(duration_with_margin, LONGEST_WRITE_SECONDS))
         return False
 
-    def _want(self, timeout: int) -> None:
+    def _raise_timeout_to(self, timeout: int) -> None:
         """Ask for a timeout of at least `timeout` seconds during the next MEMORY_SECONDS."""
         extra = timeout - SHORT_SECONDS
         is_more = extra > self.wanted()
         self._wanted_until[extra] = self._monotonic() + MEMORY_SECONDS
         if is_more:
-            self._grown()
+            self._on_growth()

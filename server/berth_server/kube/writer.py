@@ -3,8 +3,8 @@
 Because an item's writes are serialized, each write carries the resource version that the previous write returned, even
 if the watch has not shown that version yet.
 
-A "status message" is a patch that only says why an item is pending; `note` sends it. A status message that is waiting
-its turn is dropped when an assignment or any other non-message write arrives for the item.
+A *status message* is a patch that only says why an item is pending; `note` sends it. Every other write, such as an
+assignment, is a *decision*. A status message that waits for its turn is dropped when a decision arrives for the item.
 """
 
 import asyncio
@@ -29,18 +29,43 @@ class _Slot(Mutable):
     """Serializes the writes of one item, and remembers the last write until the watch shows it."""
 
     lock: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
-    version: int = 0
-    """The version that the last write returned."""
-    conditions: bytes = b""
-    """The conditions that the last write returned."""
-    seen: int = 0
-    """The newest version that the watch has shown."""
-    users: int = 0
+    active_writes: int = 0
     """The number of writes that are in flight or waiting."""
-    superseded: int = 0
-    """Counts the writes other than status messages. A waiting message is dropped if this count changes."""
-    decided: int = 0
-    """The version after the last non-message write. A status message for an older version would undo that write."""
+
+    written_version: int = 0
+    """The version that the last status patch returned."""
+    written_conditions: bytes = b""
+    """The conditions that the last status patch returned."""
+    watched_version: int = 0
+    """The newest version that the watch has shown."""
+
+    decision_count: int = 0
+    """How many decisions have arrived. A waiting status message is dropped if this count changes."""
+    decided_version: int = 0
+    """The version after the last decision. A status message for an older version would undo that decision."""
+
+    def newest_version(self, item: Outgoing) -> int:
+        """Return the version that the next write must carry."""
+        return max(self.written_version, item.version)
+
+    def newest_conditions(self, item: Outgoing) -> bytes:
+        """Return the item's conditions. If the watch has not shown the last patch yet, its response has newer ones."""
+        return self.written_conditions if self.written_version > item.version else item.conditions
+
+    def remember_response(self, written: Resource) -> int:
+        """Keep the version and the conditions that a patch returned, and return that version."""
+        self.written_version = version_of(written)
+        self.written_conditions = written.raw_conditions()
+        return self.written_version
+
+    def forget_versions(self) -> None:
+        self.written_version = 0
+        self.watched_version = 0
+        self.decided_version = 0
+
+    def is_idle(self) -> bool:
+        """Whether no write uses the slot, and the watch has caught up with the last write."""
+        return self.active_writes == 0 and self.watched_version >= self.written_version
 
 
 class StatusWriter(Writer):
@@ -55,16 +80,16 @@ class StatusWriter(Writer):
     @override
     async def write(self, item: Outgoing, what: Write) -> int:
         """Bind, delete or patch the item after its earlier writes, and return its new version."""
-        slot = self._supersede(item)
-        async with self._turn(item, slot):
+        slot = self._announce_decision(item)
+        async with self._exclusive_access(item, slot):
             match what:
                 case Binding():
-                    slot.decided = await self._bind(item, slot, what)
+                    slot.decided_version = await self._bind(item, slot, what)
                 case Deletion():
-                    slot.decided = await self._delete(item, slot)
+                    slot.decided_version = await self._delete(item, slot)
                 case StatusPatch():
-                    slot.decided = await self._patch(item, slot, what)
-            return slot.decided
+                    slot.decided_version = await self._patch(item, slot, what)
+            return slot.decided_version
 
     @override
     async def invalidate(self, item: Outgoing, sent: int, what: StatusPatch) -> int:
@@ -72,10 +97,11 @@ class StatusWriter(Writer):
 
         Raises OutcomeUnknownError if the patch changes nothing, because the version then stays at `sent`.
         """
-        slot = self._supersede(item)
-        async with self._turn(item, slot):
+        slot = self._announce_decision(item)
+        async with self._exclusive_access(item, slot):
             changed = self._status_body(item, slot, what)
-            version = self._remember_response(slot, await self._store.patch_status(item.ref, changed, version=sent))
+            written = await self._store.patch_status(item.ref, changed, version=sent)
+            version = slot.remember_response(written)
         if version <= sent:
             raise OutcomeUnknownError("the fence changed nothing", version=sent)
         return version
@@ -83,10 +109,12 @@ class StatusWriter(Writer):
     @override
     async def note(self, item: Outgoing, what: StatusPatch) -> int | None:
         """Send a status message, and return the item's new version. Return None if another write has outdated it."""
-        slot = self._slot(item)
-        before = slot.superseded
-        async with self._turn(item, slot):
-            if slot.superseded != before or item.version < slot.decided:
+        slot = self._slot_of(item)
+        decision_count_at_arrival = slot.decision_count
+        async with self._exclusive_access(item, slot):
+            if slot.decision_count != decision_count_at_arrival:
+                return None
+            if item.version < slot.decided_version:
                 return None
             return await self._patch(item, slot, what)
 
@@ -95,7 +123,7 @@ class StatusWriter(Writer):
         """Record that the watch has shown this version of the item."""
         slot = self._slots.get(uid)
         if slot is not None:
-            slot.seen = max(slot.seen, version)
+            slot.watched_version = max(slot.watched_version, version)
             self._drop_if_idle(uid, slot)
 
     @override
@@ -104,45 +132,45 @@ class StatusWriter(Writer):
 
         Only the slots in use stay. A write in flight records its version when its response arrives.
         """
-        self._slots = {uid: slot for uid, slot in self._slots.items() if slot.users}
+        self._slots = {uid: slot for uid, slot in self._slots.items() if slot.active_writes}
         for slot in self._slots.values():
-            slot.version = slot.seen = slot.decided = 0
+            slot.forget_versions()
 
-    def _slot(self, item: Outgoing) -> _Slot:
+    def _slot_of(self, item: Outgoing) -> _Slot:
         return self._slots.setdefault(item.ref.uid, _Slot())
 
-    def _supersede(self, item: Outgoing) -> _Slot:
+    def _announce_decision(self, item: Outgoing) -> _Slot:
         """Return the item's slot, and make the status messages that wait in the slot give up."""
-        slot = self._slot(item)
-        slot.superseded += 1
+        slot = self._slot_of(item)
+        slot.decision_count += 1
         return slot
 
     @asynccontextmanager
-    async def _turn(self, item: Outgoing, slot: _Slot) -> AsyncIterator[None]:
+    async def _exclusive_access(self, item: Outgoing, slot: _Slot) -> AsyncIterator[None]:
         """Wait for the item's earlier writes, and keep the slot alive while this write uses it."""
-        slot.users += 1
+        slot.active_writes += 1
         try:
             async with slot.lock:
                 yield
         finally:
-            slot.users -= 1
+            slot.active_writes -= 1
             self._drop_if_idle(item.ref.uid, slot)
 
     def _drop_if_idle(self, uid: str, slot: _Slot) -> None:
-        # Both conditions are needed, because the watch may show a write before its response arrives. The check also
-        # runs after each write, because the watch never shows a deleted item again.
-        if not slot.users and slot.seen >= slot.version:
+        # This runs after each watch event and after each write, because either may come last. The watch may show a
+        # write before its response arrives, and it never shows a deleted item again.
+        if slot.is_idle():
             self._slots.pop(uid, None)
 
     async def _patch(self, item: Outgoing, slot: _Slot, what: StatusPatch) -> int:
         changed = self._status_body(item, slot, what)
-        version = max(slot.version, item.version)
+        version = slot.newest_version(item)
         with _attaching_version(version):
             written = await self._store.patch_status(item.ref, changed, version=version)
-        return self._remember_response(slot, written)
+        return slot.remember_response(written)
 
     async def _bind(self, item: Outgoing, slot: _Slot, what: Binding) -> int:
-        version = max(slot.version, item.version)
+        version = slot.newest_version(item)
         with _attaching_version(version):
             await self._store.bind(item.ref, what.candidate.name, version=version)
         # A binding returns no version, so return the lowest that it can have got.
@@ -150,7 +178,7 @@ class StatusWriter(Writer):
 
     async def _delete(self, item: Outgoing, slot: _Slot) -> int:
         ref = item.ref
-        version = max(slot.version, item.version)
+        version = slot.newest_version(item)
         with _attaching_version(version):
             # With version 0, the only precondition is the UID.
             await self._store.apply(DeleteObject(ref.kind, ref.namespace, ref.name, ref.uid, version=0))
@@ -161,17 +189,10 @@ class StatusWriter(Writer):
         now = self._now()
         changed = {key: format_time(now) if value is NOW else value for key, value in what.status.items()}
         if what.conditions:
-            # If the watch has not shown the last write yet, the response to that write has the newer conditions.
-            newest = slot.conditions if slot.version > item.version else item.conditions
+            newest = slot.newest_conditions(item)
             # `with_own` sets Berth's conditions, and keeps those of other components.
             changed["conditions"] = with_own(newest, what.conditions, now, item.generation)
         return changed
-
-    def _remember_response(self, slot: _Slot, written: Resource) -> int:
-        """Keep the version and the conditions that a patch returned, and return that version."""
-        slot.version = version_of(written)
-        slot.conditions = written.raw_conditions()
-        return slot.version
 
 
 @contextmanager

@@ -5,7 +5,7 @@ import pytest
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
 from berth_server.kube.client.exchange import Response
-from berth_server.kube.snapshot import RetryingConnection
+from berth_server.kube.client.retrying import RetryingConnection
 
 
 @pytest.mark.parametrize("method", ["POST", "PATCH"])

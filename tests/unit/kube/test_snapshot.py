@@ -5,11 +5,12 @@ from types import SimpleNamespace
 import pytest
 
 from berth_server.api.ports import KubeError
-from berth_server.kube import snapshot
+from berth_server.kube.client import retrying
 from berth_server.kube.client.api_errors import DisconnectedError, UnavailableError
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
 from berth_server.kube.client.exchange import Response
+from berth_server.kube.lister import Lister
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.followed import Absence
 from testkit.preempting import KINDS
@@ -45,13 +46,13 @@ async def test_what_is_retried_and_what_a_failure_ends(monkeypatch, kind, faults
         pauses.append(seconds)
 
     monkeypatch.setattr(Connection, "request", request)
-    monkeypatch.setattr(snapshot, "asyncio", SimpleNamespace(sleep=sleep))
-    connection = snapshot.RetryingConnection(Source("unused"), "berth-tests")
-    lister = snapshot.Lister(connection, Scheme(KINDS.followed, KINDS.decoder), "", 10.0, lambda _: None)
+    monkeypatch.setattr(retrying, "asyncio", SimpleNamespace(sleep=sleep))
+    connection = retrying.RetryingConnection(Source("unused"), "berth-tests")
+    lister = Lister(connection, Scheme(KINDS.followed, KINDS.decoder), "", 10.0, lambda _: None)
     if kind == "Pod" and not want_listed:
         with pytest.raises(UnavailableError, match="cannot list pods"):
-            await lister.listed(kind, pages.extend)
+            await lister.list_resource(kind, pages.extend)
     else:
-        listed = await lister.listed(kind, pages.extend)
+        listed = await lister.list_resource(kind, pages.extend)
         assert listed.absent is pages[-1].absent is (None if want_listed else Absence.UNAVAILABLE)
     assert pauses == want_pauses

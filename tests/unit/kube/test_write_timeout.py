@@ -39,13 +39,13 @@ def test_the_next_timeout(responses, covered, want_seconds):
     timeout = WriteTimeout(clock.monotonic, lambda: covered)
     for given, took, failed in responses:
         clock.advance(MEMORY_SECONDS / 2)
-        timeout.answered(given, took, failed=failed)
+        timeout.record_write(given, took, failed=failed)
     assert timeout.seconds() == want_seconds
 
 
 def test_a_timeout_counts_as_a_failure_only_if_no_more_time_can_be_had():
     timeout = WriteTimeout(FakeClock().monotonic)
-    assert [timeout.answered(given, given, failed=True) for given in (5, 16, 34)] == [True, True, False]
+    assert [timeout.record_write(given, given, failed=True) for given in (5, 16, 34)] == [True, True, False]
 
 
 @pytest.mark.parametrize(

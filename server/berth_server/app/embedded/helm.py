@@ -34,9 +34,9 @@ from berth_server.kube.client.about import json_object
 from berth_server.kube.client.api_errors import status_of
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.exchange import Response
+from berth_server.kube.client.retrying import RetryingConnection
 from berth_server.kube.dry_run import DryRunClient, warnings_of
 from berth_server.kube.patches import NullEntryError
-from berth_server.kube.snapshot import RetryingConnection
 
 _INVALID: Final = (400, 413, 422, 500)
 """The status codes for an invalid object. Server-side apply answers 500 for one that does not match its schema."""

@@ -34,9 +34,11 @@ from berth_server.kube.client.about import cluster_uid, version_and_clock
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.discovery import serves
+from berth_server.kube.client.retrying import RetryingConnection
+from berth_server.kube.lister import Lister
 from berth_server.kube.lookup import ClusterLookup
 from berth_server.kube.scheme import Scheme
-from berth_server.kube.snapshot import Lister, RetryingConnection, SnapshotStore
+from berth_server.kube.snapshot import SnapshotStore
 from berth_server.objects.followed import Absence, Api
 from berth_server.objects.related import CANDIDATES
 from berth_server.objects.timestamps import instant

@@ -23,7 +23,8 @@ from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.volume_objects import CSINode, PersistentVolume, PersistentVolumeClaim
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.kinds.run.objects import RUN, PersistentWorkspace
-from berth_server.kube.snapshot import WHOLE, ListScope, SnapshotStore
+from berth_server.kube.lister import WHOLE, ListScope
+from berth_server.kube.snapshot import SnapshotStore
 from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP

@@ -2,7 +2,9 @@
 
 Sending requests:
 
-- `connection`: the connection pools, the leadership check before a write, and the renewal of credentials.
+- `connection`: sends requests and watches, and checks the leadership before a write.
+- `sessions`, `sockets`: the connection pools, the renewal of their credentials, and their TCP options.
+- `retrying`: a connection that repeats reads as kubectl does, for commands that run without a Berth server.
 - `exchange`: sends one write, at most once.
 - `api_errors`: turns an error response into a `KubeError`.
 - `outages`: turns a failure of the network into a `KubeError`.
@@ -11,9 +13,11 @@ Sending requests:
 Finding the credentials, by the rules of kubectl:
 
 - `credentials`: chooses their source, and loads them.
-- `kubeconfig`, `service_account`: the two sources.
+- `kubeconfig`, `service_account`: the two sources. `kubeconfig_format` has the fields of a file.
+- `user_credentials`: chooses among the tokens, passwords and certificates of a user.
 - `exec_plugin`: runs the command that prints a user's credentials.
-- `oidc`, `oidc_issuer`, `kubeconfig_writer`: the `oidc` auth provider, which refreshes a token and saves it.
+- `oidc`, `oidc_issuer`: the `oidc` auth provider, which refreshes a token.
+- `kubeconfig_writer`, `kubeconfig_text`: saves the refreshed token in the user's file.
 - `gcp`: the `gcp` auth provider.
 - `tls`, `proxies`: the SSL context, and the choice of a proxy.
 

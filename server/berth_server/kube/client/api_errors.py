@@ -70,8 +70,10 @@ class Status(msgspec.Struct):
     @property
     def retry_after(self) -> float:
         """The retry delay in the body, in seconds, or 0 if there is none."""
-        seconds = self.details.retry_after_seconds if self.details is not None else None
-        return min(max(float(seconds or 0), 0.0), MAX_RETRY_AFTER)
+        if self.details is None or self.details.retry_after_seconds is None:
+            return 0.0
+        seconds = float(self.details.retry_after_seconds)
+        return min(max(seconds, 0.0), MAX_RETRY_AFTER)
 
 
 _statuses: Final = msgspec.json.Decoder(Status)
@@ -88,7 +90,7 @@ def status_of(body: bytes | msgspec.Raw) -> Status:
 def read_failure(code: int, body: bytes, retry_after: str | None = None) -> KubeError:
     """Return the error for a failed read. `retry_after` is the Retry-After header."""
     status = status_of(body)
-    text = _text(code, status)
+    text = _error_message(code, status)
     match code:
         case 404:
             return NotFoundError(text)
@@ -99,31 +101,33 @@ def read_failure(code: int, body: bytes, retry_after: str | None = None) -> Kube
         case _ if code in REFUSALS:
             return RefusedError(text, code=code, reason=status.reason or str(code))
         case _:
-            return UnavailableError(text, retry_after=_seconds(retry_after, status))
+            return UnavailableError(text, retry_after=_retry_delay(retry_after, status))
 
 
 def write_failure(code: int, body: bytes, retry_after: str | None = None) -> KubeError:
     """Return the error for a failed write. `retry_after` is the Retry-After header."""
     status = status_of(body)
-    text = _text(code, status)
+    text = _error_message(code, status)
     if code == 404:
         return NotFoundError(text)
     if code == 409:
         return ConflictError(text)
     if code == 429:
-        return ThrottledError(text, retry_after=_seconds(retry_after, status) or DEFAULT_RETRY_AFTER)
+        return ThrottledError(text, retry_after=_retry_delay(retry_after, status) or DEFAULT_RETRY_AFTER)
     if code in REFUSALS:
         return RefusedError(text, code=code, reason=status.reason or str(code))
     # Any other code, such as a 5xx, may come after the write was applied.
     return OutcomeUnknownError(text, status=f"{code} {status.reason or ''}".strip())
 
 
-def _seconds(header: str | None, status: Status) -> float:
+def _retry_delay(header: str | None, status: Status) -> float:
     """Return the longer of the retry delays in the header and the body. An HTTP date in the header is ignored."""
-    from_header = float(header) if header is not None and header.isascii() and header.isdecimal() else 0.0
+    from_header = 0.0
+    if header is not None and header.isascii() and header.isdecimal():
+        from_header = float(header)
     return min(max(from_header, status.retry_after), MAX_RETRY_AFTER)
 
 
-def _text(code: int, status: Status) -> str:
+def _error_message(code: int, status: Status) -> str:
     message = (status.message or "no message")[:_MESSAGE_CHARACTERS]
     return f"{message} ({code} {status.reason})" if status.reason else f"{message} ({code})"

@@ -39,7 +39,9 @@ _T = TypeVar("_T")
 async def serves(connection: Connection, api: Api) -> bool:
     """Whether the API server serves the resource in that version. Raises a KubeError."""
     listed = await _get(connection, api.root, _ResourceList, "a list of resources")
-    return listed is not None and any(resource.name == api.plural for resource in listed.resources or ())
+    if listed is None:
+        return False
+    return any(resource.name == api.plural for resource in listed.resources or ())
 
 
 async def minor_version(connection: Connection) -> int:
@@ -57,23 +59,44 @@ async def older_api(connection: Connection, followed: Followed) -> OlderApi | No
     The result is the API version to read and the cluster's minor version, such as `v1beta1` and 33. It is None if the
     cluster serves the resource as `followed` declares it, or not at all.
     """
-    # `followed` describes a resource that Berth watches. Most of them have only one API version.
+    # Most resources that Berth watches have only one API version.
     if not followed.older_versions:
         return None
+    version = await _find_served_version(connection, followed)
+    if version is None:
+        return None
+
+    minor = await minor_version(connection)
+    # Before the release `complete_since`, some features of the resource are off even in the declared version.
+    is_as_declared = version == followed.api.version and minor >= followed.complete_since
+    return None if is_as_declared else OlderApi(version, minor)
+
+
+async def _find_served_version(connection: Connection, followed: Followed) -> str | None:
+    """Return the best API version in which the resource is served, or None if discovery shows none."""
     api = followed.api
     try:
         group = await _get(connection, f"/apis/{api.group}", _Group, "an API group") or _Group()
     except RefusedError:
         return None  # a cluster may restrict discovery, and the declared version may work all the same
+
     versions = [entry.version for entry in group.versions or ()]
-    # Try the declared version, then the other readable versions, then the rest. The server lists the newest first.
-    for version in sorted(versions, key=lambda name: (name != api.version, not followed.reads(name))):
+    for version in _in_order_of_preference(versions, followed):
         if await serves(connection, replace(api, version=version)):
-            minor = await minor_version(connection)
-            # Before the release `complete_since`, some features of the resource are off even in the declared version.
-            is_as_declared = version == api.version and minor >= followed.complete_since
-            return None if is_as_declared else OlderApi(version, minor)
+            return version
     return None
+
+
+def _in_order_of_preference(versions: list[str], followed: Followed) -> list[str]:
+    """Put the declared version first, then the other versions that Berth can read, then the rest.
+
+    Within each part the API server's order stays, which has the newest version first.
+    """
+    declared = [version for version in versions if version == followed.api.version]
+    others = [version for version in versions if version != followed.api.version]
+    readable = [version for version in others if followed.reads(version)]
+    unreadable = [version for version in others if not followed.reads(version)]
+    return declared + readable + unreadable
 
 
 async def _get(connection: Connection, path: str, struct: type[_T], what: str) -> _T | None:
@@ -95,12 +118,19 @@ async def absence(connection: Connection, followed: Followed, api: Api, error: K
     A 403 does not show whether the API exists, because RBAC also denies requests for missing APIs. So this function
     asks API discovery.
     """
-    forbidden = isinstance(error, RefusedError) and error.code == 403
-    # An add-on is an API that a cluster may lack. An optional resource is one that Berth can work without.
-    if followed.addon and (forbidden or isinstance(error, NotFoundError)):
+    is_forbidden = isinstance(error, RefusedError) and error.code == 403
+    is_not_found = isinstance(error, NotFoundError)
+
+    # An add-on is an API that a cluster may lack.
+    if followed.addon and (is_forbidden or is_not_found):
         try:
-            if not await serves(connection, api):
-                return Absence.NOT_SERVED
+            is_served = await serves(connection, api)
         except KubeError:
             return None
-    return Absence.FORBIDDEN if forbidden and followed.optional else None
+        if not is_served:
+            return Absence.NOT_SERVED
+
+    # An optional resource is one that Berth can work without.
+    if followed.optional and is_forbidden:
+        return Absence.FORBIDDEN
+    return None

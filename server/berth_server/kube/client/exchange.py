@@ -46,8 +46,9 @@ class Route:
         url = URL(credentials.server, encoded=True)
         proxy = credentials.proxy
         self._loop = asyncio.get_running_loop()
-        # The connector reads the address and the proxy from this request, and adds the proxy's password to it.
-        request = aiohttp.ClientRequest(
+        # This request is never sent. The connector reads the address and the proxy from it, and adds the proxy's
+        # password to its headers.
+        self._template = aiohttp.ClientRequest(
             hdrs.METH_POST,
             url,
             skip_auto_headers=(hdrs.ACCEPT_ENCODING,),
@@ -55,10 +56,11 @@ class Route:
             proxy=URL(proxy) if proxy else None,
             server_hostname=credentials.server_name,
         )
-        self._request = request
+
         # For plain HTTP, a proxy opens no tunnel, so the request line must have the whole URL and not only the path.
-        needs_whole_url = proxy and not request.is_ssl()
-        self._prefix = (str(request.url) if needs_whole_url else url.raw_path).removesuffix("/")
+        needs_whole_url = proxy and not self._template.is_ssl()
+        prefix = str(self._template.url) if needs_whole_url else url.raw_path
+        self._target_prefix = prefix.removesuffix("/")
 
     async def send(
         self,
@@ -75,19 +77,12 @@ class Route:
         No await suspends between `before_sending` and the write to the socket.
         """
         async with asyncio.timeout(limits.total):
+            connection = await self._connect(pool, limits)
             try:
-                connection = await pool.connect(self._request, traces=[], timeout=limits)
-            except TimeoutError as error:
-                # This type tells the caller that nothing was sent.
-                raise aiohttp.ConnectionTimeoutError from error
-            try:
-                all_headers = CIMultiDict(self._request.headers)
-                all_headers.update(headers)
-                all_headers[hdrs.CONTENT_LENGTH] = str(len(body))
+                request_line = f"{method} {self._target_prefix}{target} HTTP/1.1"
+                all_headers = self._all_headers(headers, body)
                 before_sending()
-                response = await self._exchange(
-                    connection, f"{method} {self._prefix}{target} HTTP/1.1", all_headers, body
-                )
+                response = await self._exchange(connection, request_line, all_headers, body)
             except BaseException:
                 abort(connection)
                 connection.close()
@@ -95,15 +90,30 @@ class Route:
             connection.release()
             return response
 
+    async def _connect(self, pool: aiohttp.BaseConnector, limits: aiohttp.ClientTimeout) -> Connection:
+        try:
+            return await pool.connect(self._template, traces=[], timeout=limits)
+        except TimeoutError as error:
+            # This type tells the caller that nothing was sent.
+            raise aiohttp.ConnectionTimeoutError from error
+
+    def _all_headers(self, headers: Iterable[tuple[str, str]], body: bytes) -> CIMultiDict[str]:
+        all_headers = CIMultiDict(self._template.headers)
+        all_headers.update(headers)
+        all_headers[hdrs.CONTENT_LENGTH] = str(len(body))
+        return all_headers
+
     async def _exchange(self, connection: Connection, line: str, headers: CIMultiDict[str], body: bytes) -> Response:
         protocol = connection.protocol
         assert protocol is not None
         protocol.set_response_params(read_until_eof=True)
+
         writer = StreamWriter(protocol, self._loop)
         await writer.write_headers(line, headers)
         await writer.write_eof(body)
+
         message, payload = await protocol.read()
-        while message.code < HTTPStatus.OK:  # an interim response
+        while message.code < HTTPStatus.OK:  # skip interim responses, such as 100 Continue
             message, payload = await protocol.read()
         return Response.of(message.code, await payload.read(), message.headers)
 

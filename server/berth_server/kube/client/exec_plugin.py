@@ -1,4 +1,8 @@
-"""Runs the exec plugin of a kubeconfig user (ExecCredential of client.authentication.k8s.io)."""
+"""Runs the exec plugin of a kubeconfig user: a command, such as `aws eks get-token`, that prints credentials.
+
+The plugin gets an ExecCredential (client.authentication.k8s.io) in the variable KUBERNETES_EXEC_INFO. It prints another
+ExecCredential, whose `status` has the credentials.
+"""
 
 import asyncio
 import os
@@ -11,10 +15,12 @@ import msgspec
 
 from berth.io_log import IO_LOG
 from berth.manifests.limits import SETTINGS_LIMIT
-from berth_server.kube.client.kubeconfig import Cluster, Exec, KubeconfigError
+from berth_server.kube.client.kubeconfig import KubeconfigError
+from berth_server.kube.client.kubeconfig_format import Cluster, Exec
 
 _EXTENSION: Final = "client.authentication.k8s.io/exec"
 """The name of the cluster's extension in a kubeconfig that is passed on to the plugin."""
+_STDIN: Final = 0
 _ZERO_TIME: Final = datetime.min.replace(tzinfo=UTC)
 """What a plugin in Go prints for an expiry that it did not set."""
 
@@ -58,23 +64,21 @@ async def run_plugin(plugin: Exec, cluster: Cluster, authority: bytes | None) ->
 
     `authority`: the cluster's CA bundle in PEM. An interactive plugin reads from this process's terminal.
     """
-    interactive = plugin.interactive_mode != "Never" and os.isatty(0)  # 0 is standard input
+    interactive = plugin.interactive_mode != "Never" and os.isatty(_STDIN)
     if plugin.interactive_mode == "Always" and not interactive:
         raise KubeconfigError(f"exec: {plugin.command} has interactiveMode Always: run it from a terminal")
-    spec: dict[str, Any] = {"interactive": interactive}
-    if plugin.provide_cluster_info:
-        spec["cluster"] = _cluster_info(cluster, authority)
-    info = msgspec.json.encode({"apiVersion": plugin.api_version, "kind": "ExecCredential", "spec": spec})
-    variables = {variable.name: variable.value for variable in plugin.env} | {"KUBERNETES_EXEC_INFO": info.decode()}
+
+    variables = {variable.name: variable.value for variable in plugin.env}
+    variables["KUBERNETES_EXEC_INFO"] = _exec_info(plugin, cluster, authority, interactive=interactive)
     try:
-        output = await output_of("exec", plugin.command, plugin.args, variables, interactive=interactive)
+        output = await run_credentials_command("exec", plugin.command, plugin.args, variables, interactive=interactive)
     except OSError as error:
         hint = " ".join(plugin.install_hint.split()) or "Install it, or correct exec.command."
         raise KubeconfigError(f"exec: cannot run {plugin.command}: {error.strerror}. {hint}") from None
-    return _status(plugin, output)
+    return _parse_status(plugin, output)
 
 
-async def output_of(
+async def run_credentials_command(
     field: str,
     command: str,
     args: Sequence[str],
@@ -101,6 +105,7 @@ async def output_of(
     finally:
         process.close()  # kills the command if it still runs
         await output.exited.wait()
+
     if len(output.data) > SETTINGS_LIMIT:
         problem = f"printed more than the limit of {SETTINGS_LIMIT >> 20} MiB"
         raise KubeconfigError(f"{field}: {command} {problem}: check that it is the right command")
@@ -109,31 +114,56 @@ async def output_of(
     return bytes(output.data)
 
 
+def _exec_info(plugin: Exec, cluster: Cluster, authority: bytes | None, *, interactive: bool) -> str:
+    """Return the ExecCredential that the plugin gets as its input, in JSON."""
+    spec: dict[str, Any] = {"interactive": interactive}
+    if plugin.provide_cluster_info:
+        spec["cluster"] = _cluster_info(cluster, authority)
+    credential = {"apiVersion": plugin.api_version, "kind": "ExecCredential", "spec": spec}
+    return msgspec.json.encode(credential).decode()
+
+
 def _cluster_info(cluster: Cluster, authority: bytes | None) -> dict[str, Any]:
-    optional = {
+    optional_fields = {
         "tls-server-name": cluster.tls_server_name,
         "insecure-skip-tls-verify": cluster.insecure_skip_tls_verify,
         "certificate-authority-data": authority,
         "proxy-url": cluster.proxy_url,
         "disable-compression": cluster.disable_compression,
     }
-    config = next((extension.extension for extension in cluster.extensions if extension.name == _EXTENSION), None)
-    return {"server": cluster.server, "config": config} | {name: value for name, value in optional.items() if value}
+    set_fields = {name: value for name, value in optional_fields.items() if value}
+    return {"server": cluster.server, "config": _config_for_plugin(cluster), **set_fields}
 
 
-def _status(plugin: Exec, output: bytes) -> ExecStatus:
+def _config_for_plugin(cluster: Cluster) -> Any:
+    for extension in cluster.extensions:
+        if extension.name == _EXTENSION:
+            return extension.extension
+    return None
+
+
+def _parse_status(plugin: Exec, output: bytes) -> ExecStatus:
+    """Return the status of the ExecCredential that the plugin has printed. Raises KubeconfigError."""
     try:
         credential = msgspec.json.decode(output)
     except msgspec.DecodeError as error:
         raise KubeconfigError(f"exec: {plugin.command} did not print JSON: {error}") from None
     if not isinstance(credential, dict) or credential.get("apiVersion") != plugin.api_version:
         raise KubeconfigError(f"exec: {plugin.command} did not print a credential of {plugin.api_version}")
+
     try:
         status = msgspec.convert(credential.get("status") or {}, ExecStatus)
     except msgspec.ValidationError as error:
         raise KubeconfigError(f"exec: {plugin.command} printed an invalid status: {error}") from None
-    certificate = status.client_certificate_data
-    has_half_a_pair = bool(certificate) != bool(status.client_key_data)
-    if has_half_a_pair or not (status.token or certificate):
+    if not _is_complete(status):
         raise KubeconfigError(f"exec: {plugin.command} gave neither a token nor a client certificate with its key")
     return status
+
+
+def _is_complete(status: ExecStatus) -> bool:
+    """Whether the status has a token or a certificate. A certificate and its key must come together."""
+    has_certificate = bool(status.client_certificate_data)
+    has_key = bool(status.client_key_data)
+    if has_certificate or has_key:
+        return has_certificate and has_key
+    return bool(status.token)

@@ -6,8 +6,9 @@ from typing import Final
 
 import msgspec
 
-from berth_server.kube.client.exec_plugin import output_of
-from berth_server.kube.client.kubeconfig import AuthProvider, KubeconfigError
+from berth_server.kube.client.exec_plugin import run_credentials_command
+from berth_server.kube.client.kubeconfig import KubeconfigError
+from berth_server.kube.client.kubeconfig_format import AuthProvider
 
 _EXPIRES_AHEAD: Final = timedelta(minutes=5)
 _FIX: Final = "run gcloud container clusters get-credentials again"
@@ -32,7 +33,7 @@ async def access_token(provider: AuthProvider) -> str:
     if not command:
         raise KubeconfigError(f"gcp: there is no valid access-token and no cmd-path: {_FIX}")
     try:
-        output = await output_of("gcp", command, shlex.split(config.get("cmd-args", "")))
+        output = await run_credentials_command("gcp", command, shlex.split(config.get("cmd-args", "")))
         return msgspec.json.decode(output, type=_Output).credential.access_token
     except OSError as error:
         raise KubeconfigError(f"gcp: cannot run {command}: {error.strerror}; {_FIX}") from None
@@ -48,4 +49,6 @@ def _has_expired(expiry: str) -> bool:
         instant = datetime.fromisoformat(expiry)
     except ValueError:
         return True
-    return instant.replace(tzinfo=instant.tzinfo or UTC) <= datetime.now(UTC) + _EXPIRES_AHEAD
+    if instant.tzinfo is None:
+        instant = instant.replace(tzinfo=UTC)
+    return instant <= datetime.now(UTC) + _EXPIRES_AHEAD

@@ -7,18 +7,17 @@ Entries are never merged field by field. Relative paths are resolved against the
 import base64
 import os
 import stat
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, Literal, TypeVar
-from urllib.parse import SplitResult, urlsplit
+from typing import Any, Final
 
 import msgspec
 import yaml
-from msgspec import Struct, field
 
 from berth.manifests.limits import problem_of, read_utf8
 from berth.manifests.settings_yaml import load_yaml
+from berth_server.kube.client.kubeconfig_format import Cluster, ContextEntry, KubeconfigFile, KubeconfigUser
 from berth_server.objects.frozen import Frozen
 
 _SHORTEST_SECRET: Final = 256
@@ -37,114 +36,6 @@ class NoClusterError(KubeconfigError):
         self.namespace = namespace
 
 
-class Extension(Struct):
-    """Free-form data of a cluster, for example for an exec plugin."""
-
-    name: str = ""
-    extension: Any = None
-
-
-class Cluster(Struct, rename="kebab"):
-    """An entry of `clusters`. The `_data` fields are base64."""
-
-    server: str = ""
-    tls_server_name: str = ""
-    insecure_skip_tls_verify: bool = False
-    certificate_authority: str = ""
-    certificate_authority_data: str = ""
-    proxy_url: str = ""
-    disable_compression: bool = False
-    extensions: tuple[Extension, ...] = ()
-
-    @property
-    def has_scheme(self) -> bool:
-        """Whether `server` is a URL, and not only a host with an optional port."""
-        return "://" in self.server
-
-    @property
-    def url(self) -> SplitResult:
-        """The parts of `server`. As in kubectl, the default scheme is http, even with a CA. Raises ValueError."""
-        return urlsplit(self.server if self.has_scheme else f"http://{self.server}")
-
-
-class Variable(Struct):
-    """An environment variable of an exec plugin."""
-
-    name: str
-    value: str = ""
-
-
-class Exec(Struct, rename="camel"):
-    """The command that prints a user's credentials."""
-
-    command: str = ""
-    api_version: str = ""
-    args: tuple[str, ...] = ()
-    env: tuple[Variable, ...] = ()
-    install_hint: str = ""
-    provide_cluster_info: bool = False
-    interactive_mode: Literal["", "Never", "IfAvailable", "Always"] = ""
-
-
-class AuthProvider(Struct):
-    """The older way to get a token, which exec plugins replace."""
-
-    name: str = ""
-    config: dict[str, Any] = {}
-
-    @property
-    def settings(self) -> dict[str, str]:
-        """`config` as text. YAML reads an unquoted `expiry` as a time."""
-        return {key: str(value) for key, value in self.config.items()}
-
-
-class KubeconfigUser(Struct, rename="kebab"):
-    """An entry of `users`. The `_data` fields are base64."""
-
-    token: str = ""
-    token_file: str = field(default="", name="tokenFile")
-    client_certificate: str = ""
-    client_certificate_data: str = ""
-    client_key: str = ""
-    client_key_data: str = ""
-    username: str = ""
-    password: str = ""
-    as_user: str = field(default="", name="as")
-    as_uid: str = ""
-    as_groups: tuple[str, ...] = ()
-    as_user_extra: dict[str, tuple[str, ...]] = {}
-    auth_provider: AuthProvider = field(default_factory=AuthProvider)
-    exec: Exec | None = None
-
-
-class _Context(Struct):
-    cluster: str = ""
-    user: str = ""
-    namespace: str = ""
-
-
-class _NamedCluster(Struct):
-    name: str = ""
-    cluster: Cluster = field(default_factory=Cluster)
-
-
-class _NamedUser(Struct):
-    name: str = ""
-    user: KubeconfigUser = field(default_factory=KubeconfigUser)
-
-
-class _NamedContext(Struct):
-    name: str = ""
-    context: _Context = field(default_factory=_Context)
-
-
-class _File(Struct, rename="kebab"):
-    current_context: str = ""
-    clusters: tuple[_NamedCluster, ...] = ()
-    users: tuple[_NamedUser, ...] = ()
-    contexts: tuple[_NamedContext, ...] = ()
-
-
 class UserEntry(Frozen):
     """The kubeconfig file that defines a user, and the user's name. Refreshed tokens are saved there."""
 
@@ -153,7 +44,10 @@ class UserEntry(Frozen):
 
     def read(self) -> KubeconfigUser:
         """Return the user as the file has it now, or an empty user if the entry is gone. Raises KubeconfigError."""
-        return next((named.user for named in _read(self.file).users if named.name == self.name), KubeconfigUser())
+        for named in _read_file(self.file).users:
+            if named.name == self.name:
+                return named.user
+        return KubeconfigUser()
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -167,35 +61,75 @@ class Context:
     user_entry: UserEntry | None = None
 
 
-_T = TypeVar("_T")
-
-
 def load_context(paths: Iterable[Path], name: str = "") -> Context:
     """Return the context `name` of the merged files, or their current context. Raises KubeconfigError."""
-    by_path = {path: _read(path) for path in paths}
-    files = by_path.values()
-    name = name or next((file.current_context for file in files if file.current_context), "")
-    contexts = _first_wins((entry.name, entry.context) for file in files for entry in file.contexts)
-    if name not in contexts:
-        fix = f"pass --context with one of {', '.join(map(repr, sorted(contexts)))}" if contexts else "add a context"
-        if name:
-            raise KubeconfigError(f"there is no context {name!r}: {fix}")
-        raise NoClusterError(f"current-context is not set: {fix}")
-    context = contexts[name]
-    cluster = _first_wins((entry.name, entry.cluster) for file in files for entry in file.clusters).get(context.cluster)
+    files_by_path = {path: _read_file(path) for path in paths}
+    files = list(files_by_path.values())
+
+    context_name = name or _current_context_name(files)
+    context = _find_context(files, context_name)
+
+    cluster = _find_cluster(files, context.cluster)
     if cluster is None:
-        problem = f"context {name!r} refers to cluster {context.cluster!r}: add it to clusters"
+        problem = f"context {context_name!r} refers to cluster {context.cluster!r}: add it to clusters"
         raise NoClusterError(problem, context.namespace)
     if not _has_address(cluster):
         raise KubeconfigError(f"cluster {context.cluster!r}: set server to a URL such as https://example.com:6443")
-    users = _first_wins(
-        (named.name, (named.user, UserEntry(path, named.name)))
-        for path, file in by_path.items()
-        for named in file.users
-    )
-    user, entry = users.get(context.user, (KubeconfigUser(), None))  # without a user, requests are anonymous
+
+    user, user_entry = _find_user(files_by_path, context.user)
     _check_user(context.user, user)
-    return Context(name, context.namespace, cluster, user, entry)
+    return Context(context_name, context.namespace, cluster, user, user_entry)
+
+
+def _current_context_name(files: Sequence[KubeconfigFile]) -> str:
+    for file in files:
+        if file.current_context:
+            return file.current_context
+    return ""
+
+
+def _find_context(files: Sequence[KubeconfigFile], name: str) -> ContextEntry:
+    """Return the first context with that name. Raises a KubeconfigError that lists the names to choose from."""
+    contexts: dict[str, ContextEntry] = {}
+    for file in files:
+        for named in file.contexts:
+            contexts.setdefault(named.name, named.context)
+    if name in contexts:
+        return contexts[name]
+
+    choices = ", ".join(repr(choice) for choice in sorted(contexts))
+    fix = f"pass --context with one of {choices}" if contexts else "add a context"
+    if name:
+        raise KubeconfigError(f"there is no context {name!r}: {fix}")
+    raise NoClusterError(f"current-context is not set: {fix}")
+
+
+def _find_cluster(files: Sequence[KubeconfigFile], name: str) -> Cluster | None:
+    for file in files:
+        for named in file.clusters:
+            if named.name == name:
+                return named.cluster
+    return None
+
+
+def _find_user(files_by_path: Mapping[Path, KubeconfigFile], name: str) -> tuple[KubeconfigUser, UserEntry | None]:
+    """Return the first user with that name, and where it is defined. Without such a user, requests are anonymous."""
+    for path, file in files_by_path.items():
+        for named in file.users:
+            if named.name == name:
+                return named.user, UserEntry(path, name)
+    return KubeconfigUser(), None
+
+
+def _has_address(cluster: Cluster) -> bool:
+    try:
+        url = cluster.url
+        _ = url.port  # raises ValueError unless it is a number
+    except ValueError:
+        return False
+    # Without a scheme, `server` must be only a host with an optional port.
+    has_allowed_path = cluster.has_scheme or url.path in {"", "/"}
+    return url.scheme in {"https", "http"} and bool(url.hostname) and has_allowed_path
 
 
 def _check_user(name: str, user: KubeconfigUser) -> None:
@@ -210,17 +144,19 @@ def existing_files(files: str) -> list[Path]:
 
     A file that exists but cannot be read is included, so that reading it reports the error.
     """
-    paths = []
-    for file in filter(None, files.split(os.pathsep)):
-        path = Path(os.path.expanduser(file))  # noqa: PTH111 - Path.expanduser fails for a user without a home
-        try:
-            # A folder counts as a missing file.
-            is_missing = stat.S_ISDIR(path.stat().st_mode)
-        except OSError as error:
-            is_missing = isinstance(error, (FileNotFoundError, NotADirectoryError))
-        if not is_missing:
-            paths.append(path)
-    return paths
+    names = [name for name in files.split(os.pathsep) if name]
+    paths = [Path(os.path.expanduser(name)) for name in names]  # noqa: PTH111 - Path.expanduser fails without a home
+    return [path for path in paths if not _is_missing(path)]
+
+
+def _is_missing(path: Path) -> bool:
+    """Whether there certainly is no file at the path. A folder counts as a missing file."""
+    try:
+        return stat.S_ISDIR(path.stat().st_mode)
+    except (FileNotFoundError, NotADirectoryError):
+        return True
+    except OSError:
+        return False
 
 
 def read_field(name: str, file: str, data: str = "") -> bytes | None:
@@ -239,34 +175,20 @@ def read_field(name: str, file: str, data: str = "") -> bytes | None:
 
 def basic_authorization(name: str, password: str) -> str:
     """Return the Authorization header for a name and a password."""
-    return f"Basic {base64.b64encode(f'{name}:{password}'.encode()).decode()}"
+    encoded = base64.b64encode(f"{name}:{password}".encode()).decode()
+    return f"Basic {encoded}"
 
 
 def _looks_like_path(text: str) -> bool:
     return text.isprintable() and len(text) < _SHORTEST_SECRET
 
 
-def _has_address(cluster: Cluster) -> bool:
-    try:
-        url = cluster.url
-        _ = url.port  # raises ValueError unless it is a number
-    except ValueError:
-        return False
-    # Without a scheme, `server` must be only a host with an optional port.
-    has_allowed_path = cluster.has_scheme or url.path in {"", "/"}
-    return url.scheme in {"https", "http"} and bool(url.hostname) and has_allowed_path
-
-
-def _first_wins(entries: Iterable[tuple[str, _T]]) -> dict[str, _T]:
-    """Return the entries by name. If a name repeats, its first value is kept."""
-    return dict(reversed(list(entries)))
-
-
-def _read(path: Path) -> _File:
+def _read_file(path: Path) -> KubeconfigFile:
     try:
         if path.is_fifo():
             raise KubeconfigError(f"cannot read {path}: it is a pipe, which can be read only once; save it in a file")
-        file = msgspec.convert(_without_nulls(load_yaml(read_utf8(path)) or {}), _File)
+        document = load_yaml(read_utf8(path)) or {}
+        file = msgspec.convert(_without_nulls(document), KubeconfigFile)
     except OSError as error:
         raise KubeconfigError(f"cannot read {path}: {problem_of(error)}") from None
     except yaml.MarkedYAMLError as error:
@@ -289,22 +211,33 @@ def _without_nulls(value: Any) -> Any:
     """Drop null fields: kubectl writes `env: null` and the like, and reads them as unset."""
     if isinstance(value, list):
         return [_without_nulls(child) for child in value]
-    if isinstance(value, dict):
+    if not isinstance(value, dict):
+        return value
+
+    fields = {}
+    for name, child in value.items():
+        if child is None:
+            continue
         # An extension is free-form data for a plugin, so it keeps its nulls.
-        return {k: v if k == "extension" else _without_nulls(v) for k, v in value.items() if v is not None}
-    return value
+        fields[name] = child if name == "extension" else _without_nulls(child)
+    return fields
 
 
-def _resolve_paths(file: _File, folder: Path) -> None:
-    def resolved(path: str) -> str:
+def _resolve_paths(file: KubeconfigFile, folder: Path) -> None:
+    """Make the paths in the file absolute, in place. `folder` is where the file is."""
+
+    def resolve(path: str) -> str:
         return os.path.normpath(folder / path) if path else ""
 
-    for cluster in (entry.cluster for entry in file.clusters):
-        cluster.certificate_authority = resolved(cluster.certificate_authority)
-    for user in (entry.user for entry in file.users):
-        user.token_file = resolved(user.token_file)
-        user.client_certificate = resolved(user.client_certificate)
-        user.client_key = resolved(user.client_key)
+    for named_cluster in file.clusters:
+        cluster = named_cluster.cluster
+        cluster.certificate_authority = resolve(cluster.certificate_authority)
+
+    for named_user in file.users:
+        user = named_user.user
+        user.token_file = resolve(user.token_file)
+        user.client_certificate = resolve(user.client_certificate)
+        user.client_key = resolve(user.client_key)
         # A bare command name is looked up on the PATH.
         if user.exec is not None and os.sep in user.exec.command:
-            user.exec.command = resolved(user.exec.command)
+            user.exec.command = resolve(user.exec.command)

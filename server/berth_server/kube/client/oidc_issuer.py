@@ -40,15 +40,31 @@ class _Discovery(msgspec.Struct):
 
 
 class _Grant(msgspec.Struct):
-    """The response of the token endpoint."""
+    """The JSON that the token endpoint returns."""
 
     id_token: str | None = None
     refresh_token: str | None = None
     error: str | None = None
 
-    def is_refusal(self, status: int) -> bool:
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _TokenResponse:
+    """The HTTP status and the body of a response of the token endpoint."""
+
+    status: int
+    grant: _Grant
+
+    @property
+    def is_refusal(self) -> bool:
         # Any status from 300 up is a refusal. Some issuers also send an error with 200.
-        return status >= HTTPStatus.MULTIPLE_CHOICES or bool(self.error)
+        return self.status >= HTTPStatus.MULTIPLE_CHOICES or bool(self.grant.error)
+
+    def describe_refusal(self, endpoint: URL) -> str:
+        answer = str(self.status)
+        if self.grant.error in _ERROR_CODES:
+            answer += f" {self.grant.error}"
+        fix = "try again later" if self.status >= HTTPStatus.INTERNAL_SERVER_ERROR else "log in again"
+        return f"{endpoint.origin()} answers {answer} to the refresh-token: {fix}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,37 +78,48 @@ class Issuer:
         for name in ("idp-issuer-url", "client-id"):
             if not self.config.get(name):
                 raise KubeconfigError(f"set {name} in auth-provider.config")
+
         issuer = self.config["idp-issuer-url"].removesuffix("/")
-        url = _url("idp-issuer-url", f"{issuer}/.well-known/openid-configuration")
+        url = _parse_url("idp-issuer-url", f"{issuer}/.well-known/openid-configuration")
         status, body = await self._request(url)
-        discovery = _decoded(body, _Discovery)
+        discovery = _decode_or_empty(body, _Discovery)
         if status != HTTPStatus.OK or not discovery.token_endpoint:
             raise KubeconfigError(f"{url.with_user(None)} answers {status} without a token_endpoint: {_CHECK_URL}")
-        endpoint = _url("the issuer's token_endpoint", discovery.token_endpoint)
+
+        endpoint = _parse_url("the issuer's token_endpoint", discovery.token_endpoint)
         _check_no_downgrade(url, endpoint)
         return endpoint
 
     async def refresh(self, endpoint: URL) -> dict[str, str]:
         """Spend the refresh token, and return the settings that replace it: `id-token`, `refresh-token`, or both."""
-        client = self.config["client-id"]
+        response = await self._request_tokens(endpoint)
+        if response.is_refusal:
+            raise RefreshRefusedError(response.describe_refusal(endpoint))
+        tokens = {"id-token": response.grant.id_token, "refresh-token": response.grant.refresh_token}
+        return {name: token for name, token in tokens.items() if token}
+
+    async def _request_tokens(self, endpoint: URL) -> _TokenResponse:
+        """Send the refresh token with the client's ID and secret.
+
+        Some issuers want the client in a header and others in the form, so try both in the order of kubectl.
+        """
+        client_id = self.config["client-id"]
         secret = self.config.get("client-secret", "")
         form = {"grant_type": "refresh_token", "refresh_token": self.config["refresh-token"]}
-        # Some issuers want the client in a header and others in the form, so try both in the order of kubectl.
-        header = {"Authorization": basic_authorization(quote_plus(client), quote_plus(secret))}
-        in_form = {"client_id": client} | ({"client_secret": secret} if secret else {})
-        status, grant = await self._post(endpoint, form, header)
-        if grant.is_refusal(status):
-            status, grant = await self._post(endpoint, form | in_form, {})
-        if not grant.is_refusal(status):
-            tokens = {"id-token": grant.id_token, "refresh-token": grant.refresh_token}
-            return {name: token for name, token in tokens.items() if token}
-        answer = f"{status} {grant.error}" if grant.error in _ERROR_CODES else status
-        fix = "try again later" if status >= HTTPStatus.INTERNAL_SERVER_ERROR else "log in again"
-        raise RefreshRefusedError(f"{endpoint.origin()} answers {answer} to the refresh-token: {fix}")
 
-    async def _post(self, url: URL, form: Mapping[str, str], headers: Mapping[str, str]) -> tuple[int, _Grant]:
+        authorization = basic_authorization(quote_plus(client_id), quote_plus(secret))
+        response = await self._post(endpoint, form, headers={"Authorization": authorization})
+        if not response.is_refusal:
+            return response
+
+        form_with_client = {**form, "client_id": client_id}
+        if secret:
+            form_with_client["client_secret"] = secret
+        return await self._post(endpoint, form_with_client, headers={})
+
+    async def _post(self, url: URL, form: Mapping[str, str], headers: Mapping[str, str]) -> _TokenResponse:
         status, body = await self._request(url, form, headers)
-        return status, _decoded(body, _Grant)
+        return _TokenResponse(status, _decode_or_empty(body, _Grant))
 
     async def _request(
         self, url: URL, form: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
@@ -100,7 +127,7 @@ class Issuer:
         """Send a GET, or a POST of `form`, and return the status and the body."""
         origin = str(url.origin())
         proxy = proxy_of(str(url), configured=None)
-        trusted_by, authority = self._authority()
+        trusted_by, authority = self._read_authority()
         try:
             async with (
                 aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(_REQUEST_SECONDS), auto_decompress=False) as http,
@@ -117,7 +144,7 @@ class Issuer:
             ):
                 for step in (*response.history, response):
                     _check_no_downgrade(url, step.url)
-                return response.status, await _body(response)
+                return response.status, await _read_body(response)
         except TlsError as error:
             raise KubeconfigError(f"{trusted_by}: {error}") from None
         except (aiohttp.ClientError, HttpProcessingError, OSError) as error:
@@ -127,15 +154,17 @@ class Issuer:
             problem = failure if isinstance(failure, RefusedError) else f"no complete answer from {origin}"
             raise KubeconfigError(f"{problem}; {_CHECK_URL} and idp-certificate-authority") from None
 
-    def _authority(self) -> tuple[str, bytes | None]:
+    def _read_authority(self) -> tuple[str, bytes | None]:
         """Return the name and the content of the issuer's CA bundle."""
         # As in kubectl, this one path is relative to the working directory, and not to the kubeconfig.
         name = "idp-certificate-authority"
         authority = read_field(name, self.config.get(name, ""), self.config.get(f"{name}-data", ""))
-        return ("this system" if authority is None else name), authority
+        if authority is None:
+            return "this system", None
+        return name, authority
 
 
-def _url(name: str, text: str) -> URL:
+def _parse_url(name: str, text: str) -> URL:
     try:
         url = URL(text)
     except ValueError:
@@ -151,7 +180,7 @@ def _check_no_downgrade(issuer: URL, url: URL) -> None:
         raise KubeconfigError(f"{issuer.origin()} refers to {url.origin()}, which has no TLS: correct the issuer")
 
 
-async def _body(response: aiohttp.ClientResponse) -> bytes:
+async def _read_body(response: aiohttp.ClientResponse) -> bytes:
     body = bytearray()
     async for chunk in response.content.iter_any():
         body += chunk
@@ -161,7 +190,7 @@ async def _body(response: aiohttp.ClientResponse) -> bytes:
     return bytes(body)
 
 
-def _decoded(body: bytes, shape: type[_T]) -> _T:
+def _decode_or_empty(body: bytes, shape: type[_T]) -> _T:
     """Return the JSON body as `shape`, with no field set if it is something else, such as an error page."""
     try:
         return msgspec.json.decode(body, type=shape)

@@ -21,16 +21,19 @@ def outage(error: Exception, server: str, trusted_by: str, proxy: str | None) ->
     """
     match error:
         case aiohttp.ClientHttpProxyError():
-            return _unreachable(server, f"{_name(proxy)} answers {error.status} {error.message}")
+            return _unreachable(server, f"{_describe_proxy(proxy)} answers {error.status} {error.message}")
         case aiohttp.ClientConnectorCertificateError(certificate_error=ssl.SSLCertVerificationError() as why):
             reason = why.verify_message.removesuffix(".")
             return _unreachable(server, f"its certificate is not trusted by {trusted_by}: {reason}")
         case aiohttp.ClientProxyConnectionError():
-            return _unreachable(server, f"{_name(proxy)} can't be reached: {error.strerror or error.os_error}")
+            return _unreachable(
+                server, f"{_describe_proxy(proxy)} can't be reached: {error.strerror or error.os_error}"
+            )
         case aiohttp.ClientConnectorError():
             return _unreachable(server, error.strerror or str(error.os_error))
         case aiohttp.ConnectionTimeoutError():
-            return _unreachable(server, f"{_name(proxy) if proxy else 'it'} does not answer in time")
+            peer = _describe_proxy(proxy) if proxy else "it"
+            return _unreachable(server, f"{peer} does not answer in time")
         case TimeoutError():
             return UnavailableError(f"no answer from {server} in time")
         case aiohttp.ClientResponseError() | HttpProcessingError():
@@ -43,6 +46,7 @@ def _unreachable(server: str, why: str) -> RefusedError:
     return RefusedError(f"no connection to {server}: {why}", code=0, reason="Unreachable")
 
 
-def _name(proxy: str | None) -> str:
+def _describe_proxy(proxy: str | None) -> str:
     """Name a proxy by its host and port, without the user and password before the `@`."""
-    return f"the proxy {urlsplit(proxy or '').netloc.rpartition('@')[2]}"
+    _, _, host_and_port = urlsplit(proxy or "").netloc.rpartition("@")
+    return f"the proxy {host_and_port}"

@@ -4,7 +4,8 @@ import os
 from pathlib import Path
 from typing import Final
 
-from berth_server.kube.client.kubeconfig import Cluster, Context, KubeconfigError, KubeconfigUser, read_field
+from berth_server.kube.client.kubeconfig import Context, KubeconfigError, read_field
+from berth_server.kube.client.kubeconfig_format import Cluster, KubeconfigUser
 
 FOLDER: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 HOST_VARIABLE: Final = "KUBERNETES_SERVICE_HOST"
@@ -33,6 +34,7 @@ def context() -> Context:
 def namespace() -> str:
     """Return the Pod's namespace; empty if it is not mounted."""
     try:
-        return (read_field("namespace", str(FOLDER / "namespace")) or b"").decode().strip()
+        content = read_field("namespace", str(FOLDER / "namespace")) or b""
     except KubeconfigError:
         return ""
+    return content.decode().strip()

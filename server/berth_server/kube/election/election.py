@@ -82,6 +82,7 @@ class Election:
         """The last Lease that was seen and that another replica wrote."""
         self._seen_at = 0.0
         """When this replica first saw `record`."""
+
         self._renewed_at = -inf
         """When the newest renewal that is confirmed was sent."""
         self._renewal_seconds = 0.0
@@ -103,25 +104,34 @@ class Election:
     def sees(self, record: LeaseRecord | None, now: float) -> None:
         """Record the current Lease, or None if there is none. `now` is the time of the response, not of the request."""
         self.absent = record is None
-        if record is not None and record != self.record:
+        if record is None:
+            return
+        if record != self.record:
             self.record = record
             self._seen_at = now
-        if record is None or self.state is LeaderState.LOST:
+
+        if self.state is LeaderState.LOST:
             return
-        if record.holder != self.identity:
-            self.foreign = record
-            if self.state is LeaderState.LEADING:
-                self.state = LeaderState.LOST
-            return
-        # The Lease may show a renewal whose response was lost. Every renewal counts from when it was sent.
-        sent = self._sent.get(record.renewed)
-        # A renewal that is too old to be remembered counts for nothing.
-        sent_at = -inf if sent is None else sent.sent_at
-        if sent_at > self._renewed_at:
-            self._renewed_at = sent_at
-            self._renewal_seconds = now - sent_at
+        if record.holder == self.identity:
+            self._see_own_lease(record, now)
+        else:
+            self._see_foreign_lease(record)
+
+    def _see_own_lease(self, record: LeaseRecord, now: float) -> None:
+        # The Lease confirms one of this replica's proposals, perhaps one whose response was lost. The renewal counts
+        # from when that proposal was sent. A proposal that is too old to be remembered counts for nothing.
+        renewal = self._sent.get(record.renewed)
+        if renewal is not None and renewal.sent_at > self._renewed_at:
+            self._renewed_at = renewal.sent_at
+            self._renewal_seconds = now - renewal.sent_at
+
         if self.state is LeaderState.WAITING and now < self._gives_up_at:
             self.state = LeaderState.LEADING
+
+    def _see_foreign_lease(self, record: LeaseRecord) -> None:
+        self.foreign = record
+        if self.state is LeaderState.LEADING:
+            self.state = LeaderState.LOST
 
     def passes(self, now: float) -> None:
         """Advance the time. A leader that has missed its renew deadline loses leadership."""
@@ -136,20 +146,30 @@ class Election:
         `stamp` is the new renewTime, and `address` is where clients reach this replica. `extra` is the extra time that
         writes should get, in seconds.
         """
-        outlasts_writes = self._writes_end + self.timing.margin - now
-        duration = ceil(max(self._wanted_duration() + extra, outlasts_writes))
-        own_lease = LeaseRecord(self.identity, duration, renewed=stamp, acquired=stamp, address=address)
-        known = self.record
         if self.state is LeaderState.LOST or not self.candidate:
             return None
+
+        duration = self._duration_to_propose(now, extra)
+        own_lease = LeaseRecord(self.identity, duration, renewed=stamp, acquired=stamp, address=address)
+        known = self.record
         if known is None:
             return own_lease
         if self.state is LeaderState.LEADING:
             return replace(own_lease, acquired=known.acquired, transitions=known.transitions)
+
+        # This replica waits, and acquires the Lease once it is free.
         if not self._is_free(known, now):
             return None
-        is_new_holder = known.holder != self.identity
-        return replace(own_lease, transitions=known.transitions + int(is_new_holder))
+        transitions = known.transitions
+        if known.holder != self.identity:
+            transitions += 1
+        return replace(own_lease, transitions=transitions)
+
+    def _duration_to_propose(self, now: float, extra: float) -> int:
+        """Return a lease duration that is long enough for future writes, and outlasts the writes in flight."""
+        for_future_writes = self._wanted_duration() + extra
+        for_writes_in_flight = self._writes_end + self.timing.margin - now
+        return ceil(max(for_future_writes, for_writes_in_flight))
 
     def may_write(self, now: float, extra: float = 0.0) -> bool:
         """Whether a write that is sent now, with `extra` seconds, will finish before another replica can lead.
@@ -167,15 +187,16 @@ class Election:
 
     def covered(self) -> float:
         """Return the extra seconds for a write that the Lease covers, even if an unanswered renewal is applied."""
-        unanswered = [duration for sent_at, duration in self._sent.values() if sent_at >= self._renewed_at]
-        stated = 0.0 if self.record is None else self.record.duration
-        # The shortest of these durations is the one to rely on. Its part beyond the configured duration is extra.
-        return max(0.0, min([stated, *unanswered]) - self.timing.lease)
+        confirmed = 0.0 if self.record is None else self.record.duration
+        unanswered = [sent.duration for sent in self._sent.values() if sent.sent_at >= self._renewed_at]
+        # The Lease may end up with any of these durations, so only the shortest is certain.
+        shortest = min([confirmed, *unanswered])
+        return max(0.0, shortest - self.timing.lease)
 
     def leader(self, now: float) -> LeaseRecord | None:
         """Return the Lease if another replica leads, or None if this replica leads or no leader is known."""
         known = self.record
-        if known is None or known.holder in {"", self.identity} or self._is_free(known, now):
+        if known is None or self._is_free(known, now):
             return None
         return known
 
@@ -183,7 +204,9 @@ class Election:
         """Return the seconds until the next read or renewal, after a successful step."""
         timing = self.timing
         if self.state is LeaderState.LEADING:
-            return max(0.0, min(self._renewed_at + timing.retry, self._gives_up_at) - now)
+            next_renewal_at = min(self._renewed_at + timing.retry, self._gives_up_at)
+            return max(0.0, next_renewal_at - now)
+
         known = self.record
         if known is None or self._is_free(known, now):
             return timing.poll
@@ -191,9 +214,10 @@ class Election:
 
     def left(self, now: float) -> float:
         """Return the timeout for a request in seconds. A leader's timeout never extends past its renew deadline."""
-        if self.state is LeaderState.LEADING:
-            return max(0.0, min(self.timing.request, self._gives_up_at - now))
-        return self.timing.request
+        if self.state is not LeaderState.LEADING:
+            return self.timing.request
+        until_deadline = max(0.0, self._gives_up_at - now)
+        return min(self.timing.request, until_deadline)
 
     @property
     def _gives_up_at(self) -> float:
@@ -202,15 +226,18 @@ class Election:
     def _wanted_duration(self) -> float:
         """Return the lease duration to state: the configured duration, or a longer one while renewals are slow."""
         timing = self.timing
-        took = self._renewal_seconds
-        # Counted from the sending of one renewal: the next is sent after the retry period, or once this one is
-        # confirmed, and takes as long again. `lease_for(seconds)` is the duration that lets writes start for that many
-        # seconds.
-        next_confirmed_after = max(timing.retry, took) + took
-        if timing.lease_for(next_confirmed_after) <= timing.lease:
+
+        # Writes must be able to start from the sending of one renewal until the next renewal is confirmed. The next
+        # renewal is sent after the retry period or once the first is confirmed, and probably takes as long again.
+        next_sent_after = max(timing.retry, self._renewal_seconds)
+        next_confirmed_after = next_sent_after + self._renewal_seconds
+        needed_duration = timing.lease_for(window=next_confirmed_after)
+        if needed_duration <= timing.lease:
             return timing.lease
-        # The fence would close between two slow renewals and fail binds. Keep it open until the renew deadline.
-        return max(timing.lease, timing.lease_for(timing.renew))
+
+        # With the configured duration, binds would fail between two slow renewals. So state a duration that lets
+        # writes start until the renew deadline.
+        return max(timing.lease, timing.lease_for(window=timing.renew))
 
     def _is_free(self, known: LeaseRecord, now: float) -> bool:
         """Whether this replica may write the Lease: it has no holder, is this replica's own, or has expired."""

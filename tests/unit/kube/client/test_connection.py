@@ -17,8 +17,9 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from berth_server.api.ports import FencedError, KubeError
-from berth_server.kube.client.connection import Connection, Sockets
+from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
+from berth_server.kube.client.sockets import Sockets
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.election.lease import LeaseClient
 
@@ -163,7 +164,7 @@ async def test_writes_are_asked_for_where_they_are_sent(tmp_path: Path) -> None:
 
 async def test_the_lease_does_not_wait_behind_binds(tmp_path, monkeypatch):
     """Binds that hang hold every connection of the pool, and the Lease is still created, read and renewed."""
-    monkeypatch.setattr("berth_server.kube.client.connection.CONNECTIONS", 2)
+    monkeypatch.setattr("berth_server.kube.client.sessions.CONNECTIONS", 2)
     seen, binds_done = [], asyncio.Event()
     async with answering(seen, tmp_path, binds_done) as source, Connection(source, "berth-tests") as connection:
         binds = asyncio.gather(*(connection.request("POST", "/binding", body=b"{}") for _ in range(2)))
