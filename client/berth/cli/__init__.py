@@ -32,6 +32,7 @@ Making the calls:
 
 - `one_item`: for `explain`, `filter` and `score`.
 - `explanation`, `group_explanation`: for `why`. `explanation_parts` has what both need.
+- `why_objects`, `why_manifests`: decide which calls `why` makes, for objects of the cluster and for -f.
 - `plan_batch`: for `plan` of single Pods and Runs.
 - `previews`: for previews of preemption.
 - `access_checks`: for `doctor`, which tests the user's rights.
@@ -44,7 +45,8 @@ Wording the responses:
 - `pending_text`, `cause_text`, `all_clear`: all that is Pending, one cause of that, and the case that nothing is.
 - `advice_text`, `report_text`: causes with their remedies, and quotations from other programs.
 - `preemption_text`: the victims of a preemption.
-- `simulation_text`, `simulation_report`: one result of a simulation, and the sum of all results.
+- `simulation_text`, `simulation_report`: one result of a simulation, and the report on all results.
+- `simulation_sums`, `simulation_summary`: the sums by workload in that report, and its last line.
 - `matrices`: the plugin results of `explain`.
 - `columns`, `changes`: the tables of `get`, and the rows of `get --watch`.
 - `dashboard`: the screen of `top`.

@@ -1,14 +1,10 @@
-"""Sums up a simulation by workload, as text and as JSON. It must not call a server or print.
+"""Reports a simulation by workload, as text and as JSON. It must not call a server or print.
 
-The server answers by *step*, but the user thinks in workloads. One workload may take several steps, such as a JobSet
-with a leader and workers. Each such role is a *Pod set*. This module adds up the steps of each workload, and names the
-Pod sets that do not fit.
-
-The results are always in this order: the objects that were named on the command line, the workloads of the manifests,
-and the owners of the items that a drain evicts.
+The server returns one result for each *step*, and one workload may take several steps. `simulation_sums` adds them up,
+so that a report has one *section* for each workload. The sections are always in this order: the objects that were named
+on the command line, the workloads of the manifests, and the owners of the items that a drain evicts.
 """
 
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
@@ -16,22 +12,37 @@ from typing import Any, Final
 
 from berth.application import Application, Workload
 from berth.application.values import mapping
-from berth.cli import advice_text, group_text, preemption_text, simulation_text
+from berth.cli import advice_text, simulation_summary, simulation_text
+from berth.cli.group_text import counted
 from berth.cli.lines import indented
 from berth.cli.printing import to_json_dict
+from berth.cli.simulation_sums import caveats_of, failing_pod_sets, is_runs, sum_of_workload
 from berth.cli.table import Table, abridged_list, printable
 from berth.cli.verdicts import verdict_of
 from berth.v1 import simulation_pb2 as pb
-from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 from berth.v1.resources_pb2 import Verdict
 
-_EXPLANATION: Final = ("diagnosis", "group", "reason", "would_fit_if", "cause")
+_EXPLANATION_FIELDS: Final = ("diagnosis", "group", "reason", "would_fit_if", "cause")
 """The fields of a result that say why it does not fit."""
-_OUTCOMES: Final = {
+_JSON_OUTCOMES: Final = {
     pb.FORECAST_OUTCOME_COMPLETES: "completes",
     pb.FORECAST_OUTCOME_DEPENDS: "depends",
     pb.FORECAST_OUTCOME_STUCK: "stuck",
 }
+
+
+@dataclass(frozen=True, slots=True)
+class _ReportSection:
+    """What a report says about one workload."""
+
+    result: pb.SimulationResult
+    """The sum of the workload's steps."""
+    failing_pod_sets: Sequence[pb.SimulationResult] = ()
+    """If the workload has several roles, such as a leader and workers: a result for each role that does not fit."""
+    change: str = "rollout"
+    """What the result's forecast is about: "rollout" or "drain"."""
+    is_new: bool = False
+    """True if an update found no running Pods of the workload, so its name may be wrong."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,68 +78,61 @@ class SimulationReport:
 
     def results(self) -> list[pb.SimulationResult]:
         """Return one result for each workload, then one for each owner of evicted items."""
-        return [result for result, _ in self._with_failing_sets()]
+        return [section.result for section in self._sections()]
 
-    def _with_failing_sets(self) -> Iterator[tuple[pb.SimulationResult, list[pb.SimulationResult]]]:
-        """Yield each of `results`, with a result for each of its Pod sets that does not fit."""
-        workloads = self.application.workloads
-        remaining = iter(self.answer.results)
-        steps_of_manifests = sum(len(workload.parts) for workload in workloads)  # each part is one step
-        named = islice(remaining, len(self.answer.results) - steps_of_manifests)
-        yield from ((result, []) for result in named)
-        for workload in workloads:
-            steps = list(islice(remaining, len(workload.parts)))
-            failing = list(_failing_sets(workload, steps))
-            if alone := self.without_gang.get(workload.title):
-                failing = list(_failing_sets(alone.application.workloads[0], alone.answer.results)) or failing
-            yield _merged(workload, steps), failing
-        yield from ((result, []) for result in self.answer.evicted)
+    def lines(self, *, wide: bool = False, remedies: bool = False) -> list[str]:
+        """Return the whole text: the details of each workload, a table if there are several, and the verdict."""
+        sections = self._sections()
+        has_several = len(sections) > 1
+        # An upgrade or a drain has many workloads, and most of them simply complete.
+        is_update_or_drain = self.updates or bool(self.answer.evicted)
+        is_brief = is_update_or_drain and has_several and not wide
+
+        output = ["The last copy that was tried:"] if self.copies else []
+        output += [f"{refusal.title}: {refusal.message}" for refusal in self.answer.refused]
+        if is_brief:
+            output += self._brief_lines(sections, remedies=remedies)
+        else:
+            for section in sections:
+                output += self._section_lines(section, wide=wide, remedies=remedies)
+
+        for skipped in self.application.left_out:
+            kind, namespace, name = skipped.name
+            output.append(f"{kind} {namespace}/{name}: left out, and may create Pods")
+        if _drain_surely_completes(self.answer.evicted):
+            output.append("The drain completes")
+        output += self.remedies()
+
+        if not self.counting:
+            if has_several and not is_brief:
+                output += ["", *_overview_table(sections).lines(), ""]
+            output.append(self._last_line(sections))
+        return [printable(line) for line in output]
 
     def details(self, *, wide: bool = False, remedies: bool = False) -> Iterator[list[str]]:
         """Yield the lines of each of `results`."""
-        results = self.results()
-        new = self._new_workloads(results)
-        changes = self._changes(results)
-        for position, (result, failing) in enumerate(self._with_failing_sets()):
-            # Each Pod set has its own explanation. That of a gang also says how many members it lacks.
-            if failing and result.title not in self.without_gang:
-                for name in _EXPLANATION:
-                    result.ClearField(name)
-            lines = list(simulation_text.lines(result, wide=wide, remedies=remedies, change=changes[position]))
-            for pod_set in failing:
-                lines += indented(simulation_text.lines(pod_set, wide=wide, remedies=remedies))
-            if position in new:
-                lines += indented(["No running Pods of it were found, so it counts as new"])
-            yield lines
+        for section in self._sections():
+            yield self._section_lines(section, wide=wide, remedies=remedies)
 
-    def _changes(self, results: Sequence[pb.SimulationResult]) -> list[str]:
-        """Return for each result what its forecast is about: "rollout" or "drain"."""
-        drained = len(self.answer.evicted)
-        return ["rollout"] * (len(results) - drained) + ["drain"] * drained
+    def remedies(self) -> list[str]:
+        """Return the lines about the changes with which everything would fit."""
+        namespace = self.answer.results[0].namespace if self.answer.results else ""
+        return list(advice_text.remedies(self.answer.remedies, namespace))
 
-    def _new_workloads(self, results: Sequence[pb.SimulationResult]) -> set[int]:
-        """Return the positions of the workloads for which an update found no Pods. Their names may be wrong."""
-        if not self.updates:
-            return set()
-        first_position = len(results) - len(self.answer.evicted) - len(self.application.workloads)
-        workloads = enumerate(self.application.workloads, first_position)
-        return {
-            position for position, workload in workloads if _is_new(results[position]) and not _runs_at_times(workload)
-        }
+    def summary(self) -> str:
+        """Return the last line of the text."""
+        return self._last_line(self._sections())
 
     def data(self) -> dict[str, Any]:
-        """Return the response as JSON, with the totals of each workload and the last line of the text.
-
-        That line takes the place of the response's own `verdict`, because scripts read it under that name.
-        """
-        results = self.results()
-        workloads = [_workload_data(result, failing) for result, failing in self._with_failing_sets()]
-        # `skipped.name` has the kind, the namespace and the name.
-        names = [
-            dict(zip(("kind", "namespace", "name"), skipped.name, strict=True)) for skipped in self.application.left_out
-        ]
-        left_out = {"leftOut": names} if names else {}
-        return {**to_json_dict(self.answer), "workloads": workloads, **left_out, "verdict": self._last_line(results)}
+        """Return the response as JSON, with the totals of each workload and the last line of the text."""
+        sections = self._sections()
+        data = {**to_json_dict(self.answer), "workloads": [_section_as_json(section) for section in sections]}
+        for skipped in self.application.left_out:
+            kind, namespace, name = skipped.name
+            data.setdefault("leftOut", []).append({"kind": kind, "namespace": namespace, "name": name})
+        # The last line takes the place of the response's own `verdict`, because scripts read it under that name.
+        data["verdict"] = self._last_line(sections)
+        return data
 
     def refer_to_warnings(self, first: int) -> None:
         """Replace each message about an invalid field with a pointer to its warning, which also has the file and line.
@@ -139,181 +143,114 @@ class SimulationReport:
             if result.verdict.invalid_fields:
                 result.message = f"see the warning about {result.verdict.invalid_fields[0].field}"
 
-    def lines(self, *, wide: bool = False, remedies: bool = False) -> list[str]:
-        """Return the details of each workload, a table if there are several, and the verdict.
+    def _sections(self) -> list[_ReportSection]:
+        workloads = self.application.workloads
+        manifest_step_count = sum(len(workload.parts) for workload in workloads)  # each part is one step
+        named_step_count = len(self.answer.results) - manifest_step_count
 
-        An upgrade or a drain has many workloads, so those that simply complete share one line, unless it is `wide`.
-        """
-        results = self.results()
-        output = ["The last copy that was tried:"] if self.copies else []
-        output += [f"{refusal.title}: {refusal.message}" for refusal in self.answer.refused]
-        is_brief = bool(self.updates or self.answer.evicted) and len(results) > 1 and not wide
-        output += self._workload_lines(results, is_brief=is_brief, wide=wide, remedies=remedies)
-        output += [
-            "{} {}/{}: left out, and may create Pods".format(*skipped.name) for skipped in self.application.left_out
-        ]
-        evicted = self.answer.evicted
-        all_complete = all(result.forecast.outcome == pb.FORECAST_OUTCOME_COMPLETES for result in evicted)
-        if evicted and all_complete and not any(map(_caveats, evicted)):
-            output.append("The drain completes")
-        output += self.remedies()
-        if not self.counting:
-            if len(results) > 1 and not is_brief:
-                output += ["", *_table(results, self._changes(results)), ""]
-            output.append(self._last_line(results))
-        return list(map(printable, output))
+        remaining_steps = iter(self.answer.results)
+        sections = [_ReportSection(step) for step in islice(remaining_steps, named_step_count)]
+        for workload in workloads:
+            steps = list(islice(remaining_steps, len(workload.parts)))
+            sections.append(self._section_of_workload(workload, steps))
+        sections += [_ReportSection(result, change="drain") for result in self.answer.evicted]
+        return sections
 
-    def _workload_lines(
-        self, results: Sequence[pb.SimulationResult], *, is_brief: bool, wide: bool, remedies: bool
-    ) -> list[str]:
-        new = self._new_workloads(results)
-        shown: list[str] = []
-        uneventful: list[str] = []
-        for position, lines in enumerate(self.details(wide=wide, remedies=remedies)):
-            if not (is_brief and _is_uneventful(results[position])):
-                shown += lines
-            elif position in new:
-                uneventful.insert(0, f"{results[position].title} (new)")
+    def _section_of_workload(self, workload: Workload, steps: Sequence[pb.SimulationResult]) -> _ReportSection:
+        failing = failing_pod_sets(workload, steps)
+        # A gang fails as a whole. The simulation without the gang shows which of its Pod sets is the reason.
+        ungrouped = self.without_gang.get(workload.title)
+        if ungrouped is not None:
+            failing = failing_pod_sets(ungrouped.application.workloads[0], ungrouped.answer.results) or failing
+
+        result = sum_of_workload(workload, steps)
+        is_new = self.updates and _has_no_running_pods(result) and not _runs_only_at_times(workload)
+        return _ReportSection(result, failing, is_new=is_new)
+
+    def _brief_lines(self, sections: Sequence[_ReportSection], *, remedies: bool) -> list[str]:
+        """Return the details of the workloads that have an obstacle, and one line that names the others."""
+        lines: list[str] = []
+        uneventful_titles: list[str] = []
+        for section in sections:
+            if not _is_uneventful(section.result):
+                lines += self._section_lines(section, wide=False, remedies=remedies)
+            elif section.is_new:
+                uneventful_titles.insert(0, f"{section.result.title} (new)")  # first, because the list may be cut
             else:
-                uneventful.append(results[position].title)
-        if uneventful:
-            shown.append(f"No obstacle for {abridged_list(uneventful, 80)}; see -o wide")
-        return shown
+                uneventful_titles.append(section.result.title)
+        if uneventful_titles:
+            lines.append(f"No obstacle for {abridged_list(uneventful_titles, 80)}; see -o wide")
+        return lines
 
-    def remedies(self) -> list[str]:
-        """Return the lines about the changes with which everything would fit."""
-        namespace = next((result.namespace for result in self.answer.results), "")
-        return list(advice_text.remedies(self.answer.remedies, namespace))
+    def _section_lines(self, section: _ReportSection, *, wide: bool, remedies: bool) -> list[str]:
+        result = section.result
+        # Each failing Pod set has its own explanation. A gang keeps its own too, which says how many members it lacks.
+        if section.failing_pod_sets and result.title not in self.without_gang:
+            result = _without_explanation(result)
 
-    def summary(self) -> str:
-        """Return the last line of the text."""
-        return self._last_line(self.results())
+        lines = list(simulation_text.lines(result, wide=wide, remedies=remedies, change=section.change))
+        for pod_set in section.failing_pod_sets:
+            lines += indented(simulation_text.lines(pod_set, wide=wide, remedies=remedies))
+        if section.is_new:
+            lines += indented(["No running Pods of it were found, so it counts as new"])
+        return lines
 
-    def _setbacks(self, results: Sequence[pb.SimulationResult]) -> Iterator[str]:
-        """Yield a clause for the rollouts and for the drain that would or may get stuck."""
-        evicted = self.answer.evicted
-        rollouts = results[: len(results) - len(evicted)]
-        for verb, applies in (("would", simulation_text.is_stuck), ("may", simulation_text.may_get_stuck)):
-            if count := sum(map(applies, rollouts)):
-                yield f"{group_text.counted(count, 'rollout')} {verb} get stuck"
-        if any(map(simulation_text.is_stuck, evicted)):
-            yield "the drain would get stuck"
-        elif any(map(simulation_text.may_get_stuck, evicted)):
-            yield "the drain may get stuck"
+    def _last_line(self, sections: Sequence[_ReportSection]) -> str:
+        """Return the totals, then what qualifies them after commas, then notes after semicolons."""
+        results = [section.result for section in sections]
+        statement = ", ".join([self._totals(results), *self._qualifications(sections)])
+        return "; ".join([statement, *self._notes(sections)])
 
     def _totals(self, results: Sequence[pb.SimulationResult]) -> str:
         """Return the start of the last line, such as `2 of 3 workloads fit (7 of 9 Pods)`."""
         if self.copies:
-            least = "at least " if any(result.reason == simulation_text.LIMIT_REACHED for result in results) else ""
-            return f"{least}{self.answer.copies} whole {'copy fits' if self.answer.copies == 1 else 'copies fit'}"
-        placed = sum(result.items_placed for result in results)
-        wanted = sum(result.items_requested for result in results)
-        nouns = sorted({"Run" if is_runs(result) else "Pod" for result in results}) or ["Pod"]
-        noun = " and ".join(noun if wanted == 1 else f"{noun}s" for noun in nouns)
-        workloads = f"{group_text.counted(len(results), 'workload')} {'fits' if len(results) == 1 else 'fit'}"
-        line = f"{sum(result.fits for result in results)} of {workloads}"
-        return line if self.counting else f"{line} ({placed} of {wanted} {noun})"
+            return simulation_summary.format_fitting_copies(self.answer.copies, results)
+        workloads = simulation_summary.format_fitting_workloads(results)
+        if self.counting:
+            return workloads
+        return f"{workloads} ({simulation_summary.format_placed_items(results)})"
 
-    def _last_line(self, results: Sequence[pb.SimulationResult]) -> str:
-        """Return the totals, followed by whatever qualifies them: evictions, stuck rollouts, caveats and refusals."""
-        line = self._totals(results)
-        victims = sum(result.preemption.victim_count for result in results)
-        # Otherwise the victims come from previews, on which the placements do not rely.
-        if victims and (self.preempts or self.updates or self.answer.evicted):
-            line += f", after {group_text.counted(victims, 'eviction')}"
-        if setbacks := " and ".join(self._setbacks(results)):
-            line += f", but {setbacks}"
-        # What a forecast depends on is also among the caveats, but "may get stuck" has covered that.
-        if uncertain := sum(bool(set(_caveats(result)) - {result.forecast.depends_on}) for result in results):
-            line += f", {uncertain} with caveats"
-        if refused := len(self.answer.refused):
-            line += f", {group_text.counted(refused, 'object')} refused"
-        if left_out := len(self.application.left_out):
-            line += f", {group_text.counted(left_out, 'object')} left out"
-        line += self._how_it_was_counted(results)
-        return f"{line}; {self.conclusion}" if self.conclusion else line
+    def _qualifications(self, sections: Sequence[_ReportSection]) -> Iterator[str]:
+        """Yield the clauses about evictions, stuck rollouts, caveats, and objects that were not simulated."""
+        results = [section.result for section in sections]
 
-    def _how_it_was_counted(self, results: Sequence[pb.SimulationResult]) -> str:
-        text = ""
-        if self.adds and (existing := sum(result.existing for result in results)):
-            running = f"{group_text.counted(existing, 'Pod')} that already {'runs' if existing == 1 else 'run'}"
-            text += f"; counted in addition to {running}, see simulate --update"
-        if new := len(self._new_workloads(results)):
-            counts = "counts" if new == 1 else "count"
-            text += f"; no running Pods were found for {group_text.counted(new, 'workload')}, which {counts} as new"
-        return text
+        # In any other simulation, the victims come from previews, on which the placements do not rely.
+        relies_on_evictions = self.preempts or self.updates or bool(self.answer.evicted)
+        victim_count = sum(result.preemption.victim_count for result in results)
+        if victim_count and relies_on_evictions:
+            yield f"after {counted(victim_count, 'eviction')}"
 
+        rollouts = [section.result for section in sections if section.change == "rollout"]
+        stuck_changes = simulation_summary.format_stuck_changes(rollouts, self.answer.evicted)
+        if stuck_changes:
+            yield "but " + " and ".join(stuck_changes)
 
-def _merged(workload: Workload, results: Sequence[pb.SimulationResult]) -> pb.SimulationResult:
-    """Add up the steps of a workload. The explanation is that of the first step that does not fit."""
-    merged = pb.SimulationResult()
-    merged.CopyFrom(next((result for result in results if not result.fits), results[0]))
-    if workload.name is not None:
-        merged.title = workload.title
-        merged.kind, merged.namespace, merged.name = workload.name
-    if len(results) > 1:
-        # The fields are 32-bit integers.
-        merged.requested = merged.items_requested = min(sum(result.items_requested for result in results), 2**31 - 1)
-        merged.existing = sum(result.existing for result in results)
-        merged.placed = merged.items_placed = sum(result.items_placed for result in results)
-        places = Counter[str]()
-        for result in results:
-            places.update({place.candidate: place.count for place in result.placements})
-        del merged.placements[:]
-        merged.placements.extend(pb.CandidateCount(candidate=name, count=n) for name, n in sorted(places.items()))
-        _merge_preemptions(merged, [result.preemption for result in results])
-    shown = _caveats(merged)
-    others = dict.fromkeys([*workload.caveats, *(caveat for result in results for caveat in _caveats(result))])
-    merged.caveats.extend(caveat for caveat in others if caveat not in shown)
-    return merged
+        with_caveats = simulation_summary.count_with_caveats(results)
+        if with_caveats:
+            yield f"{with_caveats} with caveats"
+        if self.answer.refused:
+            yield f"{counted(len(self.answer.refused), 'object')} refused"
+        if self.application.left_out:
+            yield f"{counted(len(self.application.left_out), 'object')} left out"
+
+    def _notes(self, sections: Sequence[_ReportSection]) -> Iterator[str]:
+        """Yield how running Pods were counted, if that may surprise the user, and the conclusion."""
+        running_pods = sum(section.result.existing for section in sections)
+        if self.adds and running_pods:
+            yield simulation_summary.format_running_pods_note(running_pods)
+        new_sections = [section for section in sections if section.is_new]
+        if new_sections:
+            yield simulation_summary.format_new_workloads_note(len(new_sections))
+        if self.conclusion:
+            yield self.conclusion
 
 
-def _failing_sets(workload: Workload, results: Sequence[pb.SimulationResult]) -> Iterator[pb.SimulationResult]:
-    """Yield the sum for each Pod set that does not fit, if the steps of the workload have different Pod sets."""
-    by_name: dict[str, list[pb.SimulationResult]] = {}
-    for part, result in zip(workload.parts, results, strict=True):
-        name = " and ".join(dict.fromkeys(entry.pod_set for entry in part if entry.pod_set))
-        by_name.setdefault(name, []).append(result)
-    if len(by_name) <= 1:
-        return
-    for name, steps in by_name.items():
-        if not all(step.fits for step in steps):
-            failing = _merged(Workload(parts=[]), steps)  # an empty workload adds no name and no caveats
-            failing.title = f"Pod set {name}"
-            failing.name = name
-            for shared in ("placements", "caveats", "preemption"):
-                failing.ClearField(shared)  # the workload has them
-            yield failing
+def _has_no_running_pods(result: pb.SimulationResult) -> bool:
+    """Whether the result asks for Pods, and the workload has none yet."""
+    return bool(result.items_requested) and not result.existing and not is_runs(result)
 
 
-def _pod_set_data(result: pb.SimulationResult) -> dict[str, str]:
-    return {"name": result.name, "reason": result.reason, "message": result.message}
-
-
-def _merge_preemptions(into: pb.SimulationResult, previews: Sequence[PreviewPreemptionResponse]) -> None:
-    relevant = [preview for preview in previews if preview.victim_count or preview.awaited_count]
-    if len(relevant) == 1:
-        into.preemption.CopyFrom(relevant[0])
-    elif relevant:
-        into.preemption.CopyFrom(preemption_text.merged(relevant))
-
-
-def _caveats(result: pb.SimulationResult) -> list[str]:
-    members = (caveat for member in group_text.members_of(result.group) for caveat in member.caveats)
-    return list(dict.fromkeys([*result.caveats, *result.diagnosis.caveats, *members]))
-
-
-def is_runs(result: pb.SimulationResult) -> bool:
-    """Whether the result is about Runs, and not about Pods."""
-    return result.kind == "Run" or any(member.kind == "Run" for member in group_text.members_of(result.group))
-
-
-def _is_new(result: pb.SimulationResult) -> bool:
-    """Whether the result asks for Pods, and the workload has no running Pods yet."""
-    return bool(result.items_requested) and not (result.existing or is_runs(result))
-
-
-def _runs_at_times(workload: Workload) -> bool:
+def _runs_only_at_times(workload: Workload) -> bool:
     """Whether the workload is a CronJob, or a hook of Helm or Argo CD. These usually have no Pods."""
     first_manifest = workload.parts[0][0]
     source = first_manifest.origin.source  # the object as the file has it
@@ -325,42 +262,59 @@ def _is_uneventful(result: pb.SimulationResult) -> bool:
     """Whether a rollout or a drain completes without an obstacle, a preemption or a caveat."""
     completes = result.forecast.outcome == pb.FORECAST_OUTCOME_COMPLETES or not result.items_requested
     has_obstacle = not result.fits or simulation_text.is_stuck(result) or result.preemption.victim_count
-    return completes and not has_obstacle and not _caveats(result)
+    return completes and not has_obstacle and not caveats_of(result)
 
 
-def _table(results: Sequence[pb.SimulationResult], changes: Sequence[str]) -> Iterator[str]:
-    rows = [
-        [*_kind_and_name(result), f"{result.items_placed}/{result.items_requested}", _fits(result, change)]
-        for result, change in zip(results, changes, strict=True)
-    ]
-    return Table(["KIND", "NAME", "PLACED", "FITS"], rows).lines()
+def _drain_surely_completes(evicted: Sequence[pb.SimulationResult]) -> bool:
+    """Whether there is a drain, and it completes for each evicted workload without a caveat."""
+    if not evicted:
+        return False
+    all_complete = all(result.forecast.outcome == pb.FORECAST_OUTCOME_COMPLETES for result in evicted)
+    return all_complete and not any(caveats_of(result) for result in evicted)
 
 
-def _fits(result: pb.SimulationResult, change: str) -> str:
-    if simulation_text.may_get_stuck(result):
+def _without_explanation(result: pb.SimulationResult) -> pb.SimulationResult:
+    copy = pb.SimulationResult()
+    copy.CopyFrom(result)
+    for name in _EXPLANATION_FIELDS:
+        copy.ClearField(name)
+    return copy
+
+
+def _overview_table(sections: Sequence[_ReportSection]) -> Table:
+    rows = []
+    for section in sections:
+        result = section.result
+        kind_and_name = [result.kind, f"{result.namespace}/{result.name}"] if result.name else [result.title, ""]
+        rows.append([*kind_and_name, f"{result.items_placed}/{result.items_requested}", _fits_cell(section)])
+    return Table(["KIND", "NAME", "PLACED", "FITS"], rows)
+
+
+def _fits_cell(section: _ReportSection) -> str:
+    if simulation_text.may_get_stuck(section.result):
         return "it depends"
-    if simulation_text.is_stuck(result):
-        return f"{change} stuck"
-    return "yes" if result.fits else "no"
+    if simulation_text.is_stuck(section.result):
+        return f"{section.change} stuck"
+    return "yes" if section.result.fits else "no"
 
 
-def _workload_data(result: pb.SimulationResult, failing: Sequence[pb.SimulationResult]) -> dict[str, Any]:
+def _section_as_json(section: _ReportSection) -> dict[str, Any]:
+    result = section.result
     data: dict[str, Any] = {
         "title": result.title,
         "fits": result.fits,
         "itemsRequested": result.items_requested,
         "itemsPlaced": result.items_placed,
     }
-    if caveats := _caveats(result):
+    if caveats := caveats_of(result):
         data["caveats"] = caveats
     if result.HasField("rollout"):
         data["rolloutCompletes"] = result.rollout.completes
-    if result.forecast.outcome in _OUTCOMES:
-        data["forecast"] = _OUTCOMES[result.forecast.outcome]
-    if failing:
-        data["failingPodSets"] = [_pod_set_data(pod_set) for pod_set in failing]
+    if result.forecast.outcome in _JSON_OUTCOMES:
+        data["forecast"] = _JSON_OUTCOMES[result.forecast.outcome]
+    if section.failing_pod_sets:
+        data["failingPodSets"] = [
+            {"name": pod_set.name, "reason": pod_set.reason, "message": pod_set.message}
+            for pod_set in section.failing_pod_sets
+        ]
     return data
-
-
-def _kind_and_name(result: pb.SimulationResult) -> tuple[str, str]:
-    return (result.kind, f"{result.namespace}/{result.name}") if result.name else (result.title, "")

@@ -14,23 +14,25 @@ from berth.cli import options
 from berth.cli.failures import CommandLineError
 from berth.cli.options import ANY_KIND
 
-_WORKLOADS: Final = (
+_COMMON_WORKLOADS: Final = (
     *("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "CronJob"),
     *("JobSet", "LeaderWorkerSet", "RayCluster", "PyTorchJob", "TFJob", "MPIJob"),
 )
-_FURTHER_KINDS: Final = (
+_RARE_WORKLOADS: Final = (
     *("RayJob", "RayService", "TrainJob", "SparkApplication", "XGBoostJob", "PaddleJob", "JAXJob"),
     *("AppWrapper", "InferenceService"),
 )
-"""Like `_WORKLOADS`, these kinds may be written as `KIND NAME`. Any other kind needs the form KIND/NAME."""
-_WITHOUT_PODS: Final = {
+"""The common and the rare workloads may be written as `KIND NAME`. Any other kind needs the form KIND/NAME."""
+_KINDS_WITHOUT_PODS: Final = {
     *("node", "no", "namespace", "ns", "service", "svc", "ingress", "ing", "configmap", "cm", "secret"),
     *("persistentvolumeclaim", "pvc", "persistentvolume", "pv", "storageclass", "sc", "resourceclaim"),
     *("horizontalpodautoscaler", "hpa", "poddisruptionbudget", "pdb", "resourcequota", "quota"),
 }
 """Built-in kinds that are no workloads. "It has no Pods" would be a misleading answer about one of them."""
-_KINDS: Final = {
-    **{f"{kind.lower()}{plural}": kind for kind in (*_WORKLOADS, *_FURTHER_KINDS) for plural in ("", "s")},
+_KNOWN_WORKLOADS: Final = (*_COMMON_WORKLOADS, *_RARE_WORKLOADS)
+_WORKLOADS_BY_SPELLING: Final = {
+    **{kind.lower(): kind for kind in _KNOWN_WORKLOADS},
+    **{f"{kind.lower()}s": kind for kind in _KNOWN_WORKLOADS},
     "deploy": "Deployment",
     "rs": "ReplicaSet",
     "rc": "ReplicationController",
@@ -52,7 +54,7 @@ class Tentative(NamedTuple):
 
     def usage_error(self, not_found: str) -> CommandLineError:
         """Return the error for an argument that has matched nothing. `not_found` says what was looked for."""
-        if self.kind in _FURTHER_KINDS:
+        if self.kind in _RARE_WORKLOADS:
             return CommandLineError(not_found)
         mistake = f"{self.kind!r} is not a kind of item; write run/NAME or pod/NAME, with -n NAMESPACE"
         return CommandLineError(f"{mistake}. If it is a custom resource: {not_found}")
@@ -61,43 +63,55 @@ class Tentative(NamedTuple):
 def parse(_context: object, _argument: object, words: Sequence[str]) -> list[tuple[str, str]]:
     """Parse `NAME...`, `KIND/NAME...` or `KIND NAME...` into kinds and names, for click. Raises BadParameter."""
     subjects: list[tuple[str, str]] = []
-    for value in options.with_kind_prefix(words, _is_kind):
-        subject = _subject(value)
-        # A value that is not in `words` was written as `KIND NAME`, so its first part cannot be a namespace.
-        prefix, _, _ = value.partition("/")
-        is_tentative = value in words and is_workload(subject) and not _is_surely_a_kind(prefix)
-        subjects.append(Tentative(*subject) if is_tentative else subject)
+    for value in options.with_kind_prefix(words, _is_known_kind):  # turns `pod a b` into `pod/a` and `pod/b`
+        subject = _parse_subject(value)
+        # After `KIND NAME`, the part before the slash cannot be a namespace.
+        is_as_typed = value in words
+        if is_as_typed and is_workload(subject) and _may_start_with_namespace(value):
+            subject = Tentative(*subject)
+        subjects.append(subject)
     return subjects
 
 
-def _is_surely_a_kind(prefix: str) -> bool:
-    """Whether the part before the slash is a kind, and not a namespace by mistake.
-
-    The name of a namespace has neither a capital letter at its start nor a dot.
-    """
-    return prefix[:1].isupper() or "." in prefix or _KINDS.get(prefix.lower()) in _WORKLOADS
+def _is_known_kind(word: str) -> bool:
+    kind, _, _api_group = word.partition(".")
+    return _is_item_or_group_kind(kind) or kind.lower() in _WORKLOADS_BY_SPELLING
 
 
-def _is_kind(word: str) -> bool:
-    kind = word.partition(".")[0].lower()
-    return kind in options.KINDS or kind in options.GROUP_KINDS or kind in _KINDS
+def _is_item_or_group_kind(kind: str) -> bool:
+    return kind.lower() in options.KINDS or kind.lower() in options.GROUP_KINDS
 
 
-def _subject(value: str) -> tuple[str, str]:
+def _parse_subject(value: str) -> tuple[str, str]:
     """Parse `NAME` or `KIND/NAME` into kind and name. An unknown kind may own Pods. Raises BadParameter."""
-    prefix, slash, name = value.partition("/")
-    if not slash and value:
+    if value and "/" not in value:
         return ANY_KIND, value
+
+    prefix, _, name = value.partition("/")
     kind, _, api_group = prefix.partition(".")
-    if kind.lower() in options.KINDS or kind.lower() in options.GROUP_KINDS:
+    if _is_item_or_group_kind(kind):
         return options.item_or_group(f"{kind}/{name}")
     # With a capital letter or an API group, it may be a custom resource, such as Knative's Service.
-    singulars = (kind, kind.removesuffix("s"), kind.removesuffix("es"))
-    if not api_group and any(singular in _WITHOUT_PODS for singular in singulars):
+    if not api_group and _is_kind_without_pods(kind):
         raise click.BadParameter(f"{value!r} is no workload; ask about a Pod, a workload, a Run or a group")
-    if kind and name and "/" not in name:
-        return _KINDS.get(kind.lower(), kind), name
-    return options.item_or_group(value)  # the value is malformed, and this words the error
+
+    is_malformed = not kind or not name or "/" in name
+    if is_malformed:
+        return options.item_or_group(value)  # raises the same error as in the other commands
+    return _WORKLOADS_BY_SPELLING.get(kind.lower(), kind), name
+
+
+def _is_kind_without_pods(kind: str) -> bool:
+    possible_singulars = (kind, kind.removesuffix("s"), kind.removesuffix("es"))
+    return any(singular in _KINDS_WITHOUT_PODS for singular in possible_singulars)
+
+
+def _may_start_with_namespace(value: str) -> bool:
+    """Whether the part before the slash may be a namespace by mistake, as in `team/a`, and not a kind."""
+    prefix, _, _ = value.partition("/")
+    if prefix[:1].isupper() or "." in prefix:
+        return False  # no namespace has such a name
+    return _WORKLOADS_BY_SPELLING.get(prefix.lower()) not in _COMMON_WORKLOADS
 
 
 def is_workload(named: tuple[str, str]) -> bool:

@@ -23,19 +23,29 @@ class RollingTable:
     """Lays out a table that arrives in parts: the header comes once, and columns never get narrower."""
 
     def __init__(self, *, headers: bool) -> None:
-        self._headers = headers
+        self._needs_header = headers
         self._widths: list[int] = []
 
     def lines(self, table: Table) -> Iterator[str]:
         """Yield the lines of the next part."""
-        shown = [[printable(cell) or "-" for cell in row] for row in table.rows]
-        if self._headers:
-            shown.insert(0, list(table.head))
-        needed = (max(map(len, column)) for column in zip(*shown, strict=True))
-        self._headers = False
-        self._widths = [max(pair) for pair in zip_longest(self._widths, needed, fillvalue=0)]
-        for row in shown:
-            yield GAP.join(cell.ljust(width) for cell, width in zip(row, self._widths, strict=True)).rstrip()
+        rows = [_printable_cells(row) for row in table.rows]
+        if self._needs_header:
+            rows.insert(0, list(table.head))
+            self._needs_header = False
+
+        self._widen_columns(rows)
+        for row in rows:
+            padded_cells = [cell.ljust(width) for cell, width in zip(row, self._widths, strict=True)]
+            yield GAP.join(padded_cells).rstrip()
+
+    def _widen_columns(self, rows: Sequence[Sequence[str]]) -> None:
+        columns = zip(*rows, strict=True)
+        needed_widths = [max(map(len, column)) for column in columns]
+        self._widths = [max(old, needed) for old, needed in zip_longest(self._widths, needed_widths, fillvalue=0)]
+
+
+def _printable_cells(row: Sequence[str]) -> list[str]:
+    return [printable(cell) or "-" for cell in row]
 
 
 def printable(text: str) -> str:
@@ -52,11 +62,16 @@ def cut(text: str, width: int) -> str:
 
 def abridged_list(names: Sequence[str], width: int) -> str:
     """List the names that fit in `width`, at least one, and count the others: `a, b, +3 more`."""
-    more = ""
-    for left_out in range(len(names)):
-        more = f", +{left_out} more" if left_out else ""
-        line = ", ".join(names[: len(names) - left_out]) + more
+    for shown_count in range(len(names), 0, -1):
+        line = ", ".join(names[:shown_count]) + _more_suffix(len(names) - shown_count)
         if len(line) <= width:
             return line
-    # Even one name is too long, so it is cut. `more` counts all the other names by now.
-    return cut(names[0], max(width - len(more), 1)) + more
+
+    # Even one name is too long, so it is cut.
+    suffix = _more_suffix(len(names) - 1)
+    width_for_name = max(width - len(suffix), 1)
+    return cut(names[0], width_for_name) + suffix
+
+
+def _more_suffix(hidden_count: int) -> str:
+    return f", +{hidden_count} more" if hidden_count else ""

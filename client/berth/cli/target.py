@@ -27,10 +27,7 @@ from berth.cli.table import printable
 from berth.cli.terminal import Progress
 
 _PROBE_SECONDS: Final = 0.5
-_REFUSAL: Final = (
-    "the cluster of your kubeconfig has no known Berth server. The one on {address} {serves};"
-    " to use it anyway, add --server {address}"
-)
+_UNKNOWN_CLUSTER: Final = "does not say which cluster it follows"
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,20 +52,73 @@ class Target:
         The kubectl plugin means the cluster of the kubeconfig. If that has no server, a command that `may_fall_back`
         reads it directly.
         """
-        if flag := self._direct_flag():
-            return self._direct(flag, environment, timeout, everywhere=everywhere)
+        if flag := self._flag_for_direct_read():
+            source = self._direct_source(flag, everywhere=everywhere)
+            return self._kubeconfig_session(source, environment, timeout)
+
         if is_plugin and not self._names_source(environment):
-            # A --context that Berth's configuration does not define names a kubeconfig context.
-            is_listening = not self.context and _accepts(settings.DEFAULT_SERVER)
-            refusal = _other_cluster(environment, timeout) if is_listening else ""
-            if refusal and not may_fall_back:
-                raise CliError(refusal)
-            has_usable_server = is_listening and not refusal
-            if may_fall_back and not has_usable_server:
-                source = Kubernetes(
-                    context=self.context or "", everywhere=everywhere, is_fallback=True, refusal=refusal
-                )
-                return self._of_kubeconfig(source, environment, timeout)
+            fallback = self._fallback_source(environment, timeout, may_fall_back=may_fall_back, everywhere=everywhere)
+            if fallback is not None:
+                return self._kubeconfig_session(fallback, environment, timeout)
+
+        return self._server_or_files_session(environment, timeout)
+
+    def _names_source(self, environment: Mapping[str, str]) -> bool:
+        """Whether the user has chosen a cluster or a server, by an option, a variable or the configuration file."""
+        return bool(self.cluster or self.server or settings.names_server(environment, self.context))
+
+    def _flag_for_direct_read(self) -> str | None:
+        """Return the flag that asks to read the cluster of a kubeconfig, if there is one."""
+        if self.cluster == KUBERNETES:
+            return f"--cluster {KUBERNETES}"
+        if self.kubeconfig:
+            return "--kubeconfig"
+        if self.as_user:
+            return "--as"
+        if self.as_groups:
+            return "--as-group"
+        return None
+
+    def _direct_source(self, flag: str, *, everywhere: bool) -> Kubernetes:
+        """Return the cluster that `flag` asks for. Raises UsageError if other options contradict the flag."""
+        if self.cluster not in ("", KUBERNETES):
+            raise click.UsageError(f"{flag} goes with --cluster {KUBERNETES}, not with files")
+        if self.server:
+            raise click.UsageError(f"{flag} reads the cluster without a server: leave out --server")
+        if self.as_groups and not self.as_user:
+            raise click.UsageError("--as-group needs --as")
+        return Kubernetes(
+            self.kubeconfig, self.context or "", everywhere, as_user=self.as_user, as_groups=self.as_groups
+        )
+
+    def _fallback_source(
+        self, environment: Mapping[str, str], timeout: float, *, may_fall_back: bool, everywhere: bool
+    ) -> Kubernetes | None:
+        """Return the cluster that the kubectl plugin reads for lack of a server, or None to call the default address.
+
+        Raises CliError if the server there follows another cluster, and the command cannot work without a server.
+        """
+        refusal = ""
+        # Berth's configuration names no server for this --context, so it is a context of the kubeconfig.
+        if not self.context and _accepts(settings.DEFAULT_SERVER):
+            refusal = _why_default_server_is_wrong(environment, timeout)
+            if not refusal:
+                return None
+
+        if may_fall_back:
+            return Kubernetes(context=self.context or "", everywhere=everywhere, is_fallback=True, refusal=refusal)
+        if refusal:
+            raise CliError(refusal)
+        return None
+
+    def _kubeconfig_session(self, source: Kubernetes, environment: Mapping[str, str], timeout: float) -> Session:
+        context_namespace = "" if self.is_version else _context_namespace(source)
+        chosen_namespace = self.namespace or environment.get("BERTH_NAMESPACE")
+        namespace = chosen_namespace or context_namespace or settings.DEFAULT_NAMESPACE
+        resolved = settings.Settings(server=settings.DEFAULT_SERVER, namespace=namespace)
+        return Session(resolved, timeout, cluster=KUBERNETES, kubernetes=source)
+
+    def _server_or_files_session(self, environment: Mapping[str, str], timeout: float) -> Session:
         given = {"server": self.server, "namespace": self.namespace}
         resolved = settings.settings_from(environment, given, self.context)
         finds_no_server = (
@@ -76,59 +126,44 @@ class Target:
         )
         return Session(resolved, timeout, self.cluster, finds_no_server=finds_no_server)
 
-    def _names_source(self, environment: Mapping[str, str]) -> bool:
-        """Whether the user has chosen a cluster or a server, by an option, a variable or the configuration file."""
-        return bool(self.cluster or self.server or settings.names_server(environment, self.context))
 
-    def _direct_flag(self) -> str:
-        """Return the flag that asks to read the cluster of a kubeconfig, if there is one."""
-        flags = {
-            f"--cluster {KUBERNETES}": self.cluster == KUBERNETES,
-            "--kubeconfig": self.kubeconfig,
-            "--as": self.as_user,
-            "--as-group": self.as_groups,
-        }
-        return next((flag for flag, is_given in flags.items() if is_given), "")
-
-    def _direct(self, flag: str, environment: Mapping[str, str], timeout: float, *, everywhere: bool) -> Session:
-        if self.cluster not in ("", KUBERNETES):
-            raise click.UsageError(f"{flag} goes with --cluster {KUBERNETES}, not with files")
-        if self.server:
-            raise click.UsageError(f"{flag} reads the cluster without a server: leave out --server")
-        if self.as_groups and not self.as_user:
-            raise click.UsageError("--as-group needs --as")
-        source = Kubernetes(
-            self.kubeconfig, self.context or "", everywhere, as_user=self.as_user, as_groups=self.as_groups
-        )
-        return self._of_kubeconfig(source, environment, timeout)
-
-    def _of_kubeconfig(self, source: Kubernetes, environment: Mapping[str, str], timeout: float) -> Session:
-        of_context = "" if self.is_version else _context_namespace(source)
-        namespace = self.namespace or environment.get("BERTH_NAMESPACE") or of_context or settings.DEFAULT_NAMESPACE
-        resolved = settings.Settings(server=settings.DEFAULT_SERVER, namespace=namespace)
-        return Session(resolved, timeout, cluster=KUBERNETES, kubernetes=source)
-
-
-def _other_cluster(environment: Mapping[str, str], timeout: float) -> str:
+def _why_default_server_is_wrong(environment: Mapping[str, str], timeout: float) -> str:
     """Return why the server at the default address must not answer for the kubeconfig; empty if it may."""
-    files = environment.get("KUBECONFIG") or str(Path(environment.get("HOME", ""), ".kube", "config"))
-    if not any(Path(file).is_file() for file in files.split(os.pathsep)):
-        return ""  # without a kubeconfig, no other cluster can be meant
+    if not _has_kubeconfig(environment):
+        return ""  # no other cluster can be meant
+
     local = settings.settings_from(environment, {"server": settings.DEFAULT_SERVER}, context=None)
     try:
         cluster = Session(local, timeout, is_quiet=True).call(lambda client: client.server_info()).cluster
     except CliError:
-        return _REFUSAL.format(address=local.server, serves="does not say which cluster it follows")
-    if cluster.api_server:  # empty for a server that has read its cluster from files
-        try:
-            # The two empty strings mean the kubeconfig and the context that kubectl would use.
-            if asyncio.run(embedded.is_cluster_of("", "", api_server=cluster.api_server, uid=cluster.uid)):
-                return ""
-        except embedded.EmbeddedError:
-            return ""  # without the server's package, nothing else can answer
-    served = printable(cluster.api_server or cluster.name)
-    serves = f"serves {served}" if served else "does not say which cluster it follows"
-    return _REFUSAL.format(address=local.server, serves=serves)
+        return _format_refusal(local.server, _UNKNOWN_CLUSTER)
+
+    # A server that has read its cluster from files names no API server.
+    if cluster.api_server and _may_be_cluster_of_kubeconfig(cluster.api_server, cluster.uid):
+        return ""
+    cluster_name = printable(cluster.api_server or cluster.name)
+    return _format_refusal(local.server, f"serves {cluster_name}" if cluster_name else _UNKNOWN_CLUSTER)
+
+
+def _has_kubeconfig(environment: Mapping[str, str]) -> bool:
+    default_file = Path(environment.get("HOME", ""), ".kube", "config")
+    files = environment.get("KUBECONFIG") or str(default_file)
+    return any(Path(file).is_file() for file in files.split(os.pathsep))
+
+
+def _may_be_cluster_of_kubeconfig(api_server: str, uid: str) -> bool:
+    try:
+        # The two empty strings mean the kubeconfig and the context that kubectl would use.
+        return asyncio.run(embedded.is_cluster_of("", "", api_server=api_server, uid=uid))
+    except embedded.EmbeddedError:
+        return True  # without the server's package, nothing else can answer
+
+
+def _format_refusal(address: str, what_it_serves: str) -> str:
+    return (
+        f"the cluster of your kubeconfig has no known Berth server. The one on {address} {what_it_serves};"
+        f" to use it anyway, add --server {address}"
+    )
 
 
 def _context_namespace(source: Kubernetes) -> str:

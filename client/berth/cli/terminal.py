@@ -65,12 +65,13 @@ class Progress:
         A FileWarning, which is a string that reports a doubtful value in a file, is printed as a warning instead. Only
         the first in a command is printed.
         """
-        if isinstance(line, FileWarning) and (context := click.get_current_context(silent=True)):
-            if not context.meta.get(HAS_WARNED):  # two checks may find the same quantity
-                self.warn(printable(line))
-            context.meta[HAS_WARNED] = True
-        else:
+        command_context = click.get_current_context(silent=True)
+        if not isinstance(line, FileWarning) or command_context is None:
             self._print(f"note: {printable(line)}")
+            return
+        if not command_context.meta.get(HAS_WARNED):  # two checks may find the same quantity
+            self.warn(printable(line))
+            command_context.meta[HAS_WARNED] = True
 
     def mention(self, line: str) -> None:
         """Print a faint line on standard error, above the progress line."""
@@ -87,12 +88,13 @@ class Progress:
         began = time.monotonic()
         if self._done.wait(delay):
             return
-        shown = ""
+
+        previous_line = ""
         while not self._done.is_set():
             text = self.text  # read once, because the command's thread may change it
             line = f"{text} ({time.monotonic() - began:.0f}s)" if text else ""
-            if line or shown:  # an empty line is drawn only to erase the previous one
+            if line or previous_line:  # an empty line is drawn only to erase the previous one
                 click.echo(_CLEAR_LINE + line, err=True, nl=False)
-            shown = line
+            previous_line = line
             self._done.wait(_REDRAW_SECONDS)
         click.echo(_CLEAR_LINE, err=True, nl=False)

@@ -22,11 +22,14 @@ if TYPE_CHECKING:
     from berth.client import Client
     from berth.v1 import history_pb2 as history_pb
 
-_DECISIONS: Final = 10
+_SHOWN_DECISIONS: Final = 10
 _SHORTEST_INTERVAL: Final = 0.1
-_ENTER = "\x1b[?1049h\x1b[?25l\x1b[?7l"
-_LEAVE = "\x1b[?7h\x1b[?25h\x1b[?1049l"
+_ENTER_SCREEN = "\x1b[?1049h\x1b[?25l\x1b[?7l"
+_LEAVE_SCREEN = "\x1b[?7h\x1b[?25h\x1b[?1049l"
 """Escape sequences that enter and leave the alternate screen, with the cursor and line wrapping off."""
+_CURSOR_TO_TOP: Final = "\x1b[H"
+_ERASE_REST_OF_LINE: Final = "\x1b[K"
+_ERASE_BELOW: Final = "\x1b[J"
 _EXAMPLES = """\b
 Examples:
   berth top -A
@@ -52,10 +55,10 @@ def top(session: Session, interval: float, *, everywhere: bool, once: bool) -> N
     sampler = _Sampler(session, "" if everywhere else session.settings.namespace)
     # With --cluster, the data is read once and never changes.
     if once or session.cluster or not sys.stdout.isatty():
-        print_lines(lines_of(session.call(sampler.frame)))
+        print_lines(lines_of(session.call(sampler.fetch_frame)))
         session.note_server_only("attempts, reservations and decisions")
     else:
-        session.follow(lambda client: _live(session, client, sampler, interval))
+        session.follow(lambda client: _redraw_until_quit(session, client, sampler, interval))
 
 
 class _Sampler:
@@ -64,85 +67,106 @@ class _Sampler:
     def __init__(self, session: Session, namespace: str) -> None:
         self._session = session
         self._namespace = namespace
-        self._since = ""  # the id from which the next fetch of decisions resumes
-        self._decisions: deque[history_pb.Decision] = deque(maxlen=_DECISIONS)
+        self._resume_id = ""  # the id from which the next fetch of decisions resumes
+        self._decisions: deque[history_pb.Decision] = deque(maxlen=_SHOWN_DECISIONS)
 
-    async def frame(self, client: "Client") -> Frame:
+    async def fetch_frame(self, client: "Client") -> Frame:
         """Fetch one screen's data. Parts that lack a permission or a leader are left out and named in `Frame.notes`."""
+        frame = Frame(await client.server_info(), self._namespace)
+        await self._add_candidates(client, frame)
+        await self._add_queue(client, frame)
+        await self._add_decisions(client, frame)
+        return frame
+
+    async def _add_candidates(self, client: "Client", frame: Frame) -> None:
         from berth import listing  # noqa: PLC0415 - used when a server is called
 
-        frame = Frame(await client.server_info(), self._namespace)
-        namespace = self._namespace
         if "Run" in watched_kinds(frame.info):
             with skip_if_unavailable(frame.notes, "Runtime Pods"):
-                frame.candidates += [row async for row in listing.candidates(client, namespace=namespace)]
+                frame.candidates += [row async for row in listing.candidates(client, namespace=self._namespace)]
+
         if "pods" in frame.info.counts:  # only a server that watches Pods and Nodes counts Pods
             with skip_if_unavailable(frame.notes, "Nodes"):
                 # Nodes are the candidates for items of the kind Pod.
                 frame.candidates += [row async for row in listing.candidates(client, kind="Pod")]
         else:
             frame.notes.append("Not shown: Pods and Nodes, which this server does not watch.")
+
+    async def _add_queue(self, client: "Client", frame: Frame) -> None:
+        from berth import listing  # noqa: PLC0415 - used when a server is called
+
         with skip_if_unavailable(frame.notes, "the queue"):
-            page = await client.list_pending(namespace=namespace, page_size=listing.PAGE, include_unqueued=True)
+            page = await client.list_pending(namespace=self._namespace, page_size=listing.PAGE, include_unqueued=True)
             frame.pending += page.items
             if page.next_page_token:
                 frame.notes.append(f"WAITING counts the first {listing.PAGE} items.")
+
+    async def _add_decisions(self, client: "Client", frame: Frame) -> None:
         with skip_if_unavailable(frame.notes, "decisions"):
-            events = client.watch_decisions(since_id=self._since, namespace=namespace, once=True)
+            events = client.watch_decisions(since_id=self._resume_id, namespace=self._namespace, once=True)
             async for event in self._session.with_timeout(events):
-                self._since = event.resume_id
+                self._resume_id = event.resume_id
                 self._decisions += event.decisions
         frame.decisions += reversed(self._decisions)
-        return frame
 
 
-async def _live(session: Session, client: "Client", sampler: _Sampler, interval: float) -> None:
+async def _redraw_until_quit(session: Session, client: "Client", sampler: _Sampler, interval: float) -> None:
     """Redraw the screen until q is pressed. If a fetch fails, the last screen stays, with a note."""
     from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
-    frame = await sampler.frame(client)
-    with _screen() as has_quit:
+    frame = await sampler.fetch_frame(client)
+    with _alternate_screen() as has_quit:
         while True:
-            lines = lines_of(frame, shutil.get_terminal_size().lines)
-            # Move the cursor to the top, erase the rest of each line, and erase all below the last line.
-            click.echo("\x1b[H" + "\x1b[K\n".join(lines) + "\x1b[J", nl=False)
+            _draw(frame)
             with suppress(TimeoutError):
                 await asyncio.wait_for(has_quit.wait(), interval)
                 return
             try:
-                frame = await sampler.frame(client)
+                frame = await sampler.fetch_frame(client)
             except BerthError as error:
                 frame.notes = [f"Out of date: {failure_of(error, session.settings.server).message}"]
 
 
+def _draw(frame: Frame) -> None:
+    """Draw the frame over the previous one."""
+    lines = lines_of(frame, shutil.get_terminal_size().lines)
+    text = f"{_ERASE_REST_OF_LINE}\n".join(lines)
+    click.echo(_CURSOR_TO_TOP + text + _ERASE_BELOW, nl=False)
+
+
 @contextmanager
-def _screen() -> Iterator[asyncio.Event]:
+def _alternate_screen() -> Iterator[asyncio.Event]:
     """Take over the terminal; the event is set when q is pressed."""
     has_quit = asyncio.Event()
     try:
-        click.echo(_ENTER, nl=False)
+        click.echo(_ENTER_SCREEN, nl=False)
         if os.name == "posix" and sys.stdin.isatty():
-            with _keys(has_quit):
+            with _watching_for_quit_key(has_quit):
                 yield has_quit
         else:
             yield has_quit
     finally:
-        click.echo(_LEAVE, nl=False)
+        click.echo(_LEAVE_SCREEN, nl=False)
 
 
 @contextmanager
-def _keys(has_quit: asyncio.Event) -> Iterator[None]:
+def _watching_for_quit_key(has_quit: asyncio.Event) -> Iterator[None]:
     """Read keys without waiting for Enter, and set `has_quit` on q or at the end of the input."""
     import termios  # noqa: PLC0415 - POSIX only
     import tty  # noqa: PLC0415 - POSIX only
 
     loop = asyncio.get_running_loop()
     keyboard = sys.stdin.fileno()
-    saved = termios.tcgetattr(keyboard)
+
+    def read_key() -> None:
+        if os.read(keyboard, 1) in (b"q", b""):
+            has_quit.set()
+
+    saved_settings = termios.tcgetattr(keyboard)
     tty.setcbreak(keyboard)
-    loop.add_reader(keyboard, lambda: has_quit.set() if os.read(keyboard, 1) in (b"q", b"") else None)
+    loop.add_reader(keyboard, read_key)
     try:
         yield
     finally:
         loop.remove_reader(keyboard)
-        termios.tcsetattr(keyboard, termios.TCSANOW, saved)
+        termios.tcsetattr(keyboard, termios.TCSANOW, saved_settings)

@@ -27,7 +27,10 @@ def is_negative(verdict: pb.Verdict) -> bool:
 
 def first_negative(verdicts: Iterable[pb.Verdict]) -> pb.Verdict:
     """Return the verdict on several subjects together: the first negative verdict, or else FITS."""
-    return next(filter(is_negative, verdicts), pb.Verdict(code=pb.VERDICT_CODE_FITS))
+    for verdict in verdicts:
+        if is_negative(verdict):
+            return verdict
+    return pb.Verdict(code=pb.VERDICT_CODE_FITS)
 
 
 def verdict_of(response: Any) -> pb.Verdict:

@@ -12,7 +12,7 @@ from berth.cli.session import Session
 from berth.cli.table import RollingTable
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Sequence
 
     from berth.client import Client
     from berth.v1 import history_pb2 as pb
@@ -28,46 +28,64 @@ Examples:
 """
 
 
-def _outcome(row: "pb.Decision", _now: object) -> str:
+def _time_cell(decision: "pb.Decision", _now: object) -> str:
+    local_time = decision.decided_at.ToDatetime(UTC).astimezone()
+    return f"{local_time:%H:%M:%S}"
+
+
+def _item_cell(decision: "pb.Decision", _now: object) -> str:
+    return f"{decision.kind.lower()}/{decision.key.name}"
+
+
+def _outcome_cell(decision: "pb.Decision", _now: object) -> str:
     from berth.v1 import history_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
-    return columns.enum_name(messages.DecisionOutcome, row.outcome)
+    return columns.enum_name(messages.DecisionOutcome, decision.outcome)
 
 
-def _detail(row: "pb.Decision", _now: object) -> str:
+def _detail_cell(decision: "pb.Decision", _now: object) -> str:
     """Format where the items went and whom they evict, or else why they did not fit."""
-    placements = row.placements or row.nominations  # a decision to preempt has nominations instead of placements
+    # A decision to preempt has nominations instead of placements.
+    placements = decision.placements or decision.nominations
     if not placements:
-        return row.diagnosis.message
-    names = sorted({placement.candidate.name for placement in placements})
-    where = f"on {_first_names(names, len(names))}"
-    where = where if len(placements) == 1 else f"{len(placements)} members {where}"
-    if not row.nominations:
-        return where
-    if not row.victim_count:
-        return f"{where}, after terminating Pods have gone"
-    victims = [f"{victim.namespace}/{victim.name}" for victim in row.victims]
-    if not victims:  # the caller may see none of them
-        return f"{where}; evicts {row.victim_count} in other namespaces"
-    return f"{where}; evicts {_first_names(victims, row.victim_count)}"
+        return decision.diagnosis.message
+
+    candidate_names = sorted({placement.candidate.name for placement in placements})
+    detail = f"on {_first_names(candidate_names, len(candidate_names))}"
+    if len(placements) > 1:
+        detail = f"{len(placements)} members {detail}"
+    if decision.nominations:
+        detail += _victims_suffix(decision)
+    return detail
+
+
+def _victims_suffix(decision: "pb.Decision") -> str:
+    if not decision.victim_count:
+        return ", after terminating Pods have gone"
+    visible_victims = [f"{victim.namespace}/{victim.name}" for victim in decision.victims]
+    if not visible_victims:  # the user may not list them
+        return f"; evicts {decision.victim_count} in other namespaces"
+    return f"; evicts {_first_names(visible_victims, decision.victim_count)}"
 
 
 def _first_names(names: list[str], total: int) -> str:
     """List the first three names, and count the rest of the `total`: `a, b, c and 2 more`."""
     shown = names[:3]
-    return ", ".join(shown) + (f" and {total - len(shown)} more" if total > len(shown) else "")
+    text = ", ".join(shown)
+    hidden_count = total - len(shown)
+    return f"{text} and {hidden_count} more" if hidden_count > 0 else text
 
 
 COLUMNS: Final = (
-    columns.Column("TIME", lambda row, _: f"{row.decided_at.ToDatetime(UTC).astimezone():%H:%M:%S}"),
+    columns.Column("TIME", _time_cell),
     columns.Column.of("ID", "id"),
     columns.Column.of("NAMESPACE", "key.namespace"),
-    columns.Column("ITEM", lambda row, _: f"{row.kind.lower()}/{row.key.name}"),
-    columns.Column("OUTCOME", _outcome),
+    columns.Column("ITEM", _item_cell),
+    columns.Column("OUTCOME", _outcome_cell),
     columns.Column.of("OWNER", "owner", wide=True),
     columns.Column.of("PROFILE", "profile", wide=True),
     columns.Column.of("GENERATION", "generation", wide=True),
-    columns.Column("DETAIL", _detail),
+    columns.Column("DETAIL", _detail_cell),
 )
 
 
@@ -84,31 +102,40 @@ def watch(session: Session, since: str, output_format: str, *, everywhere: bool,
     """Print the recent decisions, then each new one, until Ctrl-C."""
     session = session.requiring_server()
     namespace = "" if everywhere else session.settings.namespace
-    rolling = RollingTable(headers=not no_headers)
+    rolling_table = RollingTable(headers=not no_headers)
+    # With --cluster, the data is read once, so no further decisions can follow.
+    ends_after_backlog = once or bool(session.cluster)
 
-    async def show(client: "Client") -> None:
-        from berth.v1 import history_pb2 as messages  # noqa: PLC0415 - imports protobuf
+    def print_decisions(decisions: "Sequence[pb.Decision]") -> None:
+        if output_format in ("json", "yaml"):
+            for decision in decisions:
+                print_record(to_json_dict(decision), output_format)
+        elif decisions:
+            now = decisions[-1].decided_at.ToDatetime(UTC)
+            table = columns.table_of(COLUMNS, decisions, now, wide=output_format == "wide", namespaces=everywhere)
+            print_lines(rolling_table.lines(table))
 
-        # With --cluster, the data is read once, so no further decisions can follow.
-        async for event in _events(session, client, since, namespace, once=once or bool(session.cluster)):
-            if event.type == messages.WATCH_EVENT_TYPE_GAP:
-                lost = (
-                    f"{event.missed} decisions were" if event.missed else "the leader changed; decisions may have been"
-                )
-                click.echo(f"warning: {lost} missed", err=True)
-            if output_format in ("json", "yaml"):
-                for decision in event.decisions:
-                    print_record(to_json_dict(decision), output_format)
-            elif rows := event.decisions:
-                moment = rows[-1].decided_at.ToDatetime(UTC)
-                table = columns.table_of(COLUMNS, rows, moment, wide=output_format == "wide", namespaces=everywhere)
-                print_lines(rolling.lines(table))
+    async def print_events(client: "Client") -> None:
+        async for event in _events_across_reconnects(session, client, since, namespace, once=ends_after_backlog):
+            _warn_of_gap(event)
+            print_decisions(event.decisions)
 
-    session.follow(show)
+    session.follow(print_events)
     session.note_server_only("decisions")
 
 
-async def _events(
+def _warn_of_gap(event: "pb.WatchDecisionsResponse") -> None:
+    from berth.v1 import history_pb2 as messages  # noqa: PLC0415 - imports protobuf
+
+    if event.type != messages.WATCH_EVENT_TYPE_GAP:
+        return
+    if event.missed:
+        click.echo(f"warning: {event.missed} decisions were missed", err=True)
+    else:
+        click.echo("warning: the leader changed; decisions may have been missed", err=True)
+
+
+async def _events_across_reconnects(
     session: Session, client: "Client", since: str, namespace: str, *, once: bool
 ) -> "AsyncIterator[pb.WatchDecisionsResponse]":
     """Yield the events of WatchDecisions. After a transient error, reconnect and resume after the last event.
@@ -117,13 +144,14 @@ async def _events(
     """
     from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
+    resume_id = since
     has_answered = False  # whether any event has ever arrived
     is_connected = False  # whether one has arrived since the last error, so that each outage gets one warning
     while True:
         try:
-            stream = client.watch_decisions(since_id=since, namespace=namespace, once=once)
+            stream = client.watch_decisions(since_id=resume_id, namespace=namespace, once=once)
             async for event in session.with_timeout(stream, pause=_HEARTBEAT_SECONDS):
-                since = event.resume_id
+                resume_id = event.resume_id
                 has_answered = True
                 is_connected = True
                 yield event

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import fields, replace
 from itertools import chain
-from typing import BinaryIO
+from typing import BinaryIO, Final
 
 import click
 
@@ -24,6 +24,9 @@ from berth.manifests.sources import STDIN
 from berth.workload import NEWEST, RELEASES, Gate, Release, Rules, rules_of
 from berth.workload.releases import open_gates
 
+_EXIT_OK: Final = 0
+_EXIT_REFUSED: Final = 1
+_EXIT_UNREADABLE: Final = 2
 _RULES = [field.name for field in fields(Rules)]
 _EXAMPLES = """\b
 Examples:
@@ -122,76 +125,94 @@ def lint(
     if not sources:
         raise click.UsageError("nothing to read; name files or folders, or - for standard input")
     release = RELEASES[kubernetes]
-    target = Target(release=release, rules=_rules(rules, skip, release), gates=_gates(gates, release))
+    target = Target(release=release, rules=_select_rules(rules, skip, release), gates=_parse_gates(gates, release))
+
     summary = Summary()  # filled in while the findings are iterated
-    findings = lint_documents(_documents(sources, recursive=recursive), target, summary, strict=strict)
+    documents = _read_documents(sources, recursive=recursive)
+    findings = lint_documents(documents, target, summary, strict=strict)
     if not recursive:
-        findings = chain(findings, _unread(sources))
-    sys.exit(_show(findings, summary, output))
+        findings = chain(findings, _warnings_of_unread_folders(sources))
+
+    printed_findings = _print_report(findings, summary, output)
+    sys.exit(_exit_code(printed_findings))
 
 
-def _unread(sources: Iterable[str]) -> Iterator[Finding]:
-    """Warn about subdirectories that were skipped without -R. Unlike kubectl, a linter must not skip them silently."""
-    for source in dict.fromkeys(sources):
-        # The walk yields nothing for a file.
-        _, subdirectories, _ = next(os.walk(source), (source, [], []))
-        if any(not name.startswith(".") for name in subdirectories):
-            message = "subdirectories were not read; use -R"
-            yield Finding(shown(source), line=0, label="", field="", message=message, severity="warning")
-
-
-def _show(findings: Iterable[Finding], summary: Summary, output: Format) -> int:
-    """Print the findings and the summary, and return the exit code."""
-    code = 0
-
-    def noted() -> Iterator[Finding]:
-        """Yield the findings, and raise the exit code for each error among them."""
-        nonlocal code
-        for finding in findings:
-            if finding.severity == "error":
-                code = max(code, 2 if finding.unreadable else 1)
-            yield finding
-
-    if output == "json":
-        for text in json_report(noted(), summary):
-            click.echo(text)
-        return code
-    colour = "NO_COLOR" not in os.environ
-    for note in noted():
-        if output == "github":
-            click.echo(line_for_github(note))
-            continue
-        warning = note.severity == "warning"
-        stream = sys.stderr if warning else sys.stdout
-        click.echo(line_of_text(note, colour=colour and stream.isatty()), err=warning)
-    click.echo(str(summary), err=True)
-    return code
-
-
-def _rules(name: str, skip: Iterable[str], release: Release) -> Rules:
+def _select_rules(name: str, skip: Iterable[str], release: Release) -> Rules:
     """Return the rule set `name` without the rules of --skip. A rule that the release enforces cannot be skipped."""
     for rule in skip:
         if getattr(release.rules, rule):
             raise click.UsageError(f"--skip: servers of Kubernetes {release.name} always check {rule}")
-    return replace(rules_of(name), **dict.fromkeys(skip, False))
+    disabled_rules = dict.fromkeys(skip, False)
+    return replace(rules_of(name), **disabled_rules)
 
 
-def _gates(names: str | None, release: Release) -> frozenset[Gate] | None:
+def _parse_gates(names: str | None, release: Release) -> frozenset[Gate] | None:
     """Parse --gates. None means all gates. Graduated gates are left out, because naming them is an error."""
     if names is None:
         return None
-    given = frozenset(name for name in names.replace(" ", "").split(",") if name not in ("", "none"))
+    words = names.replace(" ", "").split(",")
+    given = frozenset(word for word in words if word not in ("", "none"))
     try:
         return open_gates(given, release) - release.graduated
     except ValueError as error:
         raise click.UsageError(f"--gates: {error}; known gates: {', '.join(sorted(release.gates))}") from None
 
 
-def _documents(sources: Iterable[str], *, recursive: bool) -> Iterator[Document | Fault]:
+def _read_documents(sources: Iterable[str], *, recursive: bool) -> Iterator[Document | Fault]:
     for source in dict.fromkeys(sources):
-        yield from read(source, _stdin() if source == STDIN else None, recursive=recursive)
+        stdin = _stdin() if source == STDIN else None
+        yield from read(source, stdin, recursive=recursive)
 
 
 def _stdin() -> BinaryIO | None:
     """Return standard input, or None if it is closed (Python then sets `sys.stdin` to None)."""
     return getattr(sys.stdin, "buffer", None)
+
+
+def _warnings_of_unread_folders(sources: Iterable[str]) -> Iterator[Finding]:
+    """Warn about subdirectories that were skipped without -R. Unlike kubectl, a linter must not skip them silently."""
+    for source in dict.fromkeys(sources):
+        if _has_visible_subdirectory(source):
+            message = "subdirectories were not read; use -R"
+            yield Finding(shown(source), line=0, label="", field="", message=message, severity="warning")
+
+
+def _has_visible_subdirectory(path: str) -> bool:
+    top_level = next(os.walk(path), None)
+    if top_level is None:  # the path is not a readable directory
+        return False
+    _, subdirectories, _ = top_level
+    return any(not name.startswith(".") for name in subdirectories)
+
+
+def _print_report(findings: Iterable[Finding], summary: Summary, output: Format) -> list[Finding]:
+    """Print the findings and the summary, and return the findings. Except in JSON, each is printed when it is found."""
+    if output == "json":
+        all_findings = list(findings)
+        for text in json_report(all_findings, summary):
+            click.echo(text)
+        return all_findings
+
+    printed_findings = []
+    for finding in findings:
+        if output == "github":
+            click.echo(line_for_github(finding))
+        else:
+            _print_as_text(finding)
+        printed_findings.append(finding)
+    click.echo(str(summary), err=True)
+    return printed_findings
+
+
+def _print_as_text(finding: Finding) -> None:
+    is_warning = finding.severity == "warning"
+    stream = sys.stderr if is_warning else sys.stdout
+    has_colour = "NO_COLOR" not in os.environ and stream.isatty()
+    click.echo(line_of_text(finding, colour=has_colour), err=is_warning)
+
+
+def _exit_code(findings: Iterable[Finding]) -> int:
+    errors = [finding for finding in findings if finding.severity == "error"]
+    if any(error.unreadable for error in errors):
+        return _EXIT_UNREADABLE
+    return _EXIT_REFUSED if errors else _EXIT_OK

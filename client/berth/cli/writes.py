@@ -76,19 +76,19 @@ def reserve(
         )
         return
 
-    async def ask(client: "Client") -> "placement_pb.ReserveResponse":
-        named = await with_uid(client, session.item_ref(*item))
-        where = await candidate_for(client, named, candidate)
-        return await client.reserve(named, where, hold=hold, owner_token=owner_token, profile=profile)
+    async def reserve_by_names(client: "Client") -> "placement_pb.ReserveResponse":
+        item_ref = await with_uid(client, session.item_ref(*item))
+        candidate_ref = await candidate_for(client, item_ref, candidate)
+        return await client.reserve(item_ref, candidate_ref, hold=hold, owner_token=owner_token, profile=profile)
 
-    answer = session.call(ask)
+    answer = session.call(reserve_by_names)
     reservation = answer.reservation
     if output_format in ("json", "yaml"):
         print_data(to_json_dict(answer), output_format)
     elif output_format == "name":
         click.echo(f"reservation/{reservation.id}")
     else:
-        click.echo(f"{'/'.join(item).lower()}: reserved on {reservation.candidate.name}, id {reservation.id}")
+        click.echo(f"{_format_item(item)}: reserved on {reservation.candidate.name}, id {reservation.id}")
 
 
 @click.command(epilog=_RELEASE_EXAMPLES)
@@ -98,14 +98,17 @@ def reserve(
 @options.pass_session
 def release(session: Session, reservation: str, owner_token: str) -> None:
     """Release a reservation, or all reservations of a group. Succeeds even if there is nothing to release."""
-    if named := options.group_name(reservation):
+    group = options.group_name(reservation)
+    if group:
         from berth.cli import groups  # noqa: PLC0415 - imports gRPC
 
-        groups.release(session, named, owner_token=owner_token)
+        groups.release(session, group, owner_token=owner_token)
         return
+
     reservation_id = reservation.removeprefix("reservation/")
-    released = session.call(lambda client: client.release(reservation_id, owner_token=owner_token))
-    click.echo(f"reservation/{reservation_id}: {'released' if released else 'there was nothing to release'}")
+    was_released = session.call(lambda client: client.release(reservation_id, owner_token=owner_token))
+    outcome = "released" if was_released else "there was nothing to release"
+    click.echo(f"reservation/{reservation_id}: {outcome}")
 
 
 @click.command(epilog=_BIND_EXAMPLES)
@@ -137,26 +140,36 @@ def bind(
         from berth.cli import groups  # noqa: PLC0415 - imports gRPC
 
         groups.bind(session, item, owner_token=owner_token, output_format=output_format)
-        return
-    is_by_name = item is not None and candidate is not None and reservation is None
-    is_by_reservation = item is None and candidate is None and reservation is not None
-    if not (is_by_name or is_by_reservation):
+    elif item is not None and candidate is not None and reservation is None:
+        answer = session.call(lambda client: _bind_by_names(client, session, item, candidate, owner_token))
+        _print_bind(answer, _format_item(item), output_format)
+    elif item is None and candidate is None and reservation is not None:
+        reservation_id = reservation.removeprefix("reservation/")
+        answer = session.call(lambda client: client.bind(reservation_id, owner_token=owner_token))
+        _print_bind(answer, f"reservation/{reservation_id}", output_format)
+    else:
         raise click.UsageError("name an item and a candidate, or a --reservation")
-    reservation_id = (reservation or "").removeprefix("reservation/")
 
-    async def ask(client: "Client") -> "placement_pb.BindResponse":
-        if item is None or candidate is None:
-            return await client.bind(reservation_id, owner_token=owner_token)
-        named = await with_uid(client, session.item_ref(*item))
-        return await client.bind((named, await candidate_for(client, named, candidate)), owner_token=owner_token)
 
-    answer = session.call(ask)
+async def _bind_by_names(
+    client: "Client", session: Session, item: tuple[str, str], candidate: str, owner_token: str
+) -> "placement_pb.BindResponse":
+    item_ref = await with_uid(client, session.item_ref(*item))
+    candidate_ref = await candidate_for(client, item_ref, candidate)
+    return await client.bind((item_ref, candidate_ref), owner_token=owner_token)
+
+
+def _print_bind(answer: "placement_pb.BindResponse", subject: str, output_format: str) -> None:
+    from berth.v1 import placement_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
+
     if output_format != "text":
         print_data(to_json_dict(answer), output_format)
         return
-    from berth.v1 import placement_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
-
-    what = "/".join(item).lower() if item is not None else f"reservation/{reservation_id}"
     words = {messages.BIND_OUTCOME_BOUND: "bound", messages.BIND_OUTCOME_ALREADY_BOUND: "already bound"}
     outcome = words.get(answer.outcome, f"unknown outcome {answer.outcome} of the bind")
-    click.echo(f"{what}: {outcome} to {answer.candidate.name}")
+    click.echo(f"{subject}: {outcome} to {answer.candidate.name}")
+
+
+def _format_item(item: tuple[str, str]) -> str:
+    kind, name = item
+    return f"{kind}/{name}".lower()

@@ -21,7 +21,8 @@ from berth.cli.candidate_specs import CandidateSpec
 from berth.cli.failures import CliError, skip_if_unavailable
 from berth.cli.inputs import default_kinds
 from berth.cli.scenario import Scenario
-from berth.cli.simulation_report import SimulationReport, is_runs
+from berth.cli.simulation_report import SimulationReport
+from berth.cli.simulation_sums import is_runs
 from berth.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from berth.ui.cluster_map import Map, Tile, map_of
 from berth.ui.outline import outline

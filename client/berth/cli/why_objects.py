@@ -1,0 +1,139 @@
+"""Decides what `berth why` asks about the objects of a cluster. `explanation` makes the calls.
+
+An *argument* is a pair of kind and name from the command line, such as `("Pod", "web-1")`. The kind of a bare name is
+ANY_KIND.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from berth.cli import options, subjects
+from berth.cli.failures import CliError, CommandLineError, ServerError
+from berth.cli.manifests import subjects_of
+from berth.cli.printing import to_json_dict
+from berth.cli.scope import ANY
+from berth.cli.session import Session
+
+if TYPE_CHECKING:
+    from berth.cli.explanation_parts import Explanation
+    from berth.client import Client
+
+Argument = tuple[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectExplainer:
+    """Explains objects that exist. An empty `namespace` means all namespaces."""
+
+    session: Session
+    namespace: str
+    selector: str
+    profile: str
+    needs_verdict: bool
+    """With --exit-code, a user who may not see the Nodes gets an error, because 0 would say that the Pod fits."""
+
+    def explain(self, arguments: Sequence[Argument]) -> "tuple[Explanation, list[CliError]]":
+        """Explain what is named, or else all that is Pending.
+
+        Return the explanation and a list of errors. If there are several names, an unknown name goes to that list, and
+        the other names are still explained.
+        """
+        session = self._scoped_session(arguments)
+        if len(arguments) > 1:
+            return session.call(lambda client: self._explain_several(client, arguments))
+        if arguments:
+            return session.call(lambda client: self._explain_one(client, arguments[0])), []
+        return session.call(self._explain_pending), []
+
+    def _scoped_session(self, arguments: Sequence[Argument]) -> Session:
+        """Tell the session what is asked, so that `--cluster kubernetes` reads only what the answer needs."""
+        topics: list[str] = []
+        for argument in arguments:
+            topics += self._topics_of(argument)
+        distinct_topics = dict.fromkeys(topics)
+        needs_nodes = self.needs_verdict or any(options.is_group(argument) for argument in arguments)
+        return self.session.with_scope(*distinct_topics, names=_names_to_read(arguments), needs_nodes=needs_nodes)
+
+    def _topics_of(self, argument: Argument) -> Sequence[str]:
+        """Return what an argument asks about, such as "Pod" for a Deployment. A bare name does not show that."""
+        kind, name = argument
+        if kind == options.ANY_KIND:
+            return ()
+        if subjects.is_workload(argument):
+            return ("Pod",)
+        if options.is_group(argument):
+            return subjects_of(argument)
+        return subjects_of(self.session.item_ref(kind, name))
+
+    async def _explain_several(
+        self, client: "Client", arguments: Sequence[Argument]
+    ) -> "tuple[Explanation, list[CliError]]":
+        from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
+
+        explanations: list[Explanation] = []
+        errors: list[CliError] = []
+        for argument in arguments:
+            try:
+                explanations.append(await self._explain_one(client, argument))
+            except CommandLineError as error:
+                errors.append(error)
+            except (BerthError, ServerError) as error:
+                if error.reason != "UNKNOWN_ITEM":
+                    raise
+                errors.append(ServerError(error.reason, error.message))
+        return _join_explanations(explanations), errors
+
+    async def _explain_one(self, client: "Client", argument: Argument) -> "Explanation":
+        from berth.cli.explanation import explained, explained_name  # noqa: PLC0415 - imports gRPC
+
+        kind, name = argument
+        if subjects.is_workload(argument):
+            return await self._explain_workload(client, argument)
+        if kind == options.ANY_KIND:
+            return await explained_name(client, self.session, name, self.profile)
+        group_or_item = argument if options.is_group(argument) else self.session.item_ref(kind, name)
+        return await explained(client, self.session, group_or_item, self.profile)
+
+    async def _explain_workload(self, client: "Client", argument: Argument) -> "Explanation":
+        kind, name = argument
+        try:
+            return await self._explain_pending(client, workload=f"{kind}/{name}")
+        except ServerError as error:
+            # A tentative argument, such as `team/a`, was only assumed to be a custom resource. It was a mistake.
+            if isinstance(argument, subjects.Tentative) and error.reason == "UNKNOWN_ITEM":
+                raise argument.usage_error(error.message) from None
+            raise
+
+    async def _explain_pending(self, client: "Client", workload: str = "") -> "Explanation":
+        """Group all Pending items by cause, or only the Pods of a `workload`, such as "Deployment/web"."""
+        from berth.cli.explanation import explained_pending  # noqa: PLC0415 - imports gRPC
+
+        return await explained_pending(client, self.session, self.namespace, self.selector, workload, self.profile)
+
+
+def _names_to_read(arguments: Sequence[Argument]) -> list[Argument]:
+    """Return the objects for which the cluster must be read. ANY is a wildcard, and an empty list sets no limit."""
+    if not arguments:
+        return [(ANY, ANY)]
+    names = []
+    for argument in arguments:
+        kind, name = argument
+        if kind == "Run" or options.is_group(argument):
+            return []  # only for Pods and workloads can a part of the cluster be enough
+        names.append((kind or ANY, name))
+    return names
+
+
+def _join_explanations(explanations: "Sequence[Explanation]") -> "Explanation":
+    from berth.cli.explanation_parts import Explanation  # noqa: PLC0415 - imports gRPC
+    from berth.cli.verdicts import first_negative  # noqa: PLC0415 - imports gRPC
+
+    lines: list[str] = []
+    for position, explanation in enumerate(explanations):
+        if position > 0:
+            lines.append("")
+        lines += explanation.lines
+    verdict = first_negative(explanation.verdict for explanation in explanations)
+    data = {"items": [explanation.data for explanation in explanations], "verdict": to_json_dict(verdict)}
+    return Explanation(lines, data, verdict)
