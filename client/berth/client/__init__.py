@@ -10,9 +10,10 @@ The client makes no scheduling decisions and caches no results. `Client` inherit
 - `placement`, `groups`, `queue`, `inspection`: the methods for the RPCs, in one file for each gRPC service.
 - `holding`: `hold` and `hold_group`, which keep a reservation during an `async with` block.
 
-`holding` is built on three more files:
+`holding` is built on these files:
 
 - `grants`: the calls that one hold makes, and their recovery from lost responses and failovers.
+- `item_grant`, `group_grant`: the RPCs behind those calls, for one item and for a group.
 - `renewing`: one background task that renews all holds of a client in batches.
 - `uids`: looks up the UID of an item or a group that the caller has only named.
 """

@@ -79,25 +79,39 @@ class GroupCalls(Transport):
         """
         request = group_pb.BindGroupRequest(**named_group(group), attempt_id=attempt_id, owner_token=owner_token)
         until = time.monotonic() + self._deadline
-        tries = count(1)
         response = await self._write(lambda stubs: stubs.groups.BindGroup, request)
-        members = {member.item.uid: member for member in response.members}
-        # `pause_before_retry` returns False if the deadline leaves no time, or the client is closed.
-        while any(map(is_kept, members.values())) and await pause_before_retry(until, next(tries), self._closed):
+        members_by_uid = {member.item.uid: member for member in response.members}
+        await self._retry_kept_members(request, members_by_uid, until)
+        return latest_of(members_by_uid.values())
+
+    async def _retry_kept_members(
+        self, request: group_pb.BindGroupRequest, members_by_uid: dict[str, group_pb.MemberBinding], until: float
+    ) -> None:
+        """Repeat BindGroup while a member has failed but is still reserved, and update `members_by_uid`.
+
+        A failed call raises nothing, because the caller must still learn which members are bound.
+        """
+        for tries in count(1):
+            if not any(is_kept(member) for member in members_by_uid.values()):
+                return
+            if not await pause_before_retry(until, tries, self._closed):
+                return  # the deadline leaves no time, or the client is closed
+
             try:
                 response = await self._call_until(lambda stubs: stubs.groups.BindGroup, request, until)
             except BerthError as error:
                 if self._is_worth_repeating(error):
                     continue
                 if isinstance(error, AbortedError | NotFoundError):  # the hold has ended
-                    _fail_kept(members.values(), _failure_of(error))
-                break  # the caller must still learn which members are bound
-            members |= {member.item.uid: member for member in response.members}
+                    _fail_kept(members_by_uid.values(), _failure_of(error))
+                return
+
+            for member in response.members:
+                members_by_uid[member.item.uid] = member
             if all(member.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for member in response.members):
                 # The response omits the members that were still reserved, so their reservations have ended.
-                _fail_kept(members.values(), _NOT_RESERVED)
-                break
-        return latest_of(members.values())
+                _fail_kept(members_by_uid.values(), _NOT_RESERVED)
+                return
 
     async def release_group(self, group: GroupLike, *, owner_token: str = "", only_own: bool = False) -> int:
         """Release the reservations held for a tree, and return how many there were.
@@ -115,8 +129,9 @@ def is_kept(member: group_pb.MemberBinding) -> bool:
 
 def latest_of(members: Iterable[group_pb.MemberBinding]) -> group_pb.BindGroupResponse:
     """Return a response with the last result of each member."""
-    latest = {member.item.uid: member for member in members}.values()
-    return group_pb.BindGroupResponse(members=latest, failed=sum(member.HasField("failure") for member in latest))
+    latest_by_uid = {member.item.uid: member for member in members}
+    failed = [member for member in latest_by_uid.values() if member.HasField("failure")]
+    return group_pb.BindGroupResponse(members=latest_by_uid.values(), failed=len(failed))
 
 
 def _fail_kept(members: Iterable[group_pb.MemberBinding], failure: placement_pb.Failure) -> None:

@@ -20,7 +20,9 @@ from typing import Any, Final, Generic
 
 import grpc
 
-from berth.client.grants import Bound, Grant, GrantingCalls, GroupGrant, ItemGrant
+from berth.client.grants import Bound, Grant, GrantingCalls
+from berth.client.group_grant import GroupGrant
+from berth.client.item_grant import ItemGrant
 from berth.client.placement import CandidateLike
 from berth.client.renewing import Renewer, Term
 from berth.durations import DurationLike, to_seconds
@@ -60,7 +62,8 @@ class HoldingCalls(GrantingCalls):
         """
         self._is_closing = True
         try:
-            if releases := [held.end_for_close() for held in self._holds]:
+            releases = [held.end_for_close() for held in self._holds]
+            if releases:
                 await asyncio.wait(releases, timeout=_LAST_RELEASE_SECONDS)
         finally:
             self._is_closing = False
@@ -82,7 +85,7 @@ class HoldingCalls(GrantingCalls):
         long the reservation outlasts this process (default 30 s). With `wait`, the item waits that long in the queue,
         where it may preempt; `math.inf` waits without a limit. Raises NotPlacedError if no candidate is chosen.
         """
-        return _interrupting(HeldItem(self, hold, owner_token, profile, item, candidate, wait))
+        return _hold_during_block(HeldItem(self, hold, owner_token, profile, item, candidate, wait))
 
     def hold_group(
         self,
@@ -94,7 +97,7 @@ class HoldingCalls(GrantingCalls):
         wait: DurationLike | None = None,
     ) -> AbstractAsyncContextManager["Held[group_pb.BindGroupResponse]"]:
         """Like `hold`, for the whole tree of a group or member. Raises NotPlacedError if it does not fit."""
-        return _interrupting(HeldGroup(self, hold, owner_token, profile, group, wait))
+        return _hold_during_block(HeldGroup(self, hold, owner_token, profile, group, wait))
 
 
 class Held(Generic[Bound]):
@@ -112,13 +115,14 @@ class Held(Generic[Bound]):
         self._wait = wait
         self._call_lock = asyncio.Lock()
         """Lets the grant make one call at a time. No loss is reported during a bind, which may still succeed."""
-        self._scopes: dict[asyncio.Timeout, asyncio.Task[Any] | None] = {}
+        self._cancellable_blocks: dict[asyncio.Timeout, asyncio.Task[Any] | None] = {}
         """The blocks that a loss cancels, with the tasks that run them."""
         self._term: Term | None = None
         """The state that is shared with the client's renewer. None while the reservation is not being renewed."""
-        self._watching: asyncio.Task[None] | None = None
-        """The task of `_watch`."""
-        self._releasing: asyncio.Task[None] | None = None
+        self._watch_task: asyncio.Task[None] | None = None
+        """The task of `_watch_renewals`."""
+        self._release_task: asyncio.Task[None] | None = None
+        """The task of `_release`. None until the release begins."""
 
     @property
     def reservations(self) -> Sequence[pb.Reservation]:
@@ -153,11 +157,12 @@ class Held(Generic[Bound]):
     async def acquire(self) -> None:
         """Reserve, and start renewing. If that fails or is cancelled, leave nothing on the server."""
         wait = to_seconds(self._wait or 0, "wait")
-        seconds = self._grant.seconds
+        term_seconds = self._grant.seconds
         if self._client._is_closing:  # noqa: SLF001 - the two classes work as one
-            raise _closed(cause="")
+            raise _client_closed_error(cause="")
         self._client._holds.add(self)  # noqa: SLF001
-        self._releasing = None
+        self._release_task = None
+
         try:
             async with self.until_lost(), self._call_lock:
                 await self._grant.acquire(wait)
@@ -165,10 +170,13 @@ class Held(Generic[Bound]):
         except BaseException:
             await self.release()
             raise
-        period = min(RENEW_SECONDS, seconds / 3)  # even a short term has time for a second try
-        self._term = Term(lambda: self.reservation.id, seconds, self._grant.owner_token, period)
+        self._start_renewing(term_seconds)
+
+    def _start_renewing(self, term_seconds: float) -> None:
+        period = min(RENEW_SECONDS, term_seconds / 3)  # even a short term has time for a second try
+        self._term = Term(lambda: self.reservation.id, term_seconds, self._grant.owner_token, period)
         self._client.renewer.add(self._term)
-        self._watching = asyncio.create_task(self._watch(self._term), name="watch a reservation")
+        self._watch_task = asyncio.create_task(self._watch_renewals(self._term), name="watch a reservation")
 
     async def release(self) -> None:
         """Stop renewing, and release what is not bound. The end of the block does this."""
@@ -176,28 +184,30 @@ class Held(Generic[Bound]):
 
     def end_for_close(self) -> asyncio.Task[None]:
         """End the hold because its client is closing, and return the task that releases the reservation."""
-        is_still_held = self._releasing is None and self.lost is None and not self._grant.is_bound
+        is_still_held = self._release_task is None and self.lost is None and not self._grant.is_bound
         if is_still_held:
             # A bind that has been sent may still succeed, so its reservation does not count as released.
             is_released = self.reservations and not self._grant.has_tried_bind
-            self._lose(_closed(cause="Released" if is_released else ""))
+            self._lose(_client_closed_error(cause="Released" if is_released else ""))
         return self._start_release()
 
     def _start_release(self) -> asyncio.Task[None]:
         """Start the task that releases the reservation, unless it has been started before, and return it."""
-        if self._releasing is None:
-            is_normal_exit = self._term is not None and self.lost is None
-            self._stop_renewing()
-            limit = None if is_normal_exit else _LAST_RELEASE_SECONDS
-            self._releasing = asyncio.create_task(self._release(limit), name="release a reservation")
-        return self._releasing
+        if self._release_task is not None:
+            return self._release_task
 
-    async def _release(self, limit: float | None) -> None:
+        is_normal_exit = self._term is not None and self.lost is None
+        time_limit = None if is_normal_exit else _LAST_RELEASE_SECONDS
+        self._stop_renewing()
+        self._release_task = asyncio.create_task(self._release(time_limit), name="release a reservation")
+        return self._release_task
+
+    async def _release(self, time_limit: float | None) -> None:
         try:
             # A failed release is not reported: the reservation then expires, or its bind is under way. RuntimeError
             # means that the client is closed.
             with suppress(BerthError, TimeoutError, RuntimeError):
-                async with asyncio.timeout(limit), self._call_lock:
+                async with asyncio.timeout(time_limit), self._call_lock:
                     await self._grant.release(has_ended=isinstance(self.lost, NotFoundError))
         finally:
             self._client._holds.discard(self)  # noqa: SLF001
@@ -216,15 +226,15 @@ class Held(Generic[Bound]):
         try:
             async with scope:
                 # Blocks nest, as with `bind` inside `hold`. It is enough to cancel the outermost block of a task.
-                if task not in self._scopes.values():
-                    self._scopes[scope] = task
+                if task not in self._cancellable_blocks.values():
+                    self._cancellable_blocks[scope] = task
                 yield
         except TimeoutError:
             if self.lost is None or not scope.expired():
                 raise  # a timeout of the block's own code
             raise self.lost from None
         finally:
-            self._scopes.pop(scope, None)
+            self._cancellable_blocks.pop(scope, None)
 
     def _raise_if_lost(self) -> None:
         if self.lost is not None:
@@ -233,11 +243,11 @@ class Held(Generic[Bound]):
     def _lose(self, error: BerthError) -> None:
         """Record the loss of the reservation, and cancel the blocks in `until_lost`."""
         self.lost = error
-        for scope, task in self._scopes.items():
+        for scope, task in self._cancellable_blocks.items():
             if task is not asyncio.current_task():  # a block that closes its own client must finish closing it
                 scope.reschedule(0)  # the timeout expires now, which cancels its block
 
-    async def _watch(self, term: Term) -> None:
+    async def _watch_renewals(self, term: Term) -> None:
         """Step in when the renewer's batches do not renew this reservation. Runs until the renewals stop.
 
         If the renewer sets `in_doubt`, renew with a call of this hold's own, which can recover from a failover. If no
@@ -245,40 +255,46 @@ class Held(Generic[Bound]):
         """
         while self._term is term:
             with suppress(TimeoutError):
-                async with asyncio.timeout(_time_left(term)):
+                async with asyncio.timeout(_seconds_until_giving_up(term)):
                     await term.in_doubt.wait()
                     await self._renew_alone(term)
                     term.in_doubt.clear()
-            async with self._call_lock:  # a bind in progress may still succeed
-                if self._term is term and _time_left(term) <= 0:
-                    self._lose(_not_renewed(term))
-                    self._stop_renewing()
+            await self._give_up_if_overdue(term)
 
     async def _renew_alone(self, term: Term) -> None:
-        """Renew outside the renewer's batch, and stop renewing if the reservation turns out to be bound or lost."""
+        """Renew outside the renewer's batch."""
         async with self._call_lock:
+            # A batch may already have reported why the reservation has ended.
+            known_end = term.ends.pop(self.reservation.id, None)
             try:
-                known_end = term.ends.pop(
-                    self.reservation.id, None
-                )  # set if a batch has reported that this ID has ended
                 await self._grant.renew(known_end)
             except BerthError as error:
                 term.error = error
-                if error.cause == "Bound":  # after a bind that outlasted its deadline
-                    self._grant.is_bound = True
-                    self._stop_renewing()
-                elif isinstance(error, NotFoundError):
-                    self._lose(error)
-                    self._stop_renewing()
+                self._stop_if_bound_or_lost(error)
             else:
                 term.renewed()
+
+    def _stop_if_bound_or_lost(self, renewal_error: BerthError) -> None:
+        if renewal_error.cause == "Bound":  # after a bind that outlasted its deadline
+            self._grant.is_bound = True
+            self._stop_renewing()
+        elif isinstance(renewal_error, NotFoundError):
+            self._lose(renewal_error)
+            self._stop_renewing()
+
+    async def _give_up_if_overdue(self, term: Term) -> None:
+        async with self._call_lock:  # a bind in progress may still succeed
+            is_still_renewing = self._term is term
+            if is_still_renewing and _seconds_until_giving_up(term) <= 0:
+                self._lose(_not_renewed_error(term))
+                self._stop_renewing()
 
     def _stop_renewing(self) -> None:
         if self._term is not None:
             self._client.renewer.discard(self._term)
             self._term = None
-        if self._watching is not None:
-            self._watching.cancel()
+        if self._watch_task is not None:
+            self._watch_task.cancel()
 
 
 class HeldItem(Held[placement_pb.BindResponse]):
@@ -313,7 +329,7 @@ class HeldGroup(Held[group_pb.BindGroupResponse]):
 
 
 @asynccontextmanager
-async def _interrupting(held: Held[Bound]) -> AsyncIterator[Held[Bound]]:
+async def _hold_during_block(held: Held[Bound]) -> AsyncIterator[Held[Bound]]:
     """Keep the reservation for the time of a block, and cancel the block when the reservation is lost."""
     await held.acquire()
     try:
@@ -323,21 +339,24 @@ async def _interrupting(held: Held[Bound]) -> AsyncIterator[Held[Bound]]:
         await held.release()
 
 
-def _time_left(term: Term) -> float:
+def _seconds_until_giving_up(term: Term) -> float:
     """Return the seconds until the hold gives up, unless a renewal succeeds before then."""
     return term.renewed_at + term.seconds + FAILOVER_SECONDS - time.monotonic()
 
 
-def _not_renewed(term: Term) -> BerthError:
+def _not_renewed_error(term: Term) -> BerthError:
     """Build the final error of a hold that has given up, from the error of its last renewal."""
     last_error = term.error or BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, "the server does not answer")
-    message = f"the reservation could not be renewed for {time.monotonic() - term.renewed_at:.0f} s: {last_error}"
-    # The last error may have been marked as transient ("passing"), but this one is final.
-    metadata = {key: value for key, value in last_error.metadata.items() if key != "passing"} | {"cause": "Expired"}
+    seconds_without_renewal = time.monotonic() - term.renewed_at
+    message = f"the reservation could not be renewed for {seconds_without_renewal:.0f} s: {last_error}"
+
+    metadata = dict(last_error.metadata)
+    metadata.pop("passing", None)  # the last error may have been marked as transient, but this one is final
+    metadata["cause"] = "Expired"
     return BerthError(last_error.code, message, reason=last_error.reason, metadata=metadata, passing=False)
 
 
-def _closed(*, cause: str) -> BerthError:
+def _client_closed_error(*, cause: str) -> BerthError:
     metadata = {"cause": cause} if cause else {}
     message = "the client was closed during the hold"
     return BerthError(grpc.StatusCode.CANCELLED, message, metadata=metadata, passing=False)

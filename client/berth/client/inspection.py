@@ -4,6 +4,7 @@ None of these calls changes the cluster. The methods build requests, and `transp
 """
 
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from berth import whatif
@@ -94,20 +95,24 @@ class InspectionCalls(Transport):
             remedies: Report why Pods do not fit, and changes with which all of them would.
             update: Let a workload that already exists replace its Pods by its update strategy.
         """
-        flat_steps, manifest_objects, caveats_by_step = _flattened(steps)
+        expanded = _ExpandedSteps()
+        for entry in steps:
+            expanded.add(entry)
+
         request = simulation_pb.SimulateRequest(
-            steps=flat_steps,
+            steps=expanded.steps,
             changes=changes,
             copies=0 if copies == "max" else (copies or 0),  # 0 leaves the field unset
             fill_copies=copies == "max",
             preempt=preempt,
             remedies=remedies,
             update=update,
-            objects=[to_item(item).manifest for item in (*objects, *manifest_objects)],
+            objects=[to_item(item).manifest for item in (*objects, *expanded.objects)],
             read=read_options(profile, max_view_age, any_replica=any_replica),
         )
         response: simulation_pb.SimulateResponse = await self._call(lambda stubs: stubs.inspection.Simulate, request)
-        for result, step_caveats in zip(response.results, caveats_by_step, strict=False):
+
+        for result, step_caveats in zip(response.results, expanded.caveats_by_step, strict=False):
             result.caveats.extend(step_caveats)
         return response
 
@@ -127,9 +132,9 @@ class InspectionCalls(Transport):
         """
         # A step has the same fields for an item or a group as this request, so copy the one that is set.
         step = whatif.step(what)
-        field = step.WhichOneof("what") or "item"
+        field_name = step.WhichOneof("what") or "item"
         request = preemption_pb.PreviewPreemptionRequest(
-            **{field: getattr(step, field)}, read=read_options(profile, max_view_age, any_replica=any_replica)
+            **{field_name: getattr(step, field_name)}, read=read_options(profile, max_view_age, any_replica=any_replica)
         )
         return await self._call(lambda stubs: stubs.inspection.PreviewPreemption, request)
 
@@ -275,25 +280,30 @@ class InspectionCalls(Transport):
         return self._stream(lambda stubs: stubs.inspection.Dump, history_pb.DumpRequest(unredacted=not redact))
 
 
-def _flattened(
-    given: Sequence[whatif.StepLike | Manifests],
-) -> tuple[list[simulation_pb.SimulationStep], list[Mapping[str, Any]], list[list[str]]]:
-    """Expand lists of manifests. Return the steps, the objects that affect placement, and each step's caveats."""
-    steps: list[simulation_pb.SimulationStep] = []
-    objects: list[Mapping[str, Any]] = []
-    caveats: list[list[str]] = []
-    for entry in given:
-        if isinstance(entry, Iterable) and not isinstance(entry, str | Mapping):
-            from berth.application import of_manifests  # noqa: PLC0415 - imports yaml, which is optional
+@dataclass(slots=True)
+class _ExpandedSteps:
+    """The arguments of `simulate`, with each list of manifests turned into steps and objects."""
 
-            converted = of_manifests(entry)
-            steps += converted.steps()
-            objects += converted.objects
-            # Each part of a workload becomes one step.
-            caveats += [
-                [*workload.caveats, *converted.warnings] for workload in converted.workloads for _ in workload.parts
-            ]
-        else:
-            steps.append(entry if isinstance(entry, simulation_pb.SimulationStep) else whatif.step(entry))
-            caveats.append([])
-    return steps, objects, caveats
+    steps: list[simulation_pb.SimulationStep] = field(default_factory=list)
+    caveats_by_step: list[list[str]] = field(default_factory=list)
+    """Has one entry for each of `steps`."""
+    objects: list[Mapping[str, Any]] = field(default_factory=list)
+    """The manifests that are not placed but affect placement, such as claims."""
+
+    def add(self, entry: whatif.StepLike | Manifests) -> None:
+        if isinstance(entry, Iterable) and not isinstance(entry, str | Mapping):
+            self._add_manifests(entry)
+            return
+        step = entry if isinstance(entry, simulation_pb.SimulationStep) else whatif.step(entry)
+        self.steps.append(step)
+        self.caveats_by_step.append([])
+
+    def _add_manifests(self, manifests: Manifests) -> None:
+        from berth.application import of_manifests  # noqa: PLC0415 - imports yaml, which is optional
+
+        application = of_manifests(manifests)
+        self.steps += application.steps()
+        self.objects += application.objects
+        for workload in application.workloads:
+            for _ in workload.parts:  # each part becomes one step
+                self.caveats_by_step.append([*workload.caveats, *application.warnings])

@@ -134,7 +134,7 @@ class PlacementCalls(Transport):
         """
         request = placement_pb.ReserveRequest(
             item=to_item(item),
-            candidate=await self._candidate(item, candidate),
+            candidate=await self._resolve_candidate(item, candidate),
             owner_token=owner_token,
             profile=profile,
         )
@@ -184,12 +184,10 @@ class PlacementCalls(Transport):
         `what` is an item, a member or the result of `berth.pod_group`, with its uid. If the time is up, `reservations`
         is empty and `message` says why. `scope` can restrict the call to a single item, or to a group.
         """
-        group = what if isinstance(what, group_pb.PlanGroupRequest) else to_group(to_item(what))
-        # A request for a group has the field `member`, which this request calls `item`.
-        named = {"item" if field == "member" else field: key for field, key in named_group(group).items()}
-        request = placement_pb.WaitForReservationRequest(**named, owner_token=owner_token, scope=scope)
+        request = placement_pb.WaitForReservationRequest(**_name_waiter(what), owner_token=owner_token, scope=scope)
         if hold is not None:
             set_duration(request, "hold", hold)
+
         seconds = min(to_seconds(wait, "wait"), _LONGEST_WAIT_SECONDS)
         until = time.monotonic() + seconds
 
@@ -244,21 +242,31 @@ class PlacementCalls(Transport):
         request = placement_pb.BindRequest(attempt_id=attempt_id, owner_token=owner_token)
         if isinstance(what, tuple | list):
             item, candidate = what
-            target = placement_pb.BindTarget(item=to_item(item), candidate=await self._candidate(item, candidate))
-            request.target.CopyFrom(target)
-            return await self._bind(request)
-        reservation = _reservation_of(what)
+            return await self._bind_to_candidate(request, item, candidate)
+        return await self._bind_reservation(request, _reservation_of(what))
+
+    async def _bind_to_candidate(
+        self, request: placement_pb.BindRequest, item: ItemLike, candidate: CandidateLike
+    ) -> placement_pb.BindResponse:
+        target = placement_pb.BindTarget(item=to_item(item), candidate=await self._resolve_candidate(item, candidate))
+        request.target.CopyFrom(target)
+        return await self._send_bind(request)
+
+    async def _bind_reservation(
+        self, request: placement_pb.BindRequest, reservation: pb.Reservation
+    ) -> placement_pb.BindResponse:
         request.reservation_id = reservation.id
         try:
-            return await self._bind(request)
+            return await self._send_bind(request)
         except NotFoundError as error:
-            if error.reason != "UNKNOWN_RESERVATION" or not await self._is_bound(reservation, error.cause):
-                raise
-        return placement_pb.BindResponse(
-            outcome=placement_pb.BIND_OUTCOME_ALREADY_BOUND, candidate=reservation.candidate
-        )
+            # The reservation may have ended because an earlier call has bound its item.
+            if error.reason == "UNKNOWN_RESERVATION" and await self._is_bound(reservation, error.cause):
+                return placement_pb.BindResponse(
+                    outcome=placement_pb.BIND_OUTCOME_ALREADY_BOUND, candidate=reservation.candidate
+                )
+            raise
 
-    async def _bind(self, request: placement_pb.BindRequest) -> placement_pb.BindResponse:
+    async def _send_bind(self, request: placement_pb.BindRequest) -> placement_pb.BindResponse:
         return await self._write(lambda stubs: stubs.placement.Bind, request)
 
     async def _is_bound(self, reservation: pb.Reservation, cause: str) -> bool:
@@ -277,11 +285,12 @@ class PlacementCalls(Transport):
             if error.passing:
                 raise  # the outcome is unknown, and a repeated `bind` can still find it out
             return False  # the item is gone, or the caller may not read it
+
         assigned = plan.already_assigned.candidate
         reserved = reservation.candidate
         return assigned.name == reserved.name and assigned.uid in ("", reserved.uid)  # a Pod has only its Node's name
 
-    async def _candidate(self, item: ItemLike, candidate: CandidateLike) -> pb.CandidateRef:
+    async def _resolve_candidate(self, item: ItemLike, candidate: CandidateLike) -> pb.CandidateRef:
         """Return a reference with the candidate's uid. Raises ValueError for a name that the item's pool lacks."""
         if candidate in ("", pb.CandidateRef()):
             # The server would refuse this too, but cannot know that the value is probably the `chosen` of a `score`.
@@ -290,22 +299,34 @@ class PlacementCalls(Transport):
             raise BerthError(grpc.StatusCode.INVALID_ARGUMENT, message, reason="INVALID_FIELD")
         if isinstance(candidate, pb.ScoredCandidate | placement_pb.FilterRow):
             return candidate.candidate
-        if not isinstance(candidate, str):
-            return candidate
-        # Scoring the one named candidate returns its uid. `_repeat` retries after a passing error.
-        scores = await self._repeat(lambda: self.score(item, candidates=[candidate]))
+        if isinstance(candidate, str):
+            return await self._look_up_candidate(item, candidate)
+        return candidate
+
+    async def _look_up_candidate(self, item: ItemLike, name: str) -> pb.CandidateRef:
+        # Scoring the one named candidate returns its uid. `_repeat` retries after a transient error.
+        scores = await self._repeat(lambda: self.score(item, candidates=[name]))
         if scores.rows:
             return scores.rows[0].candidate
         if scores.missing_right:
             message = f"naming a Node or Runtime Pod needs the right to {scores.missing_right}. `plan` does not."
             metadata = {"verb": "list", "resource": "candidates", "namespace": scores.pool.namespace}
             raise BerthError(grpc.StatusCode.PERMISSION_DENIED, message, reason="PERMISSION_DENIED", metadata=metadata)
-        raise ValueError(f"there is no Node or Runtime Pod named {candidate!r} for this item")
+        raise ValueError(f"there is no Node or Runtime Pod named {name!r} for this item")
 
 
 def item_of(reservation: pb.Reservation) -> pb.Item:
     """Return a reference to the Pod or Run for which a reservation was made."""
     return pb.Item(pod=reservation.item) if reservation.kind == "Pod" else pb.Item(run=reservation.item)
+
+
+def _name_waiter(what: ItemLike | group_pb.PlanGroupRequest) -> dict[str, Any]:
+    """Return the keyword argument that names an item or a group in a WaitForReservationRequest."""
+    group = what if isinstance(what, group_pb.PlanGroupRequest) else to_group(to_item(what))
+    fields = named_group(group)
+    if "member" in fields:
+        return {"item": fields["member"]}  # the same field has another name in this request
+    return fields
 
 
 def _reservation_of(reservation: ReservationLike) -> pb.Reservation:

@@ -20,7 +20,7 @@ from berth.client.transport import set_duration
 from berth.errors import BerthError, NotFoundError
 from berth.v1 import placement_service_pb2 as placement_pb
 
-_MOST_IN_A_CALL: Final = 1000
+_MAX_BATCH_SIZE: Final = 1000
 
 
 @dataclass(eq=False)
@@ -85,13 +85,15 @@ class Renewer:
         would expire meanwhile.
         """
         last_round: asyncio.Task[None] | None = None
-        began = 0.0  # when `last_round` began
+        round_began_at = 0.0
         async with asyncio.TaskGroup() as rounds:
             while self._terms:
                 await self._pause()
-                if last_round is None or last_round.done() or self._is_overdue(began):
-                    began = time.monotonic()
-                    last_round = rounds.create_task(self._renew_all())
+                is_round_running = last_round is not None and not last_round.done()
+                if is_round_running and not self._is_overdue(round_began_at):
+                    continue
+                round_began_at = time.monotonic()
+                last_round = rounds.create_task(self._renew_all())
 
     async def _pause(self) -> None:
         self._period = min(term.period for term in self._terms)
@@ -100,39 +102,51 @@ class Renewer:
                 await self._hurry.wait()
         self._hurry.clear()
 
-    def _is_overdue(self, began: float) -> bool:
-        """Return True if, after one more pause, the round that `began` then would be older than a third of a term."""
-        shortest = min(term.seconds for term in self._terms)
-        return time.monotonic() + self._period > began + shortest / 3
+    def _is_overdue(self, round_began_at: float) -> bool:
+        """Return True if, after one more pause, the running round would be older than a third of the shortest term."""
+        shortest_term = min(term.seconds for term in self._terms)
+        end_of_next_pause = time.monotonic() + self._period
+        return end_of_next_pause > round_began_at + shortest_term / 3
 
     async def _renew_all(self) -> None:
         terms = list(self._terms)
-        for start in range(0, len(terms), _MOST_IN_A_CALL):
-            await self._renew(terms[start : start + _MOST_IN_A_CALL])
+        for start in range(0, len(terms), _MAX_BATCH_SIZE):
+            await self._renew_batch(terms[start : start + _MAX_BATCH_SIZE])
 
-    async def _renew(self, terms: Sequence[Term]) -> None:
+    async def _renew_batch(self, terms: Sequence[Term]) -> None:
         """Renew one batch in one call, and record the result in each term."""
         ids = {term: term.reservation_id() for term in terms}
         try:
-            failures = (await self._client.renew_reservations(_renewals(ids))).failures
+            response = await self._client.renew_reservations(_build_renewals(ids))
         except BerthError as error:
             for term in terms:
-                term.error = error
-                if error.code is grpc.StatusCode.UNIMPLEMENTED:  # an older server has no batches
-                    term.in_doubt.set()
+                _record_failed_call(term, error)
             return
+
+        failures = response.failures
         for term, reservation_id in ids.items():
-            if reservation_id not in failures:
+            if reservation_id in failures:
+                _record_refusal(term, reservation_id, BerthError.from_failure(failures[reservation_id]))
+            else:
                 term.renewed()
-                continue
-            term.error = BerthError.from_failure(failures[reservation_id])
-            if isinstance(term.error, NotFoundError):
-                term.ends.setdefault(reservation_id, term.error)  # a later leader may not know the cause
-            if not term.error.passing:  # after a transient error, the next round repeats the renewal
-                term.in_doubt.set()
 
 
-def _renewals(ids: dict[Term, str]) -> list[placement_pb.Renewal]:
+def _record_failed_call(term: Term, error: BerthError) -> None:
+    term.error = error
+    if error.code is grpc.StatusCode.UNIMPLEMENTED:  # an older server has no batches
+        term.in_doubt.set()
+
+
+def _record_refusal(term: Term, reservation_id: str, error: BerthError) -> None:
+    """Record that the server has answered a batch, but has not renewed this reservation."""
+    term.error = error
+    if isinstance(error, NotFoundError):
+        term.ends.setdefault(reservation_id, error)  # a later leader may not know the cause
+    if not error.passing:  # after a transient error, the next round repeats the renewal
+        term.in_doubt.set()
+
+
+def _build_renewals(ids: dict[Term, str]) -> list[placement_pb.Renewal]:
     """Build one Renewal for all reservations that have the same length of term and the same owner."""
     ids_by_settings: defaultdict[tuple[float, str], list[str]] = defaultdict(list)
     for term, reservation_id in ids.items():

@@ -47,17 +47,39 @@ _LONGEST_PAUSE_SECONDS: Final = 2.0
 _ATTEMPT_SECONDS: Final = 1.0
 """The time that gRPC's own retries need. With less left, a timeout would hide the cause of the failure."""
 _LOOK_SECONDS: Final = 0.02
-"""How often `_noticing_connection` polls the state of the channel."""
+"""How often `_poll_until_connected` reads the state of the channel."""
 NANO: Final = 10**9
 Request = TypeVar("Request")
 Response = TypeVar("Response")
+
+
+class Connection:
+    """A channel and its service stubs."""
+
+    __slots__ = ("channel", "groups", "inspection", "placement", "queue")
+
+    def __init__(self, channel: grpc.aio.Channel) -> None:
+        self.channel = channel
+        self.placement = PlacementServiceStub(channel)
+        self.groups = GroupServiceStub(channel)
+        self.inspection = InspectionServiceStub(channel)
+        self.queue = QueueServiceStub(channel)
+
+    async def close(self, grace: float | None = None) -> None:
+        """Close the channel. Calls in progress get `grace` seconds to finish."""
+        await self.channel.close(grace)
+
+
+_Method = Callable[[Connection], "grpc.aio.UnaryUnaryMultiCallable[Request, Response]"]
+"""Picks an RPC from a connection, as in `lambda stubs: stubs.placement.Plan`. A retry may use another connection."""
+_Stream = Callable[[Connection], "grpc.aio.UnaryStreamMultiCallable[Request, Response]"]
 
 
 class _LeaderConnection(NamedTuple):
     """The connection that the last redirect has opened."""
 
     address: str
-    connection: "Connection"
+    connection: Connection
 
 
 class Transport:
@@ -114,11 +136,13 @@ class Transport:
 
     async def close(self) -> None:
         """Close the connection; calls in progress end with BerthError. Closing twice does nothing."""
+        # Mark the client as closed before the first `await`, so that no call starts on a closing channel.
         connection = self._connection
-        self._connection = None
         leader = self._leader
+        self._connection = None
         self._leader = None
         self._closed.set()
+
         if connection is not None:
             await connection.close()
         if leader is not None:
@@ -163,10 +187,12 @@ class Transport:
             except BerthError as error:
                 if not self._is_worth_repeating(error):
                     raise
-                if not await pause_before_retry(until, next(tries), self._closed, error.retry_after):
-                    if self._closed.is_set():
-                        raise client_closed() from None
-                    raise
+                may_retry = await pause_before_retry(until, next(tries), self._closed, error.retry_after)
+                if may_retry:
+                    continue
+                if self._closed.is_set():
+                    raise client_closed() from None
+                raise
 
     def _is_worth_repeating(self, error: BerthError) -> bool:
         """Return True if a call that has failed with `error` should be sent again."""
@@ -186,18 +212,17 @@ class Transport:
             yield
             return
         channel = self._opened().channel
-
-        # gRPC's own wait for a state cannot be cancelled, and logs an error if it outlasts the event loop.
-        async def poll_channel() -> None:
-            while self._connection is not None and not self._has_reached_server:
-                self._has_reached_server = channel.get_state() is grpc.ChannelConnectivity.READY
-                await asyncio.sleep(_LOOK_SECONDS)
-
-        polling = asyncio.create_task(poll_channel(), name="notice the connection to the server")
+        polling = asyncio.create_task(self._poll_until_connected(channel), name="notice the connection to the server")
         try:
             yield
         finally:
             polling.cancel()
+
+    async def _poll_until_connected(self, channel: grpc.aio.Channel) -> None:
+        # gRPC's own wait for a state cannot be cancelled, and logs an error if it outlasts the event loop.
+        while self._connection is not None and not self._has_reached_server:
+            self._has_reached_server = channel.get_state() is grpc.ChannelConnectivity.READY
+            await asyncio.sleep(_LOOK_SECONDS)
 
     async def _stream(self, method: "_Stream[Request, Response]", request: Request) -> AsyncGenerator[Response, None]:
         """Yield the messages of a stream, which has no deadline. Closing or dropping the generator cancels the call.
@@ -224,25 +249,31 @@ class Transport:
             finally:
                 call.cancel()
 
-    async def _next_connection(self, failed: "Connection", error: BerthError, until: float) -> "Connection":
+    async def _next_connection(self, failed: Connection, error: BerthError, until: float) -> Connection:
         """Return the connection on which to repeat a failed call, or raise `error` if the call is not to be repeated.
 
         If the target has named the leader, the call goes there at once. During a failover, the call goes to the target
         again after a pause. `until` is the call's monotonic deadline.
         """
-        self._has_reached_server |= bool(error.reason)  # only a Berth server gives a reason
-        if failed is self._connection and (leader := _leader_named_by(error)):
+        if error.reason:  # only a Berth server gives a reason
+            self._has_reached_server = True
+
+        leader_address = _leader_named_by(error)
+        if leader_address and failed is self._connection:
             self._leader_tls_name = error.metadata.get("leader_tls_name", "")
-            return self._connect_to_leader(leader)
-        has_time = until - time.monotonic() > _RETRY_PAUSE_SECONDS + _ATTEMPT_SECONDS
-        is_closed = self._connection is None
-        waits_for_next_leader = self.waits_for_leader and has_time and self._is_failover(error)
-        if is_closed or not waits_for_next_leader:
+            return self._connect_to_leader(leader_address)
+
+        if not self._should_wait_for_next_leader(error, until):
             raise error
         await asyncio.sleep(_RETRY_PAUSE_SECONDS)
         if self._connection is None:
             raise client_closed()
         return self._connection  # the target knows the next leader
+
+    def _should_wait_for_next_leader(self, error: BerthError, until: float) -> bool:
+        is_open = self._connection is not None
+        has_time = until - time.monotonic() > _RETRY_PAUSE_SECONDS + _ATTEMPT_SECONDS
+        return is_open and has_time and self.waits_for_leader and self._is_failover(error)
 
     def _is_failover(self, error: BerthError) -> bool:
         """Return True if the error suggests that the leader is changing."""
@@ -252,7 +283,7 @@ class Transport:
         # If no server has ever answered, the address or the credentials are more likely wrong.
         return self._has_reached_server and error.code in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED}
 
-    def _opened(self) -> "Connection":
+    def _opened(self) -> Connection:
         """Return the connection to the target. Raises RuntimeError if the client is not open in this process."""
         if self._connection is None:
             raise RuntimeError("the client is not open: use it inside `async with`")
@@ -273,50 +304,40 @@ class Transport:
                 raise
             raise client_closed() from None
 
-    def _connect(self, target: str) -> "Connection":
+    def _connect(self, target: str) -> Connection:
         IO_LOG.debug("Berth server %s", target)
         options = [*self._options]
-        if target != self.target and self._credentials is not None:
-            # All replicas share one certificate, issued for the host in `self.target`. It does not list the leader's
-            # own address, so verify the certificate against that host. A Unix socket has no host, so in that case use
-            # the name that the sidecar behind the socket has sent with its redirect.
-            name = self._leader_tls_name if self.target.startswith("unix:") else host_of(self.target)
-            options.insert(0, (NAME_OVERRIDE, name or host_of(target)))  # first, so that the caller's option wins
+        is_redirect = target != self.target
+        if is_redirect and self._credentials is not None:
+            # This option comes first, so that the caller's own option of that name wins.
+            options.insert(0, (NAME_OVERRIDE, self._name_in_certificate_of(target)))
         return Connection(open_channel(target, credentials=self._credentials, options=options))
 
-    def _connect_to_leader(self, address: str) -> "Connection":
+    def _name_in_certificate_of(self, leader_address: str) -> str:
+        """Return the host name against which to verify the leader's certificate.
+
+        All replicas share one certificate, issued for the host in `self.target`. It does not list the leader's own
+        address. A Unix socket has no host, so the sidecar behind the socket sends the name with its redirect.
+        """
+        name = self._leader_tls_name if self.target.startswith("unix:") else host_of(self.target)
+        return name or host_of(leader_address)
+
+    def _connect_to_leader(self, address: str) -> Connection:
         """Return a connection to the leader, reusing the last one if the address is unchanged."""
-        if self._leader is None or self._leader.address != address:
-            former = self._leader
-            self._leader = _LeaderConnection(address, self._connect(address))
-            if former is not None:
-                # Close the old channel in the background, so that its calls in progress can finish.
-                closing = asyncio.create_task(former.connection.close(grace=self._deadline))
-                self._closing.add(closing)
-                closing.add_done_callback(self._closing.discard)
+        previous = self._leader
+        if previous is not None and previous.address == address:
+            return previous.connection
+
+        self._leader = _LeaderConnection(address, self._connect(address))
+        if previous is not None:
+            self._close_in_background(previous.connection)
         return self._leader.connection
 
-
-class Connection:
-    """A channel and its service stubs."""
-
-    __slots__ = ("channel", "groups", "inspection", "placement", "queue")
-
-    def __init__(self, channel: grpc.aio.Channel) -> None:
-        self.channel = channel
-        self.placement = PlacementServiceStub(channel)
-        self.groups = GroupServiceStub(channel)
-        self.inspection = InspectionServiceStub(channel)
-        self.queue = QueueServiceStub(channel)
-
-    async def close(self, grace: float | None = None) -> None:
-        """Close the channel. Calls in progress get `grace` seconds to finish."""
-        await self.channel.close(grace)
-
-
-_Method = Callable[[Connection], "grpc.aio.UnaryUnaryMultiCallable[Request, Response]"]
-"""Picks an RPC from a connection, as in `lambda stubs: stubs.placement.Plan`. A retry may use another connection."""
-_Stream = Callable[[Connection], "grpc.aio.UnaryStreamMultiCallable[Request, Response]"]
+    def _close_in_background(self, connection: Connection) -> None:
+        """Close the channel to a former leader, once its calls in progress have had time to finish."""
+        closing = asyncio.create_task(connection.close(grace=self._deadline))
+        self._closing.add(closing)
+        closing.add_done_callback(self._closing.discard)
 
 
 async def pause_before_retry(until: float, tries: int, closed: asyncio.Event, retry_after: float | None = None) -> bool:
@@ -325,12 +346,14 @@ async def pause_before_retry(until: float, tries: int, closed: asyncio.Event, re
     `tries` is the number of tries so far, and `retry_after` is the delay that the server has asked for. Return False at
     once if the monotonic deadline `until` leaves no time for a retry, or when the client is `closed`.
     """
-    left = until - time.monotonic() - _ATTEMPT_SECONDS
-    if left < max(retry_after or 0.0, _RETRY_PAUSE_SECONDS):
+    longest_possible_pause = until - time.monotonic() - _ATTEMPT_SECONDS
+    requested_pause = retry_after or 0.0
+    if longest_possible_pause < max(requested_pause, _RETRY_PAUSE_SECONDS):
         return False
-    backoff = min(_RETRY_PAUSE_SECONDS * tries, _LONGEST_PAUSE_SECONDS, left)
+
+    backoff = min(_RETRY_PAUSE_SECONDS * tries, _LONGEST_PAUSE_SECONDS, longest_possible_pause)
     with suppress(TimeoutError):
-        async with asyncio.timeout(max(retry_after or 0.0, backoff)):
+        async with asyncio.timeout(max(requested_pause, backoff)):
             await closed.wait()
     return not closed.is_set()
 

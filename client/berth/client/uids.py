@@ -26,7 +26,7 @@ async def item_with_uid(client: PlacementCalls, item: ItemLike) -> pb.Item:
     """Return a copy of `item` with the UID that its name has now. A manifest, or an item with a UID, is unchanged."""
     named = pb.Item()
     named.CopyFrom(to_item(item))
-    await _complete(client, _key_of(named), lambda: client.plan(named, dry_run=True))
+    await _fill_in_uid(client, _key_of(named), lambda: client.plan(named, dry_run=True))
     return named
 
 
@@ -35,7 +35,7 @@ async def group_with_uid(client: GroupCalls, group: GroupLike) -> group_pb.PlanG
     named = to_group(group)
     for field in named_group(named):  # at most one field
         key = _key_of(named.member) if field == "member" else getattr(named, field)
-        await _complete(client, key, lambda: client.plan_group(named))
+        await _fill_in_uid(client, key, lambda: client.plan_group(named))
     return named
 
 
@@ -43,7 +43,7 @@ def _key_of(item: pb.Item) -> pb.ObjectKey:
     return item.pod if item.HasField("pod") else item.run
 
 
-async def _complete(client: Transport, key: pb.ObjectKey, dry_run: Callable[[], Awaitable[object]]) -> None:
+async def _fill_in_uid(client: Transport, key: pb.ObjectKey, dry_run: Callable[[], Awaitable[object]]) -> None:
     """Fill in `key.uid` if it is missing. `dry_run` must send the request that contains `key`."""
     if key.uid or not key.name:
         return
@@ -54,9 +54,10 @@ async def _complete(client: Transport, key: pb.ObjectKey, dry_run: Callable[[], 
             await client._repeat(dry_run)  # noqa: SLF001 - this read is a part of a call that reserves
         except AbortedError as error:  # the expected refusal
             key.uid = error.metadata["uid"]
+            return
         except NotFoundError:
             if time.monotonic() > until:
                 raise
             await asyncio.sleep(_WATCH_LAG_SECONDS / 10)
-            continue
-        return
+        else:
+            return

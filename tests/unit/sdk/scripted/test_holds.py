@@ -201,7 +201,7 @@ async def test_a_release_in_good_order_gets_its_whole_deadline(server, client):
 
 
 async def test_every_hold_is_renewed_however_many_there_are(server, client, monkeypatch):
-    monkeypatch.setattr(renewing, "_MOST_IN_A_CALL", 2)
+    monkeypatch.setattr(renewing, "_MAX_BATCH_SIZE", 2)
     async with AsyncExitStack() as holds:
         for name in "abcde":
             grants(server, place(name))

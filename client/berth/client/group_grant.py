@@ -1,0 +1,85 @@
+"""The RPCs with which a hold reserves, binds and releases a tree of groups. `grants` decides when to send them."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+import grpc
+
+from berth.client.grants import Grant, candidates_by_item, not_placed_error
+from berth.client.groups import NEW_LEADER, latest_of
+from berth.client.placement import item_of
+from berth.client.uids import group_with_uid
+from berth.errors import BerthError
+from berth.items import GroupLike
+from berth.v1 import group_service_pb2 as group_pb
+from berth.v1 import placement_service_pb2 as placement_pb
+from berth.v1 import resources_pb2 as pb
+
+
+@dataclass(eq=False)
+class GroupGrant(Grant[group_pb.BindGroupResponse]):
+    """The reservations of the members of one tree. `named` is the group or the member that the caller has named."""
+
+    named: GroupLike
+    _group: group_pb.PlanGroupRequest = field(init=False)
+
+    async def _identify(self, *, will_wait: bool) -> None:  # noqa: ARG002 - a group can always wait
+        self._group = await group_with_uid(self.client, self.named)
+
+    def _accept(self, reservations: Sequence[pb.Reservation]) -> None:
+        super()._accept(reservations)
+        if not self._group.HasField("member"):
+            return
+        # The caller has named the gang by one of its Pods, which a Job may have replaced during the wait. In that
+        # case, name the gang by a Pod that has a place.
+        members = [item_of(reservation) for reservation in reservations]
+        member_uids = [_uid_of(member) for member in members]
+        if _uid_of(self._group.member) not in member_uids:
+            self._group = group_pb.PlanGroupRequest(member=members[0])
+
+    async def _reserve(self) -> Sequence[pb.Reservation]:
+        answer = await self.client.reserve_group(self._group, **self._reserve_options)
+        if not answer.held:  # the number of reserved members
+            raise not_placed_error(answer.plan.verdict.reason, answer.plan.message)
+        return list(answer.reservations)
+
+    async def _wait_for_reservation(self, seconds: float) -> placement_pb.WaitForReservationResponse:
+        return await self.client.wait_for_reservation(
+            self._group, wait=seconds, hold=self.hold, owner_token=self.owner_token, scope=placement_pb.WAIT_SCOPE_GROUP
+        )
+
+    async def _bind(self) -> group_pb.BindGroupResponse:
+        bound = await self.client.bind_group(self._group, owner_token=self.owner_token)
+
+        # A new leader that has not inherited the hold raises no error, but lists only the members that were already
+        # running. Turn that into "not found", after which `Grant.bind` renews and tries again.
+        reserved_uids = candidates_by_item(self.reservations).keys()
+        if not any(member.item.uid in reserved_uids for member in bound.members):
+            raise BerthError(grpc.StatusCode.NOT_FOUND, "the group has no hold.", reason="UNKNOWN_RESERVATION")
+
+        if any(member.failure.metadata.get("cause") == NEW_LEADER for member in bound.members):
+            return await self._bind_the_rest(bound)
+        return bound
+
+    async def _bind_the_rest(self, bound: group_pb.BindGroupResponse) -> group_pb.BindGroupResponse:
+        """Reserve and bind the members whose reservations were lost in a failover between two tries of BindGroup.
+
+        Return `bound`, the result so far, if their places are no longer free.
+        """
+        try:
+            if not await self._reserve_again():
+                return bound
+        except BerthError:
+            return bound  # the caller must still learn which members are bound
+        rest = await self.client.bind_group(self._group, owner_token=self.owner_token)
+        return latest_of([*bound.members, *rest.members])
+
+    async def _release(self) -> None:
+        await self.client.release_group(self._group, owner_token=self.owner_token, only_own=True)
+
+    async def _release_by_name(self) -> None:
+        await self._release()
+
+
+def _uid_of(item: pb.Item) -> str:
+    return item.pod.uid or item.run.uid  # only one of the two is set
