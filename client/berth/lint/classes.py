@@ -5,15 +5,24 @@ referring object states.
 """
 
 from collections.abc import Iterable
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from berth.workload import DecodeError, ObjectMeta, PriorityClass, read_part
 from berth.workload.admission import SYSTEM_CLASSES
 
-_SYSTEM: Final = frozenset(item.name for item in SYSTEM_CLASSES)
+_SYSTEM_CLASS_NAMES: Final = frozenset(item.name for item in SYSTEM_CLASSES)
 
 
-class Classes:
+class NeededClasses(NamedTuple):
+    """The PriorityClasses with which to review one object."""
+
+    classes: list[PriorityClass]
+    """The default classes, and each class that the object names. A missing class has a stand-in."""
+    missing_names: list[str]
+    """The names of the classes that are not in the input."""
+
+
+class PriorityClassIndex:
     """The input's PriorityClasses, indexed by name, and a list of those that set `globalDefault`."""
 
     __slots__ = ("_by_name", "_defaults")
@@ -21,37 +30,34 @@ class Classes:
     def __init__(self, bodies: Iterable[dict[str, Any]]) -> None:
         self._by_name: dict[str, PriorityClass] = {}
         for body in bodies:
+            fields = {name: value for name, value in body.items() if name not in ("apiVersion", "kind")}
             try:
-                part = {name: value for name, value in body.items() if name not in ("apiVersion", "kind")}
-                priority_class = read_part(PriorityClass, part, unknown="drop")
+                priority_class = read_part(PriorityClass, fields, unknown="drop")
             except DecodeError:
                 continue  # reported when the class itself is reviewed
             self._by_name.setdefault(priority_class.name, priority_class)
         self._defaults = [priority_class for priority_class in self._by_name.values() if priority_class.global_default]
 
-    def concerning(self, body: dict[str, Any]) -> tuple[list[PriorityClass], list[str]]:
-        """Return the classes needed to review an object, and the names of those that are not in the input.
-
-        The first list has the default classes, and each class that the object names. A missing class gets a stand-in.
-        """
+    def needed_by(self, body: dict[str, Any]) -> NeededClasses:
+        """Return the classes with which to review an object."""
+        needed = NeededClasses(classes=list(self._defaults), missing_names=[])
         spec = body.get("spec")
         if not isinstance(spec, dict):
-            return self._defaults, []
-        needed = list(self._defaults)
-        missing = []
-        for part in _parts(spec):
+            return needed
+
+        for part in _spec_and_templates(spec):
             name = part.get("priorityClassName")
-            if not isinstance(name, str) or not name or name in _SYSTEM:
+            if not isinstance(name, str) or not name or name in _SYSTEM_CLASS_NAMES:
                 continue
             if name in self._by_name:
-                needed.append(self._by_name[name])
-            elif name not in missing:
-                missing.append(name)
-                needed.append(_assumed(name, part))
-        return needed, missing
+                needed.classes.append(self._by_name[name])
+            elif name not in needed.missing_names:
+                needed.missing_names.append(name)
+                needed.classes.append(_stand_in_class(name, part))
+        return needed
 
 
-def _assumed(name: str, part: dict[str, Any]) -> PriorityClass:
+def _stand_in_class(name: str, part: dict[str, Any]) -> PriorityClass:
     """Return a stand-in for a missing class, with the priority and the policy of the spec or template that names it."""
     value = part.get("priority")
     policy = part.get("preemptionPolicy")
@@ -62,7 +68,7 @@ def _assumed(name: str, part: dict[str, Any]) -> PriorityClass:
     )
 
 
-def _parts(spec: dict[str, Any]) -> Iterable[dict[str, Any]]:
+def _spec_and_templates(spec: dict[str, Any]) -> Iterable[dict[str, Any]]:
     """Yield a spec and all templates nested in it."""
     pending = [spec]
     while pending:

@@ -49,8 +49,14 @@ class Summary:
         if self.unreadable:
             parts.append(f"{self.unreadable} unreadable")
         if self.skipped:
-            kinds = ", ".join(name if count == 1 else f"{count} {name}" for name, count in sorted(self.skipped.items()))
-            parts.append(
-                f"{self.skipped.total()} skipped ({kinds}: no rules for {'it' if len(self.skipped) == 1 else 'them'})"
-            )
-        return f"{self.objects} object{'' if self.objects == 1 else 's'}: {', '.join(parts)}"
+            parts.append(self._format_skipped())
+        noun = "object" if self.objects == 1 else "objects"
+        return f"{self.objects} {noun}: {', '.join(parts)}"
+
+    def _format_skipped(self) -> str:
+        """Format the skipped objects, such as `3 skipped (2 ConfigMap, Service: no rules for them)`."""
+        kinds = []
+        for kind, count in sorted(self.skipped.items()):
+            kinds.append(kind if count == 1 else f"{count} {kind}")
+        pronoun = "it" if len(kinds) == 1 else "them"
+        return f"{self.skipped.total()} skipped ({', '.join(kinds)}: no rules for {pronoun})"

@@ -5,7 +5,7 @@ object. A cluster is no help either: an API server returns only 404, and kubectl
 matches are therefore reported as errors instead of being skipped.
 """
 
-from collections.abc import Iterator
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -14,13 +14,14 @@ from berth.lint.target import Target
 from berth.manifests.faults import shown
 from berth.workload.versions import GROUP
 
-OURS: Final = ("Workload", "PodGroup", "CompositePodGroup", "PriorityClass", "Pod")
+LINTED_KINDS: Final = ("Workload", "PodGroup", "CompositePodGroup", "PriorityClass", "Pod")
 """The kinds that the linter has rules for."""
-_IN_GROUP: Final = tuple(kind for kind in OURS if kind != "Pod")
-"""Those of `OURS` that are in the API group scheduling.k8s.io."""
-_GONE: Final = {"v1alpha1": "1.35", "v1alpha2": "1.36"}  # the last Kubernetes release that served each version
+_SCHEDULING_KINDS: Final = tuple(kind for kind in LINTED_KINDS if kind != "Pod")
+"""Those of `LINTED_KINDS` that are in the API group scheduling.k8s.io."""
+_LAST_RELEASE_BY_VERSION: Final = {"v1alpha1": "1.35", "v1alpha2": "1.36"}
+"""The last Kubernetes release that served each removed version of scheduling.k8s.io."""
 # The kinds of the core group (v1), which almost never gains new ones.
-_CORE: Final = frozenset(
+_CORE_KINDS: Final = frozenset(
     {
         *("Binding", "ComponentStatus", "ConfigMap", "Endpoints", "Event", "LimitRange", "Namespace", "Node"),
         *("PersistentVolume", "PersistentVolumeClaim", "Pod", "PodTemplate", "ReplicationController"),
@@ -28,7 +29,7 @@ _CORE: Final = frozenset(
     }
 )
 # Other projects' API groups that look like a typo of scheduling.k8s.io.
-_OTHERS: Final = frozenset({"scheduling.x-k8s.io"})
+_LOOKALIKE_GROUPS: Final = frozenset({"scheduling.x-k8s.io"})
 # A word that is at most this many edits from the right one counts as a typo.
 _MOST_EDITS: Final = 2
 
@@ -56,103 +57,145 @@ def identify(body: dict[str, Any], target: Target) -> Identity | Mistake:
     api_version = body.get("apiVersion")
     for field, value in (("kind", kind), ("apiVersion", api_version)):
         if value is not None and not isinstance(value, str):
-            return Mistake(field, f"must be a string, not {_type(value)}")
+            return Mistake(field, f"must be a string, not {_describe_type(value)}")
+
     if not kind:
-        return Mistake("kind", _missing("kind", body, _kinds_of(api_version or "", target)))
+        return _missing_kind(body, api_version or "", target)
     if kind == "List" or (kind.endswith("List") and "items" in body):  # valid lists are already flattened
         return Mistake("items", "must be a list of objects")
     if not api_version:
-        meant = kind if kind in OURS else nearest(kind, OURS)
-        best_version = target.served(meant)[:1] if meant else ()  # the storage version comes first
-        return Mistake("apiVersion", _missing("apiVersion", body, best_version))
-    group, slash, version = api_version.rpartition("/")
-    if "/" in group or not version or (slash and not group):  # such as `a/b/v1`, `apps/` or `/v1`
-        return Mistake(
-            "apiVersion", f"{_quoted(api_version)} is not of the form group/version{_suggestion(kind, target)}"
-        )
-    return _in_group(kind, api_version, group, target)
+        return _missing_api_version(body, kind, target)
+    if _is_malformed(api_version):
+        problem = f"{_quoted(api_version)} is not of the form group/version"
+        return Mistake("apiVersion", problem + _suggest_api_version(kind, target))
 
-
-def _in_group(kind: str, api_version: str, group: str, target: Target) -> Identity | Mistake:
-    """Check an object whose apiVersion is well-formed, by the rules for its API group."""
+    group, _, _version = api_version.rpartition("/")
     if group == GROUP:
-        return _ours(kind, api_version, target)
+        return _identify_in_scheduling_group(kind, api_version, target)
     if group == "":
-        return _core(kind, api_version, target)
-    if group not in _OTHERS and (distance(group, GROUP) <= _MOST_EDITS or group.casefold() == "scheduling"):
-        return Mistake("apiVersion", f"no API group {_quoted(group)}{_suggestion(kind, target, GROUP)}")
-    # An API group without a dot or under k8s.io belongs to Kubernetes, which has these kinds nowhere else, so this is a
-    # mistake. A third-party API group may define a kind with the same name.
-    if ("." not in group or group.endswith(".k8s.io")) and nearest(kind, OURS):
-        return Mistake("apiVersion", f"{_quoted(group)} has no kind {_quoted(kind)}{_suggestion(kind, target)}")
-    # Another project's kind with one of our names is counted as `PodGroup.scheduling.volcano.sh`, to tell them apart.
-    return Identity(f"{kind}.{group}" if kind in OURS else kind, api_version, known=False)
+        return _identify_in_core_group(kind, api_version, target)
+    return _identify_in_other_group(kind, api_version, group, target)
 
 
-def _ours(kind: str, api_version: str, target: Target) -> Identity | Mistake:
+def _missing_kind(body: dict[str, Any], api_version: str, target: Target) -> Mistake:
+    likely_kinds = [kind for kind in LINTED_KINDS if api_version in target.served(kind)]
+    return _missing_field("kind", body, likely_kinds)
+
+
+def _missing_api_version(body: dict[str, Any], kind: str, target: Target) -> Mistake:
+    intended_kind = _intended_kind(kind)
+    served_versions = target.served(intended_kind) if intended_kind else ()
+    return _missing_field("apiVersion", body, served_versions[:1])  # the storage version comes first
+
+
+def _missing_field(field: str, body: dict[str, Any], likely_values: Sequence[str]) -> Mistake:
+    """Report a missing kind or apiVersion. The message names a misspelled key, or else the likely values."""
+    for key in body:
+        if key != field and distance(key, field) <= _MOST_EDITS:
+            return Mistake(field, f"is missing; write `{field}` for {_quoted(key)}")
+    if not likely_values:
+        return Mistake(field, "is missing")
+    alternatives = " or ".join(f"`{field}: {value}`" for value in likely_values)
+    return Mistake(field, f"is missing; write {alternatives}")
+
+
+def _is_malformed(api_version: str) -> bool:
+    """Whether an apiVersion is neither `version` nor `group/version`, such as `a/b/v1`, `apps/` or `/v1`."""
+    parts = api_version.split("/")
+    return len(parts) > 2 or "" in parts
+
+
+def _identify_in_scheduling_group(kind: str, api_version: str, target: Target) -> Identity | Mistake:
     """Check an object of scheduling.k8s.io: the kind must exist, and the target must serve it in this version."""
-    if kind not in _IN_GROUP:
-        meant = nearest(kind, _IN_GROUP)
-        advice = f"write `kind: {meant}`" if meant else f"there are {', '.join(_IN_GROUP)}"
+    if kind not in _SCHEDULING_KINDS:
+        intended_kind = nearest(kind, _SCHEDULING_KINDS)
+        advice = f"write `kind: {intended_kind}`" if intended_kind else f"there are {', '.join(_SCHEDULING_KINDS)}"
         return Mistake("kind", f"no kind {_quoted(kind)} in {GROUP}; {advice}")
-    served = target.served(kind)
-    if api_version in served:
+
+    served_versions = target.served(kind)
+    if api_version in served_versions:
         return Identity(kind, api_version)
-    version = api_version.rpartition("/")[2]
-    if not served:
+    if not served_versions:
         return Mistake("kind", f"a server with these feature gates does not serve {kind}")
-    gone = f" (last served by {_GONE[version]})" if version in _GONE else ""
-    return Mistake(
-        "apiVersion",
-        f"Kubernetes {target.release.name} does not serve {kind} in {_quoted(version)}{gone}; write "
-        f"`apiVersion: {served[0]}`",
-    )
+
+    _group, _, version = api_version.rpartition("/")
+    problem = f"Kubernetes {target.release.name} does not serve {kind} in {_quoted(version)}"
+    if version in _LAST_RELEASE_BY_VERSION:
+        problem += f" (last served by {_LAST_RELEASE_BY_VERSION[version]})"
+    return Mistake("apiVersion", f"{problem}; write `apiVersion: {served_versions[0]}`")
 
 
-def _core(kind: str, api_version: str, target: Target) -> Identity | Mistake:
+def _identify_in_core_group(kind: str, api_version: str, target: Target) -> Identity | Mistake:
     """Check an object of the core API group, whose only version is v1."""
     if api_version != "v1":
-        return Mistake("apiVersion", f"no API {_quoted(api_version)} in Kubernetes{_suggestion(kind, target)}")
-    if kind not in _CORE:
-        meant = nearest(kind, OURS)
-        if meant and meant != "Pod":  # a kind of scheduling.k8s.io, so the apiVersion is what is wrong
-            return Mistake("apiVersion", f"v1 has no kind {_quoted(kind)}{_suggestion(kind, target)}")
-        meant = nearest(kind, sorted(_CORE))
-        return Mistake("kind", f"v1 has no kind {_quoted(kind)}" + (f"; write `kind: {meant}`" if meant else ""))
-    return Identity(kind, api_version, known=kind in OURS)
+        problem = f"no API {_quoted(api_version)} in Kubernetes"
+        return Mistake("apiVersion", problem + _suggest_api_version(kind, target))
+    if kind in _CORE_KINDS:
+        return Identity(kind, api_version, known=kind in LINTED_KINDS)
+
+    problem = f"v1 has no kind {_quoted(kind)}"
+    if _intended_kind(kind) in _SCHEDULING_KINDS:  # so the apiVersion is what is wrong
+        return Mistake("apiVersion", problem + _suggest_api_version(kind, target))
+    similar_core_kind = nearest(kind, sorted(_CORE_KINDS))
+    if similar_core_kind:
+        return Mistake("kind", f"{problem}; write `kind: {similar_core_kind}`")
+    return Mistake("kind", problem)
 
 
-def _suggestion(kind: str, target: Target, group: str = "") -> str:
-    """Return a message suffix that suggests the apiVersion to write, or "" if it is unknown.
+def _identify_in_other_group(kind: str, api_version: str, group: str, target: Target) -> Identity | Mistake:
+    """Check an object of an API group that the linter has no rules for. The group may be a mistake."""
+    if _is_typo_of_scheduling_group(group):
+        return Mistake("apiVersion", f"no API group {_quoted(group)}{_suggest_scheduling_group(kind, target)}")
 
-    `group` is the API group that the user probably meant, if a typo suggests one.
-    """
-    meant = kind if kind in OURS else nearest(kind, OURS)
-    # A Pod is not in the API group that the typo suggests, so `v1` would be bad advice then.
-    if meant and target.served(meant) and (not group or meant != "Pod"):
-        return f"; write `apiVersion: {target.served(meant)[0]}`" + (f" and `kind: {meant}`" if meant != kind else "")
-    return f", did you mean {group}?" if group else ""
+    # Kubernetes has the linted kinds in no other API group. A third party may define a kind with the same name.
+    belongs_to_kubernetes = "." not in group or group.endswith(".k8s.io")
+    if belongs_to_kubernetes and _intended_kind(kind):
+        problem = f"{_quoted(group)} has no kind {_quoted(kind)}"
+        return Mistake("apiVersion", problem + _suggest_api_version(kind, target))
+
+    # Such a namesake is counted as `PodGroup.scheduling.volcano.sh`, to tell the two kinds apart.
+    counted_kind = f"{kind}.{group}" if kind in LINTED_KINDS else kind
+    return Identity(counted_kind, api_version, known=False)
 
 
-def _kinds_of(api_version: str, target: Target) -> Iterator[str]:
-    """Yield the kinds with rules that the target serves in this apiVersion."""
-    return (kind for kind in OURS if api_version in target.served(kind))
+def _is_typo_of_scheduling_group(group: str) -> bool:
+    if group in _LOOKALIKE_GROUPS:
+        return False
+    return distance(group, GROUP) <= _MOST_EDITS or group.casefold() == "scheduling"
 
 
-def _missing(field: str, body: dict[str, Any], likely_values: Any) -> str:
-    """Return the message for a missing kind or apiVersion. It names a misspelled key, or else the likely values."""
-    misspelled_key = next((key for key in body if key != field and distance(key, field) <= _MOST_EDITS), None)
-    if misspelled_key is not None:
-        return f"is missing; write `{field}` for {_quoted(misspelled_key)}"
-    words = list(likely_values)
-    return "is missing; write " + " or ".join(f"`{field}: {word}`" for word in words) if words else "is missing"
+def _suggest_scheduling_group(kind: str, target: Target) -> str:
+    """Return a message suffix for a typo of scheduling.k8s.io: the whole apiVersion if it is known, else the group."""
+    # A Pod is not in that API group, so its apiVersion `v1` would be bad advice.
+    if _intended_kind(kind) in _SCHEDULING_KINDS:
+        suggestion = _suggest_api_version(kind, target)
+        if suggestion:
+            return suggestion
+    return f", did you mean {GROUP}?"
+
+
+def _suggest_api_version(kind: str, target: Target) -> str:
+    """Return a message suffix with the apiVersion to write, and with the kind if it is misspelled. "" if unknown."""
+    intended_kind = _intended_kind(kind)
+    served_versions = target.served(intended_kind) if intended_kind else ()
+    if not served_versions:
+        return ""
+    suggestion = f"; write `apiVersion: {served_versions[0]}`"
+    if intended_kind != kind:
+        suggestion += f" and `kind: {intended_kind}`"
+    return suggestion
+
+
+def _intended_kind(kind: str) -> str | None:
+    """Return the linted kind that `kind` is, or is a typo of."""
+    return kind if kind in LINTED_KINDS else nearest(kind, LINTED_KINDS)
 
 
 def _quoted(text: str) -> str:
     return f'"{shown(text[:80])}"'
 
 
-def _type(value: Any) -> str:
+def _describe_type(value: Any) -> str:
     match value:
         case bool():
             return "a boolean"

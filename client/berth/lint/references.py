@@ -4,182 +4,222 @@ An object missing from the input is only a warning, because it may exist in the 
 these checks: it accepts the objects, and the Pods wait forever.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from berth.lint.findings import Finding, Severity
-from berth.lint.judge import finding
+from berth.lint.judge import finding_at
 from berth.manifests.objects import Object
 from berth.manifests.places import value_at
 from berth.workload.versions import GROUP
 
-_COPIED: Final = ("schedulingConstraints", "disruptionMode", "resourceClaims", "priorityClassName")
+_GROUP_KINDS: Final = ("PodGroup", "CompositePodGroup")
+_REPLICATED_KINDS: Final = ("Deployment", "ReplicaSet", "StatefulSet", "ReplicationController")
+_FIELDS_COPIED_FROM_TEMPLATE: Final = ("schedulingConstraints", "disruptionMode", "resourceClaims", "priorityClassName")
 """The fields of a group that should equal those of its template in the Workload."""
-Key = tuple[str, str, str]
-"""The kind, namespace and name of an object."""
-
-
-Found = tuple[Object, Finding]
-"""An object, and a finding about that object."""
-
-
-def cross_checks(objects: Iterable[Object]) -> Iterator[Found]:
-    """Yield each inconsistency between the objects, with the object that it concerns."""
-    everything = [manifest for manifest in objects if _concerned(manifest)]
-    by_key: dict[Key, Object] = {}
-    for manifest in everything:
-        name = value_at(manifest.body, "metadata", "name")
-        if not isinstance(name, str) or not name:
-            continue
-        first = by_key.setdefault(_key(manifest, manifest.kind, name), manifest)
-        if first is not manifest:
-            place = f"{first.document.source}:{first.line_of()}"
-            yield _found(manifest, "metadata.name", f"the same object is in {place}", "warning")
-    yield from _groups_and_members(everything, by_key)
-
-
-def _groups_and_members(everything: list[Object], by_key: dict[Key, Object]) -> Iterator[Found]:
-    """Check each group and Job, that the PodGroup of each member exists, and that gangs of Jobs get enough Pods."""
-    pod_counts: dict[Key, int] = {}
-    named_by_jobs: set[Key] = set()
-    for manifest in everything:
-        if manifest.kind in ("PodGroup", "CompositePodGroup"):
-            yield from _group(manifest, by_key)
-        group, count = _members(manifest)
-        if group:
-            key = _key(manifest, "PodGroup", group)
-            pod_counts[key] = pod_counts.get(key, 0) + count
-            if manifest.kind == "Job":
-                named_by_jobs.add(key)
-            if key not in by_key and manifest.kind in ("Pod", "Job"):
-                yield _found(manifest, _LINKS[manifest.kind], f"PodGroup {group} is not in the input", "warning")
-        if manifest.kind == "Job":
-            yield from _gang_of_job(manifest)
-    for key in sorted(named_by_jobs & by_key.keys()):
-        min_count = value_at(by_key[key].body, "spec", "schedulingPolicy", "gang", "minCount")
-        if isinstance(min_count, int) and pod_counts[key] < min_count:
-            yield _found(
-                by_key[key],
-                "spec.schedulingPolicy.gang.minCount",
-                f"needs {min_count} Pods at once, but the input creates only {pod_counts[key]}",
-            )
-
-
-def _concerned(manifest: Object) -> bool:
-    """Return whether these checks apply. Other projects also have kinds named PodGroup and Workload."""
-    if not isinstance(manifest.body, dict):
-        return False
-    if manifest.kind not in _IN_GROUP:
-        return True
-    return str(manifest.body.get("apiVersion")).startswith(f"{GROUP}/")
-
-
-_IN_GROUP: Final = ("Workload", "PodGroup", "CompositePodGroup")
-_LINKS: Final = {
+_GROUP_NAME_FIELDS: Final = {
     "Pod": "spec.schedulingGroup.podGroupName",
     "Job": "spec.template.spec.schedulingGroup.podGroupName",
 }
-"""By kind: the field that names the PodGroup."""
+"""The kinds for which a missing PodGroup is reported, each with the field that names the PodGroup."""
 
 
-def _group(manifest: Object, by_key: dict[Key, Object]) -> Iterator[Found]:
-    """Check that a group's parent, Workload and template exist, and that the group agrees with that template."""
-    spec = value_at(manifest.body, "spec")
-    parent = value_at(spec, "parentCompositePodGroupName")
-    if isinstance(parent, str) and parent and _key(manifest, "CompositePodGroup", parent) not in by_key:
-        yield _found(
-            manifest, "spec.parentCompositePodGroupName", f"CompositePodGroup {parent} is not in the input", "warning"
-        )
-    name = value_at(spec, "workloadRef", "workloadName")
-    template = value_at(spec, "workloadRef", "templateName")
-    if not isinstance(name, str) or not isinstance(template, str) or not name or not template:
+class CrossFinding(NamedTuple):
+    """A finding, with the object that it is about."""
+
+    manifest: Object
+    finding: Finding
+
+
+class _ManifestKey(NamedTuple):
+    kind: str
+    namespace: str
+    name: str
+
+
+_Index = dict[_ManifestKey, Object]
+
+
+def cross_checks(objects: Iterable[Object]) -> Iterator[CrossFinding]:
+    """Yield each inconsistency between the objects."""
+    manifests = [manifest for manifest in objects if _is_checked(manifest)]
+
+    index: _Index = {}
+    for manifest in manifests:
+        name = _string_at(manifest.body, "metadata", "name")
+        if not name:
+            continue
+        first = index.setdefault(_key_beside(manifest, manifest.kind, name), manifest)
+        if first is not manifest:
+            place = f"{first.document.source}:{first.line_of()}"
+            yield _report(manifest, "metadata.name", f"the same object is in {place}", "warning")
+
+    for manifest in manifests:
+        if manifest.kind in _GROUP_KINDS:
+            yield from _check_parent_exists(manifest, index)
+            yield from _check_workload_ref(manifest, index)
+        if manifest.kind in _GROUP_NAME_FIELDS:
+            yield from _check_pod_group_exists(manifest, index)
+        if manifest.kind == "Job":
+            yield from _check_own_gang_of_job(manifest)
+
+    yield from _check_gangs_get_enough_pods(manifests, index)
+
+
+def _is_checked(manifest: Object) -> bool:
+    """Return whether these checks apply. Other projects also have kinds named PodGroup and Workload."""
+    if not isinstance(manifest.body, dict):
+        return False
+    if manifest.kind == "Workload" or manifest.kind in _GROUP_KINDS:
+        return str(manifest.body.get("apiVersion")).startswith(f"{GROUP}/")
+    return True
+
+
+def _check_parent_exists(group: Object, index: _Index) -> Iterator[CrossFinding]:
+    parent = _string_at(group.body, "spec", "parentCompositePodGroupName")
+    if parent and _key_beside(group, "CompositePodGroup", parent) not in index:
+        message = f"CompositePodGroup {parent} is not in the input"
+        yield _report(group, "spec.parentCompositePodGroupName", message, "warning")
+
+
+def _check_workload_ref(group: Object, index: _Index) -> Iterator[CrossFinding]:
+    """Check that a group's Workload and template exist, and that the group agrees with that template."""
+    spec = value_at(group.body, "spec")
+    workload_name = _string_at(spec, "workloadRef", "workloadName")
+    template_name = _string_at(spec, "workloadRef", "templateName")
+    if not workload_name or not template_name:
         return
-    workload = by_key.get(_key(manifest, "Workload", name))
+
+    workload = index.get(_key_beside(group, "Workload", workload_name))
     if workload is None:
-        yield _found(manifest, "spec.workloadRef.workloadName", f"Workload {name} is not in the input", "warning")
+        message = f"Workload {workload_name} is not in the input"
+        yield _report(group, "spec.workloadRef.workloadName", message, "warning")
         return
-    field = "podGroupTemplates" if manifest.kind == "PodGroup" else "compositePodGroupTemplates"
-    templates = {value_at(entry, "name"): entry for entry in _templates(value_at(workload.body, "spec"), field)}
-    if template not in templates:
-        yield _found(
-            manifest,
-            "spec.workloadRef.templateName",
-            f"Workload {name} has no template {template} for a {manifest.kind}",
-        )
+
+    templates = _templates_by_name(workload, group.kind)
+    if template_name not in templates:
+        message = f"Workload {workload_name} has no template {template_name} for a {group.kind}"
+        yield _report(group, "spec.workloadRef.templateName", message)
         return
-    for differing in _differing(spec, templates[template]):
-        yield _found(manifest, f"spec.{differing}", f"differs from template {template} of Workload {name}", "warning")
+
+    for field in _differing_fields(spec, templates[template_name]):
+        message = f"differs from template {template_name} of Workload {workload_name}"
+        yield _report(group, f"spec.{field}", message, "warning")
 
 
-def _differing(spec: Any, template: Any) -> Iterator[str]:
+def _templates_by_name(workload: Object, group_kind: str) -> dict[Any, Any]:
+    """Return a Workload's templates for one kind of group, also those inside composite templates."""
+    field = "podGroupTemplates" if group_kind == "PodGroup" else "compositePodGroupTemplates"
+    templates = {}
+    unvisited = [value_at(workload.body, "spec")]
+    while unvisited:
+        parent = unvisited.pop()
+        for template in _list_at(parent, field):
+            templates[value_at(template, "name")] = template
+        unvisited += _list_at(parent, "compositePodGroupTemplates")
+    return templates
+
+
+def _differing_fields(spec: Any, template: Any) -> Iterator[str]:
     """Yield the names of the fields in which a group's spec differs from its template."""
     # Only the choice of `basic` or `gang` is compared, because a group's count may change.
     group_policy = value_at(spec, "schedulingPolicy")
     template_policy = value_at(template, "schedulingPolicy")
-    if (
-        isinstance(group_policy, dict)
-        and isinstance(template_policy, dict)
-        and group_policy.keys() != template_policy.keys()
-    ):
+    both_have_policy = isinstance(group_policy, dict) and isinstance(template_policy, dict)
+    if both_have_policy and group_policy.keys() != template_policy.keys():
         yield "schedulingPolicy"
-    # Compare only the fields that the template sets, so that defaults do not count as differences.
-    yield from (
-        name for name in _COPIED if value_at(template, name) and value_at(spec, name) != value_at(template, name)
-    )
+
+    for field in _FIELDS_COPIED_FROM_TEMPLATE:
+        template_value = value_at(template, field)
+        # Compare only the fields that the template sets, so that defaults do not count as differences.
+        if template_value and value_at(spec, field) != template_value:
+            yield field
 
 
-def _templates(spec: Any, field: str) -> Iterator[Any]:
-    """Yield the templates in each list named `field` of a Workload's spec, also inside composite templates."""
-    pending = [spec]
-    while pending:
-        part = pending.pop()
-        below = value_at(part, field)
-        yield from below if isinstance(below, list) else ()
-        deeper = value_at(part, "compositePodGroupTemplates")
-        pending += deeper if isinstance(deeper, list) else ()
+def _check_pod_group_exists(member: Object, index: _Index) -> Iterator[CrossFinding]:
+    key = _pod_group_of(member)
+    if key is not None and key not in index:
+        yield _report(member, _GROUP_NAME_FIELDS[member.kind], f"PodGroup {key.name} is not in the input", "warning")
 
 
-def _members(manifest: Object) -> tuple[str, int]:
-    """Return the PodGroup of an object's Pods, and how many Pods the object runs at once. ("", 0) if there is none."""
-    match manifest.kind:
-        case "Pod":
-            group = value_at(manifest.body, "spec", "schedulingGroup", "podGroupName")
-            count = 1
-        case "Job":
-            group = value_at(manifest.body, "spec", "template", "spec", "schedulingGroup", "podGroupName")
-            count = _parallelism(manifest)
-        case "Deployment" | "ReplicaSet" | "StatefulSet" | "ReplicationController":
-            group = value_at(manifest.body, "spec", "template", "spec", "schedulingGroup", "podGroupName")
-            replicas = value_at(manifest.body, "spec", "replicas")
-            count = replicas if isinstance(replicas, int) else 1
-        case _:
-            return "", 0
-    return (group, count) if isinstance(group, str) else ("", 0)
-
-
-def _parallelism(manifest: Object) -> int:
-    """Return how many Pods a Job runs at once: its parallelism, or its completions if those are fewer."""
-    at_once = value_at(manifest.body, "spec", "parallelism")
-    in_all = value_at(manifest.body, "spec", "completions")
-    count = at_once if isinstance(at_once, int) else 1
-    return min(count, in_all) if isinstance(in_all, int) else count
-
-
-def _gang_of_job(manifest: Object) -> Iterator[Found]:
+def _check_own_gang_of_job(job: Object) -> Iterator[CrossFinding]:
     """Report a Job whose minCount exceeds its parallelism, which Kubernetes rejects (feature gate WorkloadWithJob)."""
-    min_count = value_at(manifest.body, "spec", "scheduling", "schedulingPolicy", "gang", "minCount")
-    at_once = value_at(manifest.body, "spec", "parallelism")
-    parallelism = at_once if isinstance(at_once, int) else 1
+    min_count = value_at(job.body, "spec", "scheduling", "schedulingPolicy", "gang", "minCount")
+    parallelism = _count_in_spec(job, "parallelism")
     if isinstance(min_count, int) and min_count > parallelism:
         field = "spec.scheduling.schedulingPolicy.gang.minCount"
-        yield _found(manifest, field, f"may not exceed the parallelism, {parallelism}")
+        yield _report(job, field, f"may not exceed the parallelism, {parallelism}")
 
 
-def _key(manifest: Object, kind: str, name: str) -> Key:
+def _check_gangs_get_enough_pods(manifests: Iterable[Object], index: _Index) -> Iterator[CrossFinding]:
+    """Report each gang that a Job names, and for which the input creates fewer Pods than its minimum."""
+    pod_counts = Counter[_ManifestKey]()
+    groups_of_jobs: set[_ManifestKey] = set()
+    for manifest in manifests:
+        key = _pod_group_of(manifest)
+        if key is None:
+            continue
+        pod_counts[key] += _pods_at_once(manifest)
+        if manifest.kind == "Job" and key in index:
+            groups_of_jobs.add(key)
+
+    for key in sorted(groups_of_jobs):
+        group = index[key]
+        min_count = value_at(group.body, "spec", "schedulingPolicy", "gang", "minCount")
+        if isinstance(min_count, int) and pod_counts[key] < min_count:
+            message = f"needs {min_count} Pods at once, but the input creates only {pod_counts[key]}"
+            yield _report(group, "spec.schedulingPolicy.gang.minCount", message)
+
+
+def _pod_group_of(manifest: Object) -> _ManifestKey | None:
+    """Return the PodGroup that a Pod, or the Pod template of a controller, names."""
+    if manifest.kind == "Pod":
+        pod = manifest.body
+    elif manifest.kind == "Job" or manifest.kind in _REPLICATED_KINDS:
+        pod = value_at(manifest.body, "spec", "template")
+    else:
+        return None
+    name = _string_at(pod, "spec", "schedulingGroup", "podGroupName")
+    return _key_beside(manifest, "PodGroup", name) if name else None
+
+
+def _pods_at_once(manifest: Object) -> int:
+    """Return how many Pods a Pod or a controller runs at the same time."""
+    if manifest.kind == "Pod":
+        return 1
+    if manifest.kind in _REPLICATED_KINDS:
+        return _count_in_spec(manifest, "replicas")
+    # A Job runs no more Pods than it needs completions.
+    parallelism = _count_in_spec(manifest, "parallelism")
+    completions = value_at(manifest.body, "spec", "completions")
+    return min(parallelism, completions) if isinstance(completions, int) else parallelism
+
+
+def _key_beside(manifest: Object, kind: str, name: str) -> _ManifestKey:
     """Return the key of the object with this kind and name in the namespace of `manifest`."""
-    namespace = value_at(manifest.body, "metadata", "namespace")
-    return kind, namespace if isinstance(namespace, str) and namespace else "default", name
+    namespace = _string_at(manifest.body, "metadata", "namespace") or "default"
+    return _ManifestKey(kind, namespace, name)
 
 
-def _found(manifest: Object, field: str, message: str, severity: Severity = "error") -> Found:
-    return manifest, finding(manifest, field, message, severity)
+def _report(manifest: Object, field: str, message: str, severity: Severity = "error") -> CrossFinding:
+    return CrossFinding(manifest, finding_at(manifest, field, message, severity))
+
+
+# The objects have not been validated, so any field may have any type. These functions treat a wrong type as unset.
+
+
+def _string_at(body: Any, *path: str) -> str:
+    value = value_at(body, *path)
+    return value if isinstance(value, str) else ""
+
+
+def _list_at(body: Any, field: str) -> list[Any]:
+    value = value_at(body, field)
+    return value if isinstance(value, list) else []
+
+
+def _count_in_spec(manifest: Object, field: str) -> int:
+    """Return `replicas` or `parallelism`, whose default is 1."""
+    value = value_at(manifest.body, "spec", field)
+    return value if isinstance(value, int) else 1

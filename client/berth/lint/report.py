@@ -9,6 +9,7 @@ from berth.lint.findings import Finding, Summary
 Format: TypeAlias = Literal["text", "json", "github"]
 
 _COLOURS: Final = {"error": "\x1b[31m", "warning": "\x1b[33m"}  # red and yellow
+_END_COLOUR: Final = "\x1b[0m"
 # What GitHub requires to be escaped in the message of a workflow command, and in its properties.
 _ESCAPES: Final = {"%": "%25", "\r": "%0D", "\n": "%0A"}
 _ESCAPES_IN_PROPERTIES: Final = {**_ESCAPES, ":": "%3A", ",": "%2C"}
@@ -16,21 +17,30 @@ _ESCAPES_IN_PROPERTIES: Final = {**_ESCAPES, ":": "%3A", ",": "%2C"}
 
 def line_of_text(finding: Finding, *, colour: bool = False) -> str:
     """Return `FILE:LINE: OBJECT: FIELD: MESSAGE`, omitting empty parts. Warnings are marked as such."""
-    severity = f"{_COLOURS[finding.severity]}{finding.severity}\x1b[0m" if colour else finding.severity
-    # Without colour, only a warning says its severity.
-    marked = "" if finding.severity == "error" and not colour else severity
     place = f"{finding.source}:{finding.line}" if finding.line else finding.source
-    return ": ".join(part for part in (place, marked, finding.label, finding.field, finding.message) if part)
+    return _join_present(place, _severity_mark(finding, colour=colour), finding.label, finding.field, finding.message)
+
+
+def _severity_mark(finding: Finding, *, colour: bool) -> str:
+    if colour:
+        return f"{_COLOURS[finding.severity]}{finding.severity}{_END_COLOUR}"
+    return "" if finding.severity == "error" else finding.severity
+
+
+def _join_present(*parts: str) -> str:
+    return ": ".join(part for part in parts if part)
 
 
 def line_for_github(finding: Finding) -> str:
     """Return the workflow command that shows the finding beside the line of the file."""
-    about = ": ".join(part for part in (finding.label, finding.field, finding.message) if part)
     properties = {"file": finding.source, "line": finding.line, "title": "berth workload lint"}
-    listed = ",".join(
-        f"{name}={_escaped(str(value), _ESCAPES_IN_PROPERTIES)}" for name, value in properties.items() if value
-    )
-    return f"::{finding.severity} {listed}::{_escaped(about, _ESCAPES)}"
+    assignments = []
+    for name, value in properties.items():
+        if value:
+            assignments.append(f"{name}={_escaped(str(value), _ESCAPES_IN_PROPERTIES)}")
+
+    message = _join_present(finding.label, finding.field, finding.message)
+    return f"::{finding.severity} {','.join(assignments)}::{_escaped(message, _ESCAPES)}"
 
 
 def json_report(findings: Iterable[Finding], summary: Summary) -> Iterator[str]:

@@ -20,28 +20,40 @@ def distance(word: str, other: str) -> int:
         return 1
     if abs(len(word) - len(other)) >= _FAR:
         return _FAR
-    # The usual table of edit distances, row by row: a cell is the distance between a prefix of each word.
+    return min(_count_edits(word, other), _FAR)
+
+
+def _count_edits(word: str, other: str) -> int:
+    """Fill the usual table of edit distances, in which `edits[i][j]` is the distance of `word[:i]` and `other[:j]`.
+
+    Only the last three rows are kept.
+    """
     two_rows_above: list[int] = []
     row_above = list(range(len(other) + 1))
-    for row, letter in enumerate(word, start=1):
-        current = [row]
-        for column, other_letter in enumerate(other, start=1):
-            by_insertion = current[-1] + 1
-            by_deletion = row_above[column] + 1
-            by_substitution = row_above[column - 1] + (letter != other_letter)
-            cost = min(by_insertion, by_deletion, by_substitution)
-            # `row` and `column` count from 1, so the letters before these two are at `row - 2` and `column - 2`.
-            is_swap = row > 1 and column > 1 and letter == other[column - 2] and word[row - 2] == other_letter
+    for i, letter in enumerate(word, start=1):
+        row = [i]
+        for j, other_letter in enumerate(other, start=1):
+            by_insertion = row[j - 1] + 1
+            by_deletion = row_above[j] + 1
+            by_substitution = row_above[j - 1] if letter == other_letter else row_above[j - 1] + 1
+            edits = min(by_insertion, by_deletion, by_substitution)
+            # `i` and `j` count from 1, so the letters before these two are at `i - 2` and `j - 2`.
+            is_swap = i > 1 and j > 1 and letter == other[j - 2] and word[i - 2] == other_letter
             if is_swap:
-                cost = min(cost, two_rows_above[column - 2] + 1)
-            current.append(cost)
+                edits = min(edits, two_rows_above[j - 2] + 1)
+            row.append(edits)
         two_rows_above = row_above
-        row_above = current
-    return min(row_above[-1], _FAR)
+        row_above = row
+    return row_above[-1]
 
 
 def nearest(word: str, words: Iterable[str]) -> str | None:
-    """Return the closest of `words` within two edits (one for a word of up to four letters), or None."""
-    reach = 2 if len(word) > 4 else 1
-    edits, closest = min(((distance(word, known), known) for known in words), default=(_FAR, ""))
-    return closest if edits <= reach else None
+    """Return the closest of `words` within two edits (one for a word of up to four letters), or None.
+
+    Of equally close words, the first in alphabetical order wins.
+    """
+    most_edits = 2 if len(word) > 4 else 1
+    close_words = sorted(known for known in words if distance(word, known) <= most_edits)
+    if not close_words:
+        return None
+    return min(close_words, key=lambda known: distance(word, known))
