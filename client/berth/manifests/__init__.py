@@ -17,7 +17,7 @@ From a name on the command line to objects:
 Parsing one document:
 
 - `json_values`, `yaml_values`: the two parsers. `parser` selects PyYAML's fastest source of events.
-- `block_yaml`: a faster parser for the YAML that kubectl prints.
+- `block_yaml`: a faster parser for the YAML that kubectl prints. `block_lines` parses its single lines.
 - `scalars`: decides whether a YAML scalar is a number, a boolean, null or a string.
 
 Values in manifests:
