@@ -4,7 +4,6 @@ A tree is a root PodGroup or CompositePodGroup with all the groups below it. Its
 """
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from typing import Final
 
 from berth_server.api.errors import PlacementError
@@ -19,43 +18,50 @@ from berth_server.placement.service import PlacementService
 _PAGE: Final = 1000
 
 
-async def roots(kinds: Kinds, inspector: Inspection) -> list[GroupSummary]:
-    """List the root group of every tree. The list is empty if groups are off."""
-    groups: list[GroupSummary] = []
+async def list_root_groups(kinds: Kinds, inspector: Inspection) -> list[GroupSummary]:
+    """List the root group of every tree. The list is empty if the server does not watch PodGroups."""
+    if POD_GROUP not in kinds.followed:
+        return []
+    roots: list[GroupSummary] = []
     token = ""
-    more = POD_GROUP in kinds.followed  # whether the server watches PodGroups
-    while more:
+    while True:
         page = await inspector.list_groups(ListQuery(page_size=_PAGE, page_token=token))
-        groups += [row for row in page.rows if not row.group.parent]
+        roots += [row for row in page.rows if not row.group.parent]
         token = page.next_page_token
-        more = bool(page.next_page_token)
-    return groups
+        if not token:
+            return roots
 
 
 async def waiting_row(service: PlacementService, row: GroupSummary) -> tuple[str, str, str]:
     """Return the name of a tree, the number of its pending members, and where it would go or why it does not fit."""
+    return _name_of(row), str(row.pending), await _where_or_why(service, row)
+
+
+async def _where_or_why(service: PlacementService, row: GroupSummary) -> str:
     group = row.group
-    verdict = ""
-    with suppress(PlacementError):  # deleted since it was listed
+    try:
         plan = await service.plan_group(PlanGroupRequest(GroupRef(group.kind, group.namespace, group.name)))
-        root = plan.root
-        verdict = plan.message
-        # `root` is the result for the root group. Its nearest miss says what the best rejected domain lacks.
-        if root is not None and root.nearest_miss is not None:
-            verdict = root.nearest_miss.message
-        elif root is not None and plan.outcome is GroupOutcome.FITS:
-            verdict = f"would go to {root.domain}" if root.domain else "would fit"
-    return _key(row), str(row.pending), verdict
+    except PlacementError:  # the group was deleted since it was listed
+        return ""
+
+    root_result = plan.root
+    if root_result is None:
+        return plan.message
+    if root_result.nearest_miss is not None:  # it says what the best rejected domain lacks
+        return root_result.nearest_miss.message
+    if plan.outcome is GroupOutcome.FITS:
+        return f"would go to {root_result.domain}" if root_result.domain else "would fit"
+    return plan.message
 
 
-def started(before: Sequence[GroupSummary], after: Sequence[GroupSummary]) -> Iterator[str]:
+def describe_started_groups(before: Sequence[GroupSummary], after: Sequence[GroupSummary]) -> Iterator[str]:
     """Yield a line for each tree that is scheduled (has its minimum of members) in `after` but not in `before`."""
     scheduled_before = {row.group.uid for row in before if row.state is GroupState.SCHEDULED}
     for row in after:
         if row.state is GroupState.SCHEDULED and row.group.uid not in scheduled_before:
             members = row.assigned + row.reserved + row.pending
-            yield f"group {_key(row)} starts with {row.assigned} of {members} members"
+            yield f"group {_name_of(row)} starts with {row.assigned} of {members} members"
 
 
-def _key(row: GroupSummary) -> str:
+def _name_of(row: GroupSummary) -> str:
     return f"{row.group.namespace}/{row.group.name}"

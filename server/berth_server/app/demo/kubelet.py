@@ -24,7 +24,7 @@ GATE: Final = {"name": "berth.dev/play"}
 GATE_DELAY: Final = 5.0
 """Seconds until GATE is removed from a Pod."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_ENDING: Final = ("Never", "OnFailure")
+_FINITE_RESTART_POLICIES: Final = ("Never", "OnFailure")
 """The restart policies of Pods that run to completion."""
 
 Sleep = Callable[[float], Awaitable[None]]
@@ -60,12 +60,18 @@ class Kubelet:
         if not isinstance(pod, BasePod) or pod.spec is None:
             return
         uid = pod.metadata.uid
-        phase = (pod.status.phase if pod.status is not None else None) or "Pending"
-        if phase == "Pending" and uid not in self._pod_tasks and (pod.spec.node_name or self._has_gate(pod)):
-            ref = ObjectRef(BasePod.kind, pod.metadata.namespace, pod.metadata.name, uid)
-            task = tasks.create_task(self._run_pod(ref) if pod.spec.node_name else self._ungate(ref))
-            self._pod_tasks[uid] = task
-            task.add_done_callback(lambda done: self._forget(uid, done))
+        if not _is_pending(pod) or uid in self._pod_tasks:
+            return
+
+        ref = ObjectRef(BasePod.kind, pod.metadata.namespace, pod.metadata.name, uid)
+        if pod.spec.node_name:
+            task = tasks.create_task(self._run_pod(ref))
+        elif self._has_gate(pod):
+            task = tasks.create_task(self._remove_gate(ref))
+        else:
+            return
+        self._pod_tasks[uid] = task
+        task.add_done_callback(lambda done: self._forget(uid, done))
 
     def _forget(self, uid: str, task: asyncio.Task[None]) -> None:
         """Forget a task that has ended, unless a newer task of the same Pod has replaced it."""
@@ -78,11 +84,12 @@ class Kubelet:
             return GATE in (raw["spec"].get("schedulingGates") or ())
         return False
 
-    async def _ungate(self, ref: ObjectRef) -> None:
+    async def _remove_gate(self, ref: ObjectRef) -> None:
         with suppress(NotFoundError):
             await self._sleep(GATE_DELAY)
             raw = self._store.get(ref)
-            raw["spec"]["schedulingGates"] = [gate for gate in raw["spec"].get("schedulingGates") or () if gate != GATE]
+            gates = raw["spec"].get("schedulingGates") or ()
+            raw["spec"]["schedulingGates"] = [gate for gate in gates if gate != GATE]
             # The Pod may be bound before this task has ended, and `_observe` must then start a task to run it.
             del self._pod_tasks[ref.uid]
             await self._store.update(raw)
@@ -91,26 +98,40 @@ class Kubelet:
         with suppress(NotFoundError):
             await self._sleep(START_DELAY)
             raw = self._store.get(ref)
-            started = {
-                "phase": "Running",
-                "startTime": self._now(),
-                "conditions": _with_ready(raw, "True", self._now()),
-            }
-            await self._store.patch_status(ref, started, version=_version(raw))
-            if raw["spec"].get("restartPolicy") in _ENDING:
+            await self._mark_running(ref, raw)
+            if raw["spec"].get("restartPolicy") in _FINITE_RESTART_POLICIES:
                 await self._sleep(self._duration)
-                raw = self._store.get(ref)
-                ended = {"phase": "Succeeded", "conditions": _with_ready(raw, "False", self._now())}
-                await self._store.patch_status(ref, ended, version=_version(raw))
+                await self._mark_succeeded(ref, self._store.get(ref))
+
+    async def _mark_running(self, ref: ObjectRef, raw: JSON) -> None:
+        status = {
+            "phase": "Running",
+            "startTime": self._now(),
+            "conditions": _conditions_with_ready(raw, "True", self._now()),
+        }
+        await self._store.patch_status(ref, status, version=_version(raw))
+
+    async def _mark_succeeded(self, ref: ObjectRef, raw: JSON) -> None:
+        status = {"phase": "Succeeded", "conditions": _conditions_with_ready(raw, "False", self._now())}
+        await self._store.patch_status(ref, status, version=_version(raw))
 
     def _now(self) -> str:
         return format_time(_EPOCH + timedelta(microseconds=self._clock.wall()))
 
 
-def _with_ready(raw: JSON, status: str, now: str) -> list[JSON]:
-    conditions = (raw.get("status") or {}).get("conditions") or ()
-    ready = {"type": "Ready", "status": status, "lastTransitionTime": now}
-    return [*(condition for condition in conditions if condition.get("type") != "Ready"), ready]
+def _is_pending(pod: BasePod) -> bool:
+    """A Pod from a manifest may have no phase yet, which counts as Pending."""
+    if pod.status is None or not pod.status.phase:
+        return True
+    return pod.status.phase == "Pending"
+
+
+def _conditions_with_ready(raw: JSON, ready_status: str, now: str) -> list[JSON]:
+    """Return the Pod's conditions, with the condition Ready set to "True" or "False"."""
+    status = raw.get("status") or {}
+    conditions = status.get("conditions") or ()
+    others = [condition for condition in conditions if condition.get("type") != "Ready"]
+    return [*others, {"type": "Ready", "status": ready_status, "lastTransitionTime": now}]
 
 
 def _version(raw: JSON) -> int:

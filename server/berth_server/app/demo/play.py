@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -38,8 +38,13 @@ _SCHEDULED: Final = "Scheduled"
 _RUNNING: Final = "Running"
 
 Sleep = Callable[[float], Awaitable[None]]
-_Assignment = tuple[int, str]
-"""Identifies an assignment of a Run: the attempt number and the UID of the Runtime Pod."""
+
+
+class _Assignment(NamedTuple):
+    """Identifies one assignment of a Run to a Runtime Pod. A Run that is retried gets a new one."""
+
+    attempt: int
+    runtime_pod_uid: str
 
 
 class _Execution(Frozen):
@@ -74,15 +79,19 @@ class Play:
     # --- heartbeats --------------------------------------------------------------------------------------------
 
     async def _send_heartbeats(self) -> None:
-        now = self._now()
-        alive: list[ObjectRef] = []
-        async for page in self._store.list(BasePod.kind):
-            alive += [_ref(pod) for pod in page.resources if isinstance(pod, BasePod) and _is_fresh(pod, now)]
+        live_pods = await self._list_pods_with_fresh_heartbeat()
         while True:
-            for ref in alive:
+            for ref in live_pods:
                 with suppress(NotFoundError):
                     await self._give_heartbeat(ref)
             await self._sleep(HEARTBEAT_PERIOD)
+
+    async def _list_pods_with_fresh_heartbeat(self) -> list[ObjectRef]:
+        now = self._now()
+        refs: list[ObjectRef] = []
+        async for page in self._store.list(BasePod.kind):
+            refs += [_ref(pod) for pod in page.resources if isinstance(pod, BasePod) and _has_fresh_heartbeat(pod, now)]
+        return refs
 
     async def _give_heartbeat(self, ref: ObjectRef) -> None:
         raw = self._store.get(ref)
@@ -132,44 +141,46 @@ class Play:
         ref = _ref(run)
         if run.status is not None and run.status.phase == _SCHEDULED:
             await self._sleep(CLAIM_DELAY)
-            if not await self._advance(ref, assignment, _SCHEDULED, _running):
+            has_started = await self._advance(ref, assignment, from_phase=_SCHEDULED, new_status=_running_status)
+            if not has_started:
                 return
         await self._sleep(self._duration_of(run))
-        await self._advance(ref, assignment, _RUNNING, _succeeded)
+        await self._advance(ref, assignment, from_phase=_RUNNING, new_status=_succeeded_status)
 
     def _duration_of(self, run: Run) -> float:
-        seconds = parse_duration((run.metadata.annotations or {}).get(DURATION_ANNOTATION, ""))
-        return self._duration if seconds is None or seconds < 0 else seconds
+        annotations = run.metadata.annotations or {}
+        seconds = parse_duration(annotations.get(DURATION_ANNOTATION, ""))
+        if seconds is None or seconds < 0:
+            return self._duration
+        return seconds
 
     async def _advance(
-        self, ref: ObjectRef, assignment: _Assignment, phase: str, change: Callable[[JSON, datetime], JSON]
+        self, ref: ObjectRef, assignment: _Assignment, from_phase: str, new_status: Callable[[JSON, datetime], JSON]
     ) -> bool:
-        """Write the change and return True if the Run still has that phase and assignment; otherwise return False."""
+        """Move the Run to its next phase. Return False if the Run no longer has that phase and assignment."""
         try:
             raw = self._store.get(ref)
         except NotFoundError:
             return False
         status = raw.get("status") or {}
-        if (
-            status.get("phase") != phase
-            or _assignment(status.get("attempt"), status.get("assignedPodUID")) != assignment
-        ):
+        current_assignment = _assignment(status.get("attempt"), status.get("assignedPodUID"))
+        if status.get("phase") != from_phase or current_assignment != assignment:
             return False
         # There is no await between the read and the write, so the version is current.
-        await self._store.patch_status(ref, change(status, self._now()), version=_version(raw))
+        await self._store.patch_status(ref, new_status(status, self._now()), version=_version(raw))
         return True
 
     def _now(self) -> datetime:
         return _EPOCH + timedelta(microseconds=self._clock.wall())
 
 
-def _running(status: JSON, now: datetime) -> JSON:
+def _running_status(status: JSON, now: datetime) -> JSON:
     # The arguments are the condition's type, status and reason.
     own = OwnCondition("Running", "True", "Started")
     return {"phase": _RUNNING, "startTime": format_time(now), "conditions": _with_own(status, now, own)}
 
 
-def _succeeded(status: JSON, now: datetime) -> JSON:
+def _succeeded_status(status: JSON, now: datetime) -> JSON:
     own = OwnCondition("Running", "False", "Succeeded"), OwnCondition("Completed", "True", "Succeeded")
     return {"phase": "Succeeded", "completionTime": format_time(now), "conditions": _with_own(status, now, *own)}
 
@@ -180,7 +191,7 @@ def _with_own(status: JSON, now: datetime, *own: OwnCondition) -> list[JSON]:
 
 
 def _assignment(attempt: int | None, pod_uid: str | None) -> _Assignment:
-    return attempt or 0, pod_uid or ""
+    return _Assignment(attempt or 0, pod_uid or "")
 
 
 def _assignment_of(run: Run) -> _Assignment | None:
@@ -191,12 +202,16 @@ def _assignment_of(run: Run) -> _Assignment | None:
     return _assignment(status.attempt, status.assigned_pod_uid)
 
 
-def _is_fresh(pod: BasePod, now: datetime) -> bool:
-    conditions = (pod.status.conditions if pod.status else None) or ()
-    stamps = (
-        parse_time(condition.last_probe_time or "") for condition in conditions if condition.type == RUNTIMED_READY
-    )
-    return any(stamp is not None and -_FRESH_AHEAD <= now - stamp <= _FRESH_AGE for stamp in stamps)
+def _has_fresh_heartbeat(pod: BasePod, now: datetime) -> bool:
+    if pod.status is None:
+        return False
+    for condition in pod.status.conditions or ():
+        if condition.type != RUNTIMED_READY:
+            continue
+        heartbeat = parse_time(condition.last_probe_time or "")
+        if heartbeat is not None and -_FRESH_AHEAD <= now - heartbeat <= _FRESH_AGE:
+            return True
+    return False
 
 
 def _ref(resource: BasePod | Run) -> ObjectRef:

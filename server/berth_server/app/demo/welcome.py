@@ -5,15 +5,16 @@ from typing import Final
 
 from berth.channel import DEFAULT_TARGET
 from berth.cli.table import Table, abridged_list, cut
-from berth_server.api.explanation import ExplainPendingRequest, PendingCause
+from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, PendingCause
 from berth_server.api.ports import Inspection
-from berth_server.app.demo.console import grpcurl_call, pasteable, say, target_of, until_quiet
+from berth_server.app.demo.commands import grpcurl_call, shell_command_for, target_of
+from berth_server.app.demo.console import say, until_quiet
 from berth_server.config.addresses import ListenAddress
 from berth_server.kinds.run.objects import RUN
 from berth_server.placement.service import PlacementService
 
 WIDTH: Final = 100
-_CAUSES: Final = 6
+_MAX_CAUSES: Final = 6
 """The most causes of waiting that the screen lists."""
 
 
@@ -28,38 +29,59 @@ async def welcome(
     info = await inspector.server_info()
     waiting = await inspector.explain_pending(ExplainPendingRequest())
     target = target_of(addresses)
-    # Show first what does not fit, which has the most to explain. Within that, show Pods before Runs: most users know
-    # Pods.
-    causes = sorted(waiting.causes, key=lambda cause: (not cause.unschedulable, cause.kind != "Pod"))
+    causes = sorted(waiting.causes, key=_display_order)
+
     cluster_name = info.cluster.name if info.cluster else None
     out(f"Berth serves {cluster_name} on {target}. Ctrl-C stops it.\n")
-    runs = (item for item in service.state.items.values() if item.kind == RUN and item.holds_capacity)
-    if placed := [f"{run.namespace}/{run.name} on {run.assigned_name}" for run in runs]:
-        head = f"Runs placed ({len(placed)}): "
-        out(f"{head}{abridged_list(placed, WIDTH - len(head))}\n")
-    if causes:
-        out(f"{waiting.pending} of {waiting.selected} Pods and Runs are Pending. For example:\n")
-        rows = [[_name(cause), cause.summary] for cause in causes[:_CAUSES]]
-        for line in Table(("ITEM", "CAUSE"), rows).lines(headers=False):
-            out(cut(f"  {line}", WIDTH))
-        out("")
-    for line in _suggestions(target, causes[0] if causes else None):
+    for line in _describe_placed_runs(service):
+        out(line)
+    for line in _describe_pending(waiting, causes):
+        out(line)
+    for line in _suggest_commands(target, example=causes[0] if causes else None):
         out(line)
 
 
-def _name(cause: PendingCause) -> str:
+def _display_order(cause: PendingCause) -> tuple[int, int]:
+    """Show first what does not fit, which has the most to explain. Pods come before Runs: most users know Pods."""
+    fit_rank = 0 if cause.unschedulable else 1
+    kind_rank = 0 if cause.kind == "Pod" else 1
+    return fit_rank, kind_rank
+
+
+def _describe_placed_runs(service: PlacementService) -> Iterator[str]:
+    runs = [item for item in service.state.items.values() if item.kind == RUN and item.holds_capacity]
+    if not runs:
+        return
+    prefix = f"Runs placed ({len(runs)}): "
+    placements = [f"{run.namespace}/{run.name} on {run.assigned_name}" for run in runs]
+    yield f"{prefix}{abridged_list(placements, WIDTH - len(prefix))}\n"
+
+
+def _describe_pending(waiting: ExplainPendingResult, causes: Sequence[PendingCause]) -> Iterator[str]:
+    if not causes:
+        return
+    yield f"{waiting.pending} of {waiting.selected} Pods and Runs are Pending. For example:\n"
+    rows = [[_arguments_of_why(cause), cause.summary] for cause in causes[:_MAX_CAUSES]]
+    for line in Table(("ITEM", "CAUSE"), rows).lines(headers=False):
+        yield cut(f"  {line}", WIDTH)
+    yield ""
+
+
+def _arguments_of_why(cause: PendingCause) -> str:
     """Return the first item with this cause, as the arguments of `berth why`."""
     item = cause.items[0]
     return f"{item.kind.lower()}/{item.name} -n {item.namespace}"
 
 
-def _suggestions(target: str, example: PendingCause | None) -> Iterator[str]:
-    server = "" if target == DEFAULT_TARGET else f" -s {target}"
+def _suggest_commands(target: str, example: PendingCause | None) -> Iterator[str]:
     yield "Try these in another terminal, in this folder:\n"
-    # `pasteable` gives the command by which a shell finds the program, or "" if it is not installed.
-    if berth := pasteable("berth"):
-        about_example = [f"why {_name(example)}"] if example else []
-        for words in ("why -A", *about_example, "top -A", "ui"):
-            yield f"  {berth} {words}{server}"
+    berth = shell_command_for("berth")
+    if berth is not None:
+        server_flag = "" if target == DEFAULT_TARGET else f" -s {target}"
+        yield f"  {berth} why -A{server_flag}"
+        if example:
+            yield f"  {berth} why {_arguments_of_why(example)}{server_flag}"
+        yield f"  {berth} top -A{server_flag}"
+        yield f"  {berth} ui{server_flag}"
     if example:
         yield grpcurl_call(example.items[0], target, "InspectionService/Explain")

@@ -32,7 +32,7 @@ class EmbeddedCluster:
         self._service = service
         self._store = service.store
         self._scheme = Scheme(service.kinds.followed, service.kinds.decoder)
-        self._driver = driver
+        self._has_driver = driver
 
     async def get(self, manifest: Manifest) -> dict[str, Any]:
         """Return the stored object that has the manifest's kind, namespace and name."""
@@ -42,16 +42,17 @@ class EmbeddedCluster:
     async def create(self, manifest: Manifest) -> None:
         """Store an object with its status."""
         ref = self._ref(manifest)
-        whole = {**manifest, "metadata": {**manifest["metadata"], "namespace": ref.namespace}}
+        with_namespace = {**manifest, "metadata": {**manifest["metadata"], "namespace": ref.namespace}}
         with _as_value_errors():
-            self._scheme.decoder.decode(ref.kind, msgspec.json.encode(whole))
-            self._store.load([whole])
+            self._scheme.decoder.decode(ref.kind, msgspec.json.encode(with_namespace))
+            self._store.load([with_namespace])
         await self._wait_for_reaction(ref.kind, self._store.version)
 
     async def patch_status(self, manifest: Manifest, status: Manifest) -> None:
         """Merge `status` into the current status of the object."""
         ref = self._ref(manifest)
-        version = int((await self.get(manifest))["metadata"]["resourceVersion"])
+        current = await self.get(manifest)
+        version = int(current["metadata"]["resourceVersion"])
         with _as_value_errors():
             stored = await self._store.patch_status(ref, status, version=version)
         await self._wait_for_reaction(ref.kind, stored.metadata.version)
@@ -76,20 +77,25 @@ class EmbeddedCluster:
         """Wait until the server has seen `version` of a kind and, with a driver, has placed what now fits."""
         # After `patience` seconds without that version, the kind is listed again.
         await self._service.ingest.catch_up(kind, version, patience=1.0)
-        if self._driver:
+        if self._has_driver:
             await self._settle()
 
     async def _settle(self) -> None:
         """Retry the entries that are in backoff without waiting, until a round of retries changes nothing."""
+        while True:
+            generation_before = self._service.state.generation
+            await self._retry_backed_off_keys()
+            if self._service.state.generation == generation_before:
+                return
+
+    async def _retry_backed_off_keys(self) -> None:
         service = self._service
-        generation = -1  # no state has this generation, so there is at least one round
-        while generation != service.state.generation:
-            generation = service.state.generation
-            service.run_due_timers()
-            for row in [row for row in service.queue.rows() if row.state is KeyState.BACKOFF]:
-                service.queue.activate(row.key.uid, service.clock.monotonic(), reset=True)
-            await service.drain()  # waits for the writes in flight
-            await self.until_idle()
+        service.run_due_timers()
+        backed_off = [row for row in service.queue.rows() if row.state is KeyState.BACKOFF]
+        for row in backed_off:
+            service.queue.activate(row.key.uid, service.clock.monotonic(), reset=True)
+        await service.drain()  # waits for the writes in flight
+        await self.until_idle()
 
     def _ref(self, manifest: Manifest) -> ObjectRef:
         metadata = manifest.get("metadata")
@@ -98,7 +104,10 @@ class EmbeddedCluster:
         kind = self._scheme.store_name(dict(manifest))
         if kind not in self._scheme.followed:
             raise ValueError(f"kind: the server does not read {kind}, only {', '.join(self._scheme.followed)}")
-        namespace = (metadata.get("namespace") or "default") if self._scheme.api(kind).namespaced else ""
+
+        namespace = ""
+        if self._scheme.api(kind).namespaced:
+            namespace = metadata.get("namespace") or "default"
         return ObjectRef(kind, namespace, metadata["name"])
 
 

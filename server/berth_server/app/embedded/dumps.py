@@ -1,7 +1,7 @@
 """Builds a service from a dump, for `berth replay` and `--cluster dump.json`. It connects to no cluster.
 
-The user may pass a configuration of their own, called `given` here, to see how other profiles would have decided.
-`given` is None if the dump's own configuration applies.
+The user may pass a configuration of their own, to see how other profiles would have decided. That is `user_config`
+here, which is None if the dump's own configuration applies.
 """
 
 import sys
@@ -54,23 +54,26 @@ def restored_parts(
 
     The profiles and the settings of preemption in the file `config`, if any, replace those of the dump.
     """
-    given = read_config(config, note, scheduler_config) if config or scheduler_config else None
+    user_config = None
+    if config or scheduler_config:
+        user_config = read_config(config, note, scheduler_config)
+
     with _reading(file.name):
         dump = read(file.data, RECORDS)
         header = dump.header
-        if given is not None and not config:
-            # With only kube-scheduler's file, keep the dump's profiles. `given.profiles[0]` is just the built-in
-            # default.
-            given = replace(given, profiles=_overlaid(header.config.profiles, given.profiles[1:]))
-        parts = _parts(header, given, StoppedClock(header.wall, header.monotonic), log)
+        if user_config is not None and not config:  # the user has passed only kube-scheduler's file
+            user_config = _with_dumped_profiles(user_config, header.config.profiles)
+        parts = _build_empty_parts(header, user_config, StoppedClock(header.wall, header.monotonic), log)
+        prepared_dump = _prepare_for_new_plugins(dump, parts.service.kinds) if user_config else dump
         # Creating a `Restored` loads the dump's state into the service.
-        Restored(parts.service, _marked(dump, parts.service.kinds) if given else dump)
+        Restored(parts.service, prepared_dump)
+
     if header.redacted:
         # Every answer about a manifest gets this caveat.
         parts.service.reader.manifest_caveats = (_REDACTED,)
         note("this dump is redacted; for -l and for manifests, take one with `berth dump --no-redact`")
-    for line in _plugin_notes(dump, parts.service):
-        note(line)
+    for warning in _plugin_warnings(dump, parts.service):
+        note(warning)
     return parts
 
 
@@ -78,52 +81,69 @@ async def replay_file(
     source: str, config: str, progress: Callable[[int, int], None], warn: Callable[[str], None]
 ) -> list[dict[str, Any]]:
     """Replay the decisions of a dump, and return one row for each. Raises StartError."""
-    given = read_config(config, warn) if config else None
+    user_config = read_config(config, warn) if config else None
     with _reading(source):
-        dump = _load(source)
-        if note := dump.version_note():
-            warn(note)
-        header = dump.header
-        clock = StoppedClock(header.wall, header.monotonic)
-        service = _parts(header, given, clock, StdlibLog()).service
-        for note in _plugin_notes(dump, service):
-            warn(note)
-        dump = _marked(dump, service.kinds) if given else dump
-        return [_row(replayed) for replayed in await replay(service, clock, dump, progress)]
+        dump = _load_dump(source)
+        version_note = dump.version_note()
+        if version_note:
+            warn(version_note)
+
+        clock = StoppedClock(dump.header.wall, dump.header.monotonic)
+        service = _build_empty_parts(dump.header, user_config, clock, StdlibLog()).service
+        for warning in _plugin_warnings(dump, service):
+            warn(warning)
+
+        prepared_dump = _prepare_for_new_plugins(dump, service.kinds) if user_config else dump
+        replayed_decisions = await replay(service, clock, prepared_dump, progress)
+        return [_decision_as_data(replayed) for replayed in replayed_decisions]
 
 
-def _marked(dump: Dump, kinds: Kinds) -> Dump:
+def _prepare_for_new_plugins(dump: Dump, kinds: Kinds) -> Dump:
     """Prepare the dump's items for custom plugins that the dumped server did not have.
 
     The metadata that these plugins read is copied into each item's spec, also for the items in the journal.
     """
 
-    def marked(value: Any) -> Any:
-        return kinds.of(value).decoding.kept.marked(value) if isinstance(value, Item) else value
+    def prepare(value: Any) -> Any:
+        if not isinstance(value, Item):
+            return value
+        return kinds.of(value).decoding.kept.marked(value)
 
-    journal = [(generation, table, key, marked(replaced)) for generation, table, key, replaced in dump.journal]
-    return replace(dump, items=[marked(item) for item in dump.items], journal=journal)
+    journal = [(generation, table, key, prepare(replaced)) for generation, table, key, replaced in dump.journal]
+    items = [prepare(item) for item in dump.items]
+    return replace(dump, items=items, journal=journal)
 
 
-def _plugin_notes(dump: Dump, service: PlacementService) -> Iterator[str]:
+def _plugin_warnings(dump: Dump, service: PlacementService) -> Iterator[str]:
     """Yield a warning for each custom plugin that reads something that the dump does not have."""
-    header = dump.header
-    # Redaction keeps the labels of Nodes, and drops those of Runtime Pods: the candidates that have a namespace.
-    unlabelled_kinds = {candidate.pool.kind for candidate, _ in dump.candidates if candidate.namespace}
-    plugins_without_labels = {
-        name
-        for engines_by_kind in service.reader.engines.values()
-        for kind in unlabelled_kinds
-        for name in engines_by_kind[kind].profile.custom
-    }
-    dumped = [plugin for profile in header.config.profiles for plugin in profile.plugins]
+    plugins_for_runtime_pods = _custom_plugins_for_runtime_pods(dump, service)
+    dumped_plugins = _plugins_in(dump.header.config)
+
     for name, reads in reads_in(service.reader.engines):
-        annotations = reads.item_annotations or reads.candidate_annotations
-        reads_hidden_labels = reads.item_labels or (reads.candidate_labels and name in plugins_without_labels)
-        if header.redacted and (annotations or reads_hidden_labels):
+        reads_annotations = reads.item_annotations or reads.candidate_annotations
+        # Redaction keeps the labels of Nodes, and drops those of items and of Runtime Pods.
+        reads_hidden_labels = reads.item_labels or (reads.candidate_labels and name in plugins_for_runtime_pods)
+        if dump.header.redacted and (reads_annotations or reads_hidden_labels):
             yield f"plugin {name} reads labels or annotations that this dump hides; use `berth dump --no-redact`"
-        elif annotations and all(plugin.name != name for plugin in dumped):
+        elif reads_annotations and name not in dumped_plugins:
             yield f"plugin {name} reads annotations, and this dump has only those that its server's plugins read"
+
+
+def _custom_plugins_for_runtime_pods(dump: Dump, service: PlacementService) -> set[str]:
+    """Return the custom plugins that run on the dump's Runtime Pods, which are the candidates with a namespace."""
+    item_kinds = {candidate.pool.kind for candidate, _ in dump.candidates if candidate.namespace}
+    names: set[str] = set()
+    for engines_by_kind in service.reader.engines.values():
+        for kind in item_kinds:
+            names.update(engines_by_kind[kind].profile.custom)
+    return names
+
+
+def _plugins_in(config: Config) -> list[str]:
+    names: list[str] = []
+    for profile in config.profiles:
+        names.extend(plugin.name for plugin in profile.plugins)
+    return names
 
 
 def read_config(path: str, warn: Callable[[str], None], scheduler_path: str = "") -> Config:
@@ -138,20 +158,24 @@ def read_config(path: str, warn: Callable[[str], None], scheduler_path: str = ""
     return Config(config.profiles, pods=pods, preemption=config.preemption)
 
 
-def _overlaid(dumped: Sequence[ProfileConfig], imported: Sequence[ProfileConfig]) -> tuple[ProfileConfig, ...]:
-    """Return the profiles of a dump together with those imported from kube-scheduler's file.
+def _with_dumped_profiles(user_config: Config, dumped_profiles: Sequence[ProfileConfig]) -> Config:
+    """Return a configuration from kube-scheduler's file with the dump's profiles added.
 
-    If both have the same profile name or schedulerName, the imported profile gets it.
+    If both have the same profile name or schedulerName, the profile from kube-scheduler's file gets it.
     """
-    taken = {name for profile in imported for name in profile.scheduler_names}
-    kept = (
-        replace(profile, scheduler_names=tuple(name for name in profile.scheduler_names if name not in taken))
-        for profile in dumped
-    )
-    return tuple({profile.name: profile for profile in (*kept, *imported)}.values())
+    imported_profiles = user_config.profiles[1:]  # the first one is just Berth's built-in default
+    imported_names = {name for profile in imported_profiles for name in profile.scheduler_names}
+
+    profiles_by_name = {}
+    for profile in dumped_profiles:
+        remaining_names = tuple(name for name in profile.scheduler_names if name not in imported_names)
+        profiles_by_name[profile.name] = replace(profile, scheduler_names=remaining_names)
+    for profile in imported_profiles:
+        profiles_by_name[profile.name] = profile
+    return replace(user_config, profiles=tuple(profiles_by_name.values()))
 
 
-def _load(source: str) -> Dump:
+def _load_dump(source: str) -> Dump:
     file = next(files(source, getattr(sys.stdin, "buffer", None)))
     if isinstance(file, Fault):
         raise StartError(str(file))
@@ -177,20 +201,28 @@ def _reading(source: str) -> Iterator[None]:
         raise StartError(f"{name}: the dump is inconsistent ({error!r}); was it edited?") from error
 
 
-def _parts(header: Header, given: Config | None, clock: StoppedClock, log: Log) -> Parts:
-    """Build an empty service with the dump's configuration, and the profiles and preemption of `given`."""
+def _with_user_settings(dumped_config: Config, user_config: Config | None) -> Config:
+    """Return the dump's configuration with the user's profiles and, if the user has set any, preemption settings."""
+    if user_config is None:
+        return dumped_config
+    if user_config.preemption == PreemptionConfig():
+        return replace(dumped_config, profiles=user_config.profiles)
+    return replace(dumped_config, profiles=user_config.profiles, preemption=user_config.preemption)
+
+
+def _build_empty_parts(header: Header, user_config: Config | None, clock: StoppedClock, log: Log) -> Parts:
+    """Build a service into which a dump can be loaded. It never evicts."""
     settings = Settings(cluster="-")  # the defaults for a cluster from files; standard input is not read
-    config = header.config
-    if given is not None:
-        # If the user's file leaves preemption at its defaults, the dump's settings stay.
-        preemption = config.preemption if given.preemption == PreemptionConfig() else given.preemption
-        config = replace(config, profiles=given.profiles, preemption=preemption)
+    config = _with_user_settings(header.config, user_config)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     engines = engines_of(config, kinds)
     store = EmbeddedStore(Scheme(kinds.followed, kinds.decoder))
     metrics = metrics_of(None, kinds, engines)
     observe_plugins(engines, metrics, log)
-    surroundings = Dependencies(
+
+    # `as_of` is set if the dumped server's own clock was stopped.
+    frozen_at = header.as_of or header.wall
+    dependencies = Dependencies(
         store=store,
         writer=StatusWriter(store, lambda: instant(clock.wall())),
         kinds=kinds,
@@ -200,16 +232,15 @@ def _parts(header: Header, given: Config | None, clock: StoppedClock, log: Log) 
         log=log,
         jitter=lambda: 0.0,
         replica=Replica(header.instance),
-        # `as_of` is set if the dumped server's own clock was stopped.
-        frozen_at=header.as_of or header.wall,
+        frozen_at=frozen_at,
         preemption=replace(config.preemption, enabled=False),
     )
-    service = PlacementService(surroundings)
-    inspector = Inspector(service, config, instant(header.as_of or header.wall), RECORDS)
+    service = PlacementService(dependencies)
+    inspector = Inspector(service, config, instant(frozen_at), RECORDS)
     return Parts(service, inspector, metrics, registry=None, origin=f"a dump of {header.instance}", background={})
 
 
-def _row(replayed: Replayed) -> dict[str, Any]:
+def _decision_as_data(replayed: Replayed) -> dict[str, Any]:
     """Return one replayed decision as plain data for `berth replay`."""
     decision = replayed.decision
     return {
@@ -218,10 +249,10 @@ def _row(replayed: Replayed) -> dict[str, Any]:
         "namespace": decision.namespace,
         "name": decision.name,
         "comparison": replayed.comparison.value,
-        "recorded": _result(decision.result),
-        "replayed": None if replayed.result is None else _result(replayed.result),
+        "recorded": _result_as_data(decision.result),
+        "replayed": None if replayed.result is None else _result_as_data(replayed.result),
     }
 
 
-def _result(result: Result) -> dict[str, Any]:
+def _result_as_data(result: Result) -> dict[str, Any]:
     return {"summary": str(result), **msgspec.json.decode(msgspec.json.encode(result))}

@@ -24,7 +24,7 @@ from berth_server.objects.group import POD_GROUP
 _POD: Final = "Pod"
 _MEMBERS: Final = "members"
 _CAUSES: Final = "causes"
-_LISTS: Final = {"runs": "Run", "pods": _POD, "groups": POD_GROUP}
+_KINDS_BY_LIST_SUBJECT: Final = {"runs": "Run", "pods": _POD, "groups": POD_GROUP}
 """The subjects that only list objects, and the one kind that each of them requires."""
 _PURPOSES: Final = {
     "Run": "to see where Runs fit, Berth needs the Runs and the Runtime Pods of their namespace",
@@ -76,14 +76,20 @@ class Gaps:
     """Compares the resources in a snapshot with those that a command needs."""
 
     def __init__(
-        self, kinds: Kinds, listed: Mapping[str, Listed], subjects: Collection[str], affecting: Collection[str] | None
+        self,
+        kinds: Kinds,
+        listed: Mapping[str, Listed],
+        subjects: Collection[str],
+        relevant_kinds: Collection[str] | None,
     ) -> None:
-        """`listed` has the result of each list, by kind. `affecting` are the kinds to warn about; None means all."""
-        self._affecting = listed.keys() if affecting is None else affecting
+        """`listed` has the result of each list, by kind. `relevant_kinds` are those to warn about; None means all."""
         self._kinds = kinds
         self._listed = listed
+        self._relevant_kinds = listed.keys() if relevant_kinds is None else relevant_kinds
         self._subjects = [subject for subject in subjects if subject != _CAUSES]
-        self.is_blind = _CAUSES in subjects and listed[_POD].absent is None and bool(self._missing(_POD))
+
+        explains_pods = _CAUSES in subjects and listed[_POD].absent is None
+        self.is_blind = explains_pods and bool(self._missing_essentials(_POD))
         """Whether Pods are explained without knowing what is free on the Nodes.
 
         That is the case for a user who may list the Pods of one namespace, but not the Nodes or all other Pods.
@@ -91,104 +97,150 @@ class Gaps:
 
     def warnings(self) -> list[str]:
         """Return a warning for each way in which the answer is incomplete. Raises GapError if it would be useless."""
-        subjects = self._subjects
-        for subject in subjects:
-            if subject != _MEMBERS and (problem := self._problem(subject)):
-                raise GapError(problem)
-        if subjects and all(subject in _LISTS for subject in subjects):
-            return self._warnings_of_lists()
-        return self._warnings_of_placement()
+        for subject in self._subjects:
+            error = self._error_for(subject)
+            if error:
+                raise GapError(error)
 
-    def _warnings_of_lists(self) -> list[str]:
-        """Return the warnings for a command that only lists objects. A list of groups also counts their members."""
-        followed = [self._kinds.followed[_LISTS[subject]] for subject in self._subjects]
-        if "groups" in self._subjects:
-            followed += [*self._group_resources(), *(self._kinds.followed[kind.name] for kind in self._kinds)]
-        return list(self._incomplete(followed))
+        if self._subjects and all(subject in _KINDS_BY_LIST_SUBJECT for subject in self._subjects):
+            return self._warnings_for_lists()
+        return self._warnings_for_placement()
 
-    def _warnings_of_placement(self) -> list[str]:
-        """Return the warnings for a question about where items fit. Raises GapError if no kind can be placed."""
-        subjects = self._subjects
-        served = [kind.name for kind in self._kinds if self._listed[kind.name].absent is not Absence.NOT_SERVED]
-        asked = served if not subjects or _MEMBERS in subjects else [name for name in served if name in subjects]
-        # For each kind of item, why it cannot be placed, or "" if it can.
-        problems = {name: self._problem(name) for name in asked if name in self._affecting}
-        if all(problems.values()):
-            raise GapError(self._problem(_POD))
-        readable = [name for name, problem in problems.items() if not problem]
-        # `decoding.follows` has all resources that the placement of a kind reads.
-        usable = [followed for name in readable for followed in self._kinds[name].decoding.follows]
-        wrong = [f"what is shown of {name}s may be wrong: {problem}" for name, problem in problems.items() if problem]
-        # `is_blind`: the user may list Pods, but cannot see what is free on the Nodes.
-        if self.is_blind and _POD in asked:
-            # Such a user lacks nearly every right outside the namespace, and one line says what that means.
-            return [_BLIND_WARNING.format(missing=" or ".join(self._missing(_POD))), *wrong]
-        usable += self._group_resources()
-        return [*wrong, *self._incomplete(usable), *self._confined(usable)]
-
-    def without_placement(self) -> list[str]:
+    def warnings_without_placement(self) -> list[str]:
         """Return the warnings for an answer in which nothing has to be placed."""
-        return list(self._incomplete(list(self._kinds.followed.values()), "the answer leaves out their state"))
+        all_resources = list(self._kinds.followed.values())
+        return list(self._warn_of_incomplete(all_resources, common_effect="the answer leaves out their state"))
 
-    def _problem(self, subject: str) -> str:
-        """Return why the snapshot cannot answer a question about the subject, or an empty string if it can."""
-        kind = _LISTS.get(subject, subject)
-        resource = self._resource(kind)
-        if self._listed[kind].absent is Absence.NOT_SERVED:
-            if subject == "groups":
-                return ""  # Pods can declare groups without that API
-            hint = "; for a Pod, write pod/NAME" if subject == "Run" else ""
-            return f"this cluster has no {kind}s: it does not serve {resource}{hint}"
-        if failure := self._listed[kind].failure:
-            return failure
-        if subject in _LISTS:
-            return f"you may not list {resource}: {_FIX}" if self._listed[kind].absent else ""
-        # A user who cannot see what is free on the Nodes gets a warning instead of this error.
-        missing = () if kind == _POD and self.is_blind else self._missing(kind)
-        return f"you may not list {' or '.join(missing)}: {_PURPOSES[kind]}; {_FIX}" if missing else ""
+    # --- Errors. Each method returns why the snapshot cannot answer, or None if it can. ---
 
-    def _missing(self, kind: str) -> list[str]:
+    def _error_for(self, subject: str) -> str | None:
+        if subject == _MEMBERS:  # either Runs or Pods are enough, which `_warnings_for_placement` checks
+            return None
+        if subject in _KINDS_BY_LIST_SUBJECT:
+            return self._error_for_listing(_KINDS_BY_LIST_SUBJECT[subject])
+        return self._error_for_placing(subject)
+
+    def _error_for_listing(self, kind: str) -> str | None:
+        listed = self._listed[kind]
+        if listed.absent is Absence.NOT_SERVED:
+            # Pods can declare groups without the API of PodGroups.
+            return None if kind == POD_GROUP else self._describe_unserved(kind)
+        if listed.failure:
+            return listed.failure
+        if listed.absent:
+            return f"you may not list {self._resource_name(kind)}: {_FIX}"
+        return None
+
+    def _error_for_placing(self, kind: str) -> str | None:
+        listed = self._listed[kind]
+        if listed.absent is Absence.NOT_SERVED:
+            hint = "; for a Pod, write pod/NAME" if kind == "Run" else ""
+            return self._describe_unserved(kind) + hint
+        if listed.failure:
+            return listed.failure
+        if kind == _POD and self.is_blind:  # such a user gets a warning instead
+            return None
+        missing = self._missing_essentials(kind)
+        if missing:
+            return f"you may not list {' or '.join(missing)}: {_PURPOSES[kind]}; {_FIX}"
+        return None
+
+    def _describe_unserved(self, kind: str) -> str:
+        return f"this cluster has no {kind}s: it does not serve {self._resource_name(kind)}"
+
+    def _missing_essentials(self, item_kind: str) -> list[str]:
         """Return the resources without which the items of a kind cannot be placed, and that are not fully listed."""
         missing = []
-        for followed in self._kinds[kind].decoding.follows:
+        for followed in self._resources_for_placing(item_kind):
             listed = self._listed[followed.kind]
             if followed.role in (Role.ITEM, Role.CANDIDATE) and listed.absent:
                 missing.append(followed.api.resource)
-            # The Pods of one namespace do not show how full a Node is.
-            elif kind == followed.kind == _POD and listed.namespace:
+            elif item_kind == _POD and followed.kind == _POD and listed.namespace:
+                # The Pods of one namespace do not show how full a Node is.
                 missing.append(f"{followed.api.resource} outside namespace {listed.namespace}")
         return missing
 
-    def _incomplete(self, followed: list[Followed], same_effect: str = "") -> Iterator[str]:
-        """Yield a warning for each of these resources that was not read in full.
+    # --- Warnings ---
 
-        Forbidden resources with the same effect share one warning. `same_effect` replaces the texts of _EFFECTS.
-        """
-        forbidden: dict[str, list[str]] = {}
-        for kind in dict.fromkeys(resource.kind for resource in followed if resource.kind in self._affecting):
-            listed = self._listed[kind]
-            resource = self._resource(kind)
-            effect = same_effect or _EFFECTS.get(kind, "they count as absent")
-            if listed.absent is Absence.FORBIDDEN:
-                forbidden.setdefault(effect, []).append(resource)
-            if listed.absent is Absence.OTHER_VERSION:
-                yield f"the cluster serves {resource} only in a version that Berth cannot read, so {_EFFECTS[kind]}"
-            if listed.failure:
-                yield f"{listed.failure}, so {effect}"
-            if listed.undecodable:
-                yield f"{listed.undecodable} of the {resource} cannot be decoded, so only what they hold is counted"
-        for effect, resources in forbidden.items():
-            yield f"you may not list {' or '.join(resources)}, so {effect}"
+    def _warnings_for_lists(self) -> list[str]:
+        """Return the warnings for a command that only lists objects. A list of groups also counts their members."""
+        resources = [self._kinds.followed[_KINDS_BY_LIST_SUBJECT[subject]] for subject in self._subjects]
+        if "groups" in self._subjects:
+            resources += self._group_resources()
+            resources += [self._kinds.followed[item_kind.name] for item_kind in self._kinds]
+        return list(self._warn_of_incomplete(resources))
 
-    def _confined(self, followed: list[Followed]) -> Iterator[str]:
+    def _warnings_for_placement(self) -> list[str]:
+        """Return the warnings for a question about where items fit. Raises GapError if no kind can be placed."""
+        asked_kinds = self._asked_item_kinds()
+        placeable_kinds = []
+        warnings = []
+        for kind in asked_kinds:
+            if kind not in self._relevant_kinds:
+                continue
+            error = self._error_for_placing(kind)
+            if error:
+                warnings.append(f"what is shown of {kind}s may be wrong: {error}")
+            else:
+                placeable_kinds.append(kind)
+        if not placeable_kinds:
+            raise GapError(self._error_for_placing(_POD) or "")
+
+        if self.is_blind and _POD in asked_kinds:
+            # Such a user lacks nearly every right outside the namespace, and one line says what that means.
+            missing = " or ".join(self._missing_essentials(_POD))
+            return [_BLIND_WARNING.format(missing=missing), *warnings]
+
+        resources: list[Followed] = []
+        for kind in placeable_kinds:
+            resources += self._resources_for_placing(kind)
+        resources += self._group_resources()
+        return [*warnings, *self._warn_of_incomplete(resources), *self._warn_of_single_namespace(resources)]
+
+    def _asked_item_kinds(self) -> list[str]:
+        """Return those of `Run` and `Pod` that the command asks about, and that the cluster serves."""
+        served = [kind.name for kind in self._kinds if self._listed[kind.name].absent is not Absence.NOT_SERVED]
+        if not self._subjects or _MEMBERS in self._subjects:
+            return served
+        return [kind for kind in served if kind in self._subjects]
+
+    def _warn_of_incomplete(self, resources: list[Followed], common_effect: str = "") -> Iterator[str]:
+        """Yield a warning for each resource that was not read in full. `common_effect` replaces those of _EFFECTS."""
+        kinds = [resource.kind for resource in resources if resource.kind in self._relevant_kinds]
+        forbidden_by_effect: dict[str, list[str]] = {}
+        for kind in dict.fromkeys(kinds):
+            effect = common_effect or _EFFECTS.get(kind, "they count as absent")
+            if self._listed[kind].absent is Absence.FORBIDDEN:
+                forbidden_by_effect.setdefault(effect, []).append(self._resource_name(kind))
+            yield from self._warn_of_unreadable(kind, effect)
+
+        # Forbidden resources with the same effect share one warning.
+        for effect, names in forbidden_by_effect.items():
+            yield f"you may not list {' or '.join(names)}, so {effect}"
+
+    def _warn_of_unreadable(self, kind: str, effect: str) -> Iterator[str]:
+        listed = self._listed[kind]
+        name = self._resource_name(kind)
+        if listed.absent is Absence.OTHER_VERSION:
+            yield f"the cluster serves {name} only in a version that Berth cannot read, so {_EFFECTS[kind]}"
+        if listed.failure:
+            yield f"{listed.failure}, so {effect}"
+        if listed.undecodable:
+            yield f"{listed.undecodable} of the {name} cannot be decoded, so only what they hold is counted"
+
+    def _warn_of_single_namespace(self, resources: list[Followed]) -> Iterator[str]:
         """Yield a warning about the resources that the user may list only in one namespace."""
-        confined = {
-            resource.api.resource: where
-            for resource in followed
-            if resource.kind in self._affecting and (where := self._listed[resource.kind].namespace)
-        }
-        for namespace in set(confined.values()):
-            yield f"you may list {', '.join(confined)} only in namespace {namespace}, so other namespaces appear empty"
+        namespaces_by_name = {}
+        for resource in resources:
+            if resource.kind in self._relevant_kinds and self._listed[resource.kind].namespace:
+                namespaces_by_name[resource.api.resource] = self._listed[resource.kind].namespace
+
+        names = ", ".join(namespaces_by_name)
+        for namespace in set(namespaces_by_name.values()):
+            yield f"you may list {names} only in namespace {namespace}, so other namespaces appear empty"
+
+    def _resources_for_placing(self, item_kind: str) -> list[Followed]:
+        return list(self._kinds[item_kind].decoding.follows)
 
     def _group_resources(self) -> list[Followed]:
         """Return the resources of groups: those of Kubernetes, and the PodGroups of other projects, such as Volcano."""
@@ -198,5 +250,5 @@ class Gaps:
             if followed.role is Role.GROUP or followed.kind in FOREIGN_KINDS
         ]
 
-    def _resource(self, kind: str) -> str:
+    def _resource_name(self, kind: str) -> str:
         return self._kinds.followed[kind].api.resource

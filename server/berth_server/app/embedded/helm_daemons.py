@@ -10,22 +10,38 @@ from berth_server.kinds.pod.model.taints import LASTING, first_untolerated, pars
 from berth_server.objects.faults import Faults
 
 
-def selects(pod: JSON, node: JSON) -> bool:
+def daemon_selects_node(pod: JSON, node: JSON) -> bool:
     """Whether the DaemonSet controller would create the Pod for the Node. It looks only at labels and taints.
 
-    It works on the Node's JSON, because the dry runs come before Berth has a snapshot of the cluster.
+    This works on the Node's JSON, because the dry runs come before Berth has a snapshot of the cluster.
     """
+    return _matches_node_selector(pod, node) and _matches_node_affinity(pod, node) and _tolerates_taints(pod, node)
+
+
+def _matches_node_selector(pod: JSON, node: JSON) -> bool:
     labels = mapping(node, "metadata", "labels")
-    if any(labels.get(key) != value for key, value in mapping(pod, "spec", "nodeSelector").items()):
-        return False
+    selector = mapping(pod, "spec", "nodeSelector")
+    return all(labels.get(key) == value for key, value in selector.items())
+
+
+def _matches_node_affinity(pod: JSON, node: JSON) -> bool:
     required = get(pod, "spec", "affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution")
-    # The parsers record invalid fields in a `Faults`, which is not read here. `terms` is None without an affinity.
-    terms = compile_node_selector(required, "nodeAffinity", Faults())
-    if terms is not None and not any(term.matches(text(node, "metadata", "name"), labels) for term in terms):
-        return False
-    tolerations = parse_tolerations(get(pod, "spec", "tolerations"), Faults())
-    taints = parse_taints(get(node, "spec", "taints"), Faults())
-    # Only the taints of dedicated and control-plane Nodes last. Others go away by themselves, such as that of a Node
-    # that is not ready, or whose network agent starts.
-    lasting = [taint for taint in taints if taint.role in LASTING]
-    return first_untolerated(lasting, tolerations) is None
+    ignored_faults = Faults()
+    terms = compile_node_selector(required, "nodeAffinity", ignored_faults)
+    if terms is None:  # the Pod requires no affinity
+        return True
+    name = text(node, "metadata", "name")
+    labels = mapping(node, "metadata", "labels")
+    return any(term.matches(name, labels) for term in terms)
+
+
+def _tolerates_taints(pod: JSON, node: JSON) -> bool:
+    """Whether the Pod tolerates the taints that last, which are those of dedicated and control-plane Nodes.
+
+    Other taints go away by themselves, such as that of a Node that is not ready, or whose network agent starts.
+    """
+    ignored_faults = Faults()
+    tolerations = parse_tolerations(get(pod, "spec", "tolerations"), ignored_faults)
+    taints = parse_taints(get(node, "spec", "taints"), ignored_faults)
+    lasting_taints = [taint for taint in taints if taint.role in LASTING]
+    return first_untolerated(lasting_taints, tolerations) is None

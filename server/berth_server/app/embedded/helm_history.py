@@ -1,4 +1,8 @@
-"""Reads the revisions that Helm has stored, and checks that Helm's dry run came from the same cluster."""
+"""Reads the revision from which Helm upgrades, and checks that Helm's dry run came from the same cluster.
+
+Helm stores each revision of a release in a Secret. Helm and Berth are separate commands, so they may talk to different
+clusters by mistake, as when only Helm was given `--kube-context`. The stored history then does not fit Helm's output.
+"""
 
 import gzip
 import os
@@ -18,55 +22,89 @@ from berth_server.objects.timestamps import micros
 _ONLY_SECRETS: Final = "--helm supports only HELM_DRIVER=secret; with another driver, use helm template and --update"
 
 
-async def last_revision(client: DryRunClient, release: HelmRelease, cluster: str) -> HelmRelease | None:
+async def read_last_revision(client: DryRunClient, release: HelmRelease, cluster: str) -> HelmRelease | None:
     """Return the revision from which Helm upgrades: the deployed one, or else the newest. None for an install.
 
-    `cluster` names the cluster for messages. Raises StartError if its history is not the one that Helm saw, as when
-    only Helm was given `--kube-context`.
+    `release` is the output of Helm's dry run, so its version is the revision that Helm would create. `cluster` names
+    the cluster for messages. Raises StartError if the cluster's history is not the one that Helm saw.
     """
-    # `release` is from Helm's dry run, so its version is the revision that Helm would create.
-    is_install = release.version == 1
-    if os.environ.get("HELM_DRIVER", "") not in ("", "secret", "secrets"):
-        if is_install:
-            return None
-        raise StartError(_ONLY_SECRETS)
-    path = f"/api/v1/namespaces/{quote(release.namespace, safe='')}/secrets"
-    statuses = await _statuses(client, path, release.name)
-    deployed = [version for version, status in statuses.items() if status == "deployed"]
-    if is_install:
-        if deployed:
-            raise _another_cluster(release, cluster, "is installed already, but Helm's output is for an install")
+    if release.version == 1:
+        await _check_not_installed(client, release, cluster)
         return None
-    if not statuses:
-        raise StartError(f"{_another_cluster(release, cluster, 'has no Secret')}. {_ONLY_SECRETS}")
-    newest = max(statuses)
-    if newest != release.version - 1:
-        raise _another_cluster(release, cluster, f"is at revision {newest}, but Helm saw {release.version - 1}")
-    secret_name = f"sh.helm.release.v1.{release.name}.v{max(deployed, default=newest)}"
-    last = _revision_in(await client.get(f"{path}/{quote(secret_name, safe='')}"))
-    # Staging and production are often at the same revision, but were not installed in the same microsecond.
-    if micros(last.info.first_deployed) != micros(release.info.first_deployed):
-        difference = f"was installed at {last.info.first_deployed}, but Helm's at {release.info.first_deployed}"
-        raise _another_cluster(release, cluster, difference)
+    if not _helm_uses_secrets():
+        raise StartError(_ONLY_SECRETS)
+
+    statuses = await _list_statuses_by_version(client, release)
+    _check_newest_version(statuses, release, cluster)
+
+    secret_name = f"sh.helm.release.v1.{release.name}.v{_version_to_upgrade_from(statuses)}"
+    secret = await client.get(f"{_secrets_path(release)}/{quote(secret_name, safe='')}")
+    last = _decode_revision(secret)
+
+    _check_same_installation(last, release, cluster)
     if release.is_server_side and not last.is_server_side:
         raise StartError("a dry run cannot switch a release to server-side apply; leave out --server-side")
     return last
 
 
-async def _statuses(client: DryRunClient, path: str, name: str) -> dict[int, str]:
+def _helm_uses_secrets() -> bool:
+    return os.environ.get("HELM_DRIVER", "") in ("", "secret", "secrets")
+
+
+def _secrets_path(release: HelmRelease) -> str:
+    return f"/api/v1/namespaces/{quote(release.namespace, safe='')}/secrets"
+
+
+async def _list_statuses_by_version(client: DryRunClient, release: HelmRelease) -> dict[int, str]:
     """Return the status of each revision. The labels have it, so the contents of the Secrets stay unread."""
-    listed = await client.list_metadata(path, labelSelector=f"owner=helm,name={name}")
-    all_labels = [mapping(secret, "metadata", "labels") for secret in sequence(listed, "items")]
-    numbered = [labels for labels in all_labels if text(labels, "version").isdecimal()]
-    return {int(labels["version"]): text(labels, "status") for labels in numbered}
+    secret_list = await client.list_metadata(_secrets_path(release), labelSelector=f"owner=helm,name={release.name}")
+    statuses = {}
+    for secret in sequence(secret_list, "items"):
+        labels = mapping(secret, "metadata", "labels")
+        version = text(labels, "version")
+        if version.isdecimal():
+            statuses[int(version)] = text(labels, "status")
+    return statuses
 
 
-def _another_cluster(release: HelmRelease, cluster: str, difference: str) -> StartError:
+def _version_to_upgrade_from(statuses: dict[int, str]) -> int:
+    deployed_versions = [version for version, status in statuses.items() if status == "deployed"]
+    if deployed_versions:
+        return max(deployed_versions)
+    return max(statuses)
+
+
+async def _check_not_installed(client: DryRunClient, release: HelmRelease, cluster: str) -> None:
+    if not _helm_uses_secrets():  # Berth cannot read the history, and an install needs nothing from it
+        return
+    statuses = await _list_statuses_by_version(client, release)
+    if "deployed" in statuses.values():
+        raise _wrong_cluster_error(release, cluster, "is installed already, but Helm's output is for an install")
+
+
+def _check_newest_version(statuses: dict[int, str], release: HelmRelease, cluster: str) -> None:
+    if not statuses:
+        error = _wrong_cluster_error(release, cluster, "has no Secret")
+        raise StartError(f"{error}. {_ONLY_SECRETS}")
+    newest = max(statuses)
+    seen_by_helm = release.version - 1
+    if newest != seen_by_helm:
+        raise _wrong_cluster_error(release, cluster, f"is at revision {newest}, but Helm saw {seen_by_helm}")
+
+
+def _check_same_installation(last: HelmRelease, release: HelmRelease, cluster: str) -> None:
+    """Staging and production are often at the same revision, but were not installed in the same microsecond."""
+    if micros(last.info.first_deployed) != micros(release.info.first_deployed):
+        difference = f"was installed at {last.info.first_deployed}, but Helm's at {release.info.first_deployed}"
+        raise _wrong_cluster_error(release, cluster, difference)
+
+
+def _wrong_cluster_error(release: HelmRelease, cluster: str, difference: str) -> StartError:
     fix = "give Berth the context of Helm with --context, and use a fresh dry run"
     return StartError(f"in {cluster}, release {release.namespace}/{release.name} {difference}; {fix}")
 
 
-def _revision_in(secret: JSON) -> HelmRelease:
+def _decode_revision(secret: JSON) -> HelmRelease:
     """Decode the release in one of Helm's Secrets. It is gzipped JSON, in Helm's base64 inside the Secret's base64."""
     try:
         packed = b64decode(b64decode(text(secret, "data", "release")))

@@ -6,7 +6,7 @@ what a webhook adds to a Pod, which matters only if a webhook sees that Pod.
 
 from collections.abc import Collection, Iterator, Sequence
 from enum import IntEnum
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, api_group, get, mapping, sequence, text
@@ -24,6 +24,8 @@ RESOURCES: Final = {
     "ValidatingAdmissionPolicy": "validatingadmissionpolicies",
     "ValidatingAdmissionPolicyBinding": "validatingadmissionpolicybindings",
 }
+POD_SECURITY_LABEL: Final = "pod-security.kubernetes.io/enforce"
+"""The label of a Namespace that sets its Pod Security level."""
 _VERSIONS: Final = ("v1", "v1beta1", "v1alpha1")
 
 
@@ -59,30 +61,41 @@ class Rule(Frozen):
     expressions: str = ""
     """The spec of a policy as text, in which `is_switched` looks for label keys. Empty for a webhook."""
 
+    @property
+    def is_webhook(self) -> bool:
+        """Whether the rule is a webhook, so that Berth cannot see which labels it reads."""
+        return not self.expressions
+
     def applies(self, write: Write, namespace_labels: JSON | None) -> bool:
         """Whether the rule may see the request. `namespace_labels` is None if the labels are unknown.
 
         Unknown labels count as a match, and exclusions and match conditions are ignored.
         """
-        for scope in self.scopes:
-            if namespace_labels is not None and not _selects(scope.get("namespaceSelector"), namespace_labels):
-                return False
-            if not _selects(scope.get("objectSelector"), mapping(write.body, "metadata", "labels")):
-                return False
-            resource_rules = sequence(scope, "resourceRules")
-            if resource_rules and not any(_covers(rule, write) for rule in resource_rules):
-                return False
-        return True
+        return all(_scope_matches(scope, write, namespace_labels) for scope in self.scopes)
 
     def is_switched(self, write: Write, old_labels: JSON, new_labels: JSON) -> bool:
         """Whether new labels of the namespace turn the rule on or off, or change a label that the rule reads."""
+        applied_before = self.applies(write, old_labels)
         applies_now = self.applies(write, new_labels)
-        if applies_now != self.applies(write, old_labels):
+        if applies_now != applied_before:
             return True
-        changed = [key for key in old_labels | new_labels if old_labels.get(key) != new_labels.get(key)]
+        return applies_now and self._may_read_changed_label(old_labels, new_labels)
+
+    def _may_read_changed_label(self, old_labels: JSON, new_labels: JSON) -> bool:
         # The CEL of a policy reads the namespace through the variable `namespaceObject`.
-        reads_namespace = applies_now and "namespaceObject" in self.expressions
-        return reads_namespace and any(key in self.expressions for key in changed)
+        if "namespaceObject" not in self.expressions:
+            return False
+        changed_keys = [key for key in old_labels | new_labels if old_labels.get(key) != new_labels.get(key)]
+        return any(key in self.expressions for key in changed_keys)
+
+
+class _KindAndName(NamedTuple):
+    kind: str
+    name: str
+
+
+_RuleObjects = dict[_KindAndName, JSON]
+"""Webhook configurations, admission policies and the bindings of those policies."""
 
 
 class ClusterRules:
@@ -93,41 +106,45 @@ class ClusterRules:
 
     def __init__(self, client: DryRunClient) -> None:
         self._client = client
-        self._objects: dict[tuple[str, str], JSON] | None = None
-        """The webhook configurations, policies and bindings by kind and name, or None until they are listed."""
-        self._forbidden: list[str] = []
-        """The kinds that the account may not list."""
+        self._live_objects: _RuleObjects | None = None
+        """None until the objects are listed."""
+        self._forbidden_kinds: list[str] = []
 
-    def unlisted(self, stages: Collection[AdmissionStage]) -> list[str]:
-        """Return the resources that may have a rule for these stages, but cannot be listed. Call `after` first."""
-        return [RESOURCES[kind] for kind in self._forbidden if _stage_of(kind) in stages]
+    async def today(self) -> list[Rule]:
+        """Return the rules that the cluster has before the upgrade."""
+        return await self.after(changes=())
 
     async def after(self, changes: Sequence[TriedObject]) -> list[Rule]:
         """Return the rules that the cluster has once Helm has applied these changes."""
-        if self._objects is None:
-            self._objects = await self._list()
-        objects = dict(self._objects)
+        if self._live_objects is None:
+            self._live_objects = await self._list_all_kinds()
+
+        objects = dict(self._live_objects)
         for change in changes:
-            key = (change.body["kind"], text(change.body, "metadata", "name"))
+            key = _KindAndName(change.body["kind"], text(change.body, "metadata", "name"))
             if change.is_dropped:
                 objects.pop(key, None)
-            elif change.body["kind"] in RESOURCES:
+            elif key.kind in RESOURCES:
                 objects[key] = change.body
         return list(_rules_of(objects))
 
-    async def _list(self) -> dict[tuple[str, str], JSON]:
-        objects: dict[tuple[str, str], JSON] = {}
+    def forbidden_resources(self, stages: Collection[AdmissionStage]) -> list[str]:
+        """Return the resources that may have a rule for these stages, but cannot be listed. Call `after` first."""
+        return [RESOURCES[kind] for kind in self._forbidden_kinds if _stage_of(kind) in stages]
+
+    async def _list_all_kinds(self) -> _RuleObjects:
+        objects: _RuleObjects = {}
         for kind in RESOURCES:
-            for body in await self._items(kind):
-                objects[kind, text(body, "metadata", "name")] = body
+            for body in await self._list_kind(kind):
+                objects[_KindAndName(kind, text(body, "metadata", "name"))] = body
         return objects
 
-    async def _items(self, kind: str) -> list[JSON]:
+    async def _list_kind(self, kind: str) -> list[JSON]:
         """List a kind in the newest version that the cluster serves."""
         for version in _VERSIONS:
             listed = await self._client.list_if_allowed(f"/apis/{GROUP}/{version}/{RESOURCES[kind]}")
             if listed is None:
-                self._forbidden.append(kind)
+                self._forbidden_kinds.append(kind)
                 return []
             if listed:  # empty if this version is not served
                 return sequence(listed, "items")
@@ -140,21 +157,52 @@ def _stage_of(kind: str) -> AdmissionStage:
     return AdmissionStage.WEBHOOKS if "Webhook" in kind else AdmissionStage.POLICIES
 
 
-def _rules_of(objects: dict[tuple[str, str], JSON]) -> Iterator[Rule]:
-    """Yield the rules that can change or refuse a request. `objects` are keyed by kind and name."""
-    for (kind, _), body in objects.items():
-        stage = _stage_of(kind)
-        is_mutating = stage is AdmissionStage.MUTATION
-        for webhook in sequence(body, "webhooks"):
-            if resource_rules := sequence(webhook, "rules"):
-                name = text(webhook, "name")
-                yield Rule(f"webhook {name}", f'"{name}"', stage, [webhook | {"resourceRules": resource_rules}])
-        # A policy has no effect without a binding. A validating binding that only warns or audits refuses nothing.
-        if kind.endswith("Binding") and (is_mutating or "Deny" in sequence(body, "spec", "validationActions")):
-            name = text(body, "spec", "policyName")
-            if policy := objects.get((kind.removesuffix("Binding"), name)):
-                scopes = [mapping(policy, "spec", "matchConstraints"), mapping(body, "spec", "matchResources")]
-                yield Rule(f"policy {name}", f"'{name}'", stage, scopes, str(policy.get("spec")))
+def _rules_of(objects: _RuleObjects) -> Iterator[Rule]:
+    """Yield the rules that can change or refuse a request."""
+    for key, body in objects.items():
+        yield from _rules_of_webhooks(key.kind, body)
+        # A policy has no effect without a binding, so it is the binding that makes a rule.
+        if key.kind.endswith("Binding"):
+            rule = _rule_of_binding(key.kind, body, objects)
+            if rule is not None:
+                yield rule
+
+
+def _rules_of_webhooks(kind: str, configuration: JSON) -> Iterator[Rule]:
+    for webhook in sequence(configuration, "webhooks"):
+        resource_rules = sequence(webhook, "rules")
+        if not resource_rules:
+            continue
+        name = text(webhook, "name")
+        scope = webhook | {"resourceRules": resource_rules}  # the key under which a policy has them
+        yield Rule(title=f"webhook {name}", mention=f'"{name}"', stage=_stage_of(kind), scopes=[scope])
+
+
+def _rule_of_binding(kind: str, binding: JSON, objects: _RuleObjects) -> Rule | None:
+    """Return the rule that a binding makes, or None if its policy is missing or it only warns or audits."""
+    stage = _stage_of(kind)
+    if stage is not AdmissionStage.MUTATION and "Deny" not in sequence(binding, "spec", "validationActions"):
+        return None
+    name = text(binding, "spec", "policyName")
+    policy = objects.get(_KindAndName(kind.removesuffix("Binding"), name))
+    if not policy:
+        return None
+    return Rule(
+        title=f"policy {name}",
+        mention=f"'{name}'",
+        stage=stage,
+        scopes=[mapping(policy, "spec", "matchConstraints"), mapping(binding, "spec", "matchResources")],
+        expressions=str(policy.get("spec")),
+    )
+
+
+def _scope_matches(scope: JSON, write: Write, namespace_labels: JSON | None) -> bool:
+    if namespace_labels is not None and not _selects(scope.get("namespaceSelector"), namespace_labels):
+        return False
+    if not _selects(scope.get("objectSelector"), mapping(write.body, "metadata", "labels")):
+        return False
+    resource_rules = sequence(scope, "resourceRules")
+    return not resource_rules or any(_covers(rule, write) for rule in resource_rules)
 
 
 def _selects(raw: object, labels: JSON) -> bool:
@@ -165,7 +213,15 @@ def _selects(raw: object, labels: JSON) -> bool:
 
 def _covers(rule: JSON, write: Write) -> bool:
     """Whether a resource rule matches the request's API group, resource and operation."""
-    has_group = {api_group(write.body), "*"} & set(sequence(rule, "apiGroups"))
-    has_resource = {write.resource, f"{write.resource}/*", "*", "*/*"} & set(sequence(rule, "resources"))
-    has_operation = {write.operation, "*"} & set(get(rule, "operations") or ["*"])
-    return bool(has_group and has_resource and has_operation)
+    groups = set(sequence(rule, "apiGroups"))
+    resources = set(sequence(rule, "resources"))
+    operations = set(get(rule, "operations") or ["*"])
+    return (
+        _has_any(groups, api_group(write.body), "*")
+        and _has_any(resources, write.resource, f"{write.resource}/*", "*", "*/*")
+        and _has_any(operations, write.operation, "*")
+    )
+
+
+def _has_any(values: set[str], *wanted: str) -> bool:
+    return any(value in values for value in wanted)

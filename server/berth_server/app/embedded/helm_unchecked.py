@@ -6,15 +6,13 @@ policy, that could change the result, or if the account may not look for one. Ot
 """
 
 from collections.abc import Sequence
-from itertools import product
 from typing import Final, NamedTuple
 
 from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, mapping, sequence, text
-from berth_server.app.embedded.helm_rules import AdmissionStage, ClusterRules, Rule, Write
+from berth_server.app.embedded.helm_rules import POD_SECURITY_LABEL, AdmissionStage, ClusterRules, Rule, Write
 from berth_server.kube.dry_run import DryRunClient
 
-ENFORCE: Final = "pod-security.kubernetes.io/enforce"
 _NAME_LABEL: Final = "kubernetes.io/metadata.name"
 
 
@@ -29,14 +27,14 @@ class Unchecked:
     """Adds the gaps to the objects of a release. The methods raise KubeError.
 
     Their parameter `changes` has the objects that Helm will have created, changed or deleted by the time of the
-    request. `ClusterRules.after(changes)` gives the rules at that time, so `after(())` gives the rules of today.
+    request.
     """
 
     def __init__(self, client: DryRunClient) -> None:
         self._client = client
         self._rules = ClusterRules(client)
 
-    async def report(
+    async def report_gap(
         self,
         workload: TriedObject,
         pod: JSON,
@@ -45,96 +43,138 @@ class Unchecked:
         stages: Sequence[AdmissionStage],
     ) -> TriedObject:
         """Add `gap`, which says why the result of these stages of admission is not known for the Pod."""
-        labels = await self._labels(pod["metadata"]["namespace"], changes)
-        rules = [rule for rule in await self._rules.after(changes) if rule.stage in stages]
-        titles = [rule.title for rule in rules if rule.applies(Write(pod, "pods"), labels)]
-        if AdmissionStage.POD_SECURITY in stages and (level := text(labels, ENFORCE)) not in ("", "privileged"):
-            titles.append(f"the Pod Security level {level}")
-        if titles:
-            return workload.doubting(f"{gap}; that concerns {_listed(titles)}")
+        labels = await self._namespace_labels(pod["metadata"]["namespace"], changes)
+        concerned_titles = await self._titles_of_checks_for(pod, labels, changes, stages)
+        if concerned_titles:
+            return workload.doubting(f"{gap}; that concerns {_join_unique(concerned_titles)}")
+
         # No rule is known to apply, but one may be among the resources that the account may not list.
-        unlisted = self._rules.unlisted(stages)
+        forbidden = self._rules.forbidden_resources(stages)
         if AdmissionStage.POD_SECURITY in stages and labels is None:
-            unlisted.append("namespaces")
-        if unlisted:
-            return workload.doubting(f"{gap}; {_may_not_list(unlisted)}")
+            forbidden.append("namespaces")
+        if forbidden:
+            return workload.doubting(f"{gap}; {_ask_for_right_to_list(forbidden)}")
+
         return workload.noting(f"{gap}; Berth found none that could change the result")
+
+    async def _titles_of_checks_for(
+        self, pod: JSON, namespace_labels: JSON | None, changes: Sequence[TriedObject], stages: Sequence[AdmissionStage]
+    ) -> list[str]:
+        """Name the rules, and the Pod Security level, that will see the Pod in these stages."""
+        titles = []
+        for rule in await self._rules.after(changes):
+            if rule.stage in stages and rule.applies(_creation_of(pod), namespace_labels):
+                titles.append(rule.title)
+
+        level = text(namespace_labels, POD_SECURITY_LABEL)
+        if AdmissionStage.POD_SECURITY in stages and level not in ("", "privileged"):
+            titles.append(f"the Pod Security level {level}")
+        return titles
 
     async def loses_mutation(self, pod: JSON, changes: Sequence[TriedObject]) -> bool:
         """Whether the release may end a rule that mutates the Pod today.
 
-        The release can delete the rule, or change the namespace's labels so that the rule no longer applies.
+        The release can change the namespace's labels so that the rule no longer applies, or delete the rule.
         """
-        switched = await self.switched(pod, changes)
+        switched = await self.rules_switched_by_labels(pod, changes)
         if any(rule.stage is AdmissionStage.MUTATION for rule in switched.off):
             return True
-        dropped = [change for change in changes if change.is_dropped and change.body["kind"].startswith("Mutating")]
-        if not dropped:
-            return False
-        remaining = await self._rules.after(dropped)
-        if self._rules.unlisted([AdmissionStage.MUTATION]):
-            return True
-        lost = [rule for rule in await self._rules.after(()) if rule not in remaining]
-        labels = await self._labels(pod["metadata"]["namespace"], ())
-        return any(rule.applies(Write(pod, "pods"), labels) for rule in lost)
+        return await self._may_delete_mutating_rule(pod, changes)
 
-    async def switched(self, pod: JSON, changes: Sequence[TriedObject]) -> Switched:
+    async def _may_delete_mutating_rule(self, pod: JSON, changes: Sequence[TriedObject]) -> bool:
+        deletions = [change for change in changes if change.is_dropped and change.body["kind"].startswith("Mutating")]
+        if not deletions:
+            return False
+        remaining_rules = await self._rules.after(deletions)
+        if self._rules.forbidden_resources([AdmissionStage.MUTATION]):
+            return True
+
+        deleted_rules = [rule for rule in await self._rules.today() if rule not in remaining_rules]
+        labels = await self._namespace_labels_today(pod["metadata"]["namespace"])
+        return any(rule.applies(_creation_of(pod), labels) for rule in deleted_rules)
+
+    async def rules_switched_by_labels(self, pod: JSON, changes: Sequence[TriedObject]) -> Switched:
         """Return the rules for the Pod that the release turns on and off with the labels of its namespace."""
-        namespace = _relabelled(pod["metadata"]["namespace"], changes)
+        namespace = _find_relabelled_namespace(pod["metadata"]["namespace"], changes)
         if namespace is None or namespace.is_new:
-            return Switched([], [])
-        write = Write(pod, "pods")
+            return Switched(on=[], off=[])
+
+        write = _creation_of(pod)
         rules = await self._rules.after(changes)
         before = [rule for rule in rules if rule.applies(write, _labels_of(namespace.live))]
         after = [rule for rule in rules if rule.applies(write, _labels_of(namespace.body))]
-        return Switched([rule for rule in after if rule not in before], [rule for rule in before if rule not in after])
+        return Switched(
+            on=[rule for rule in after if rule not in before],
+            off=[rule for rule in before if rule not in after],
+        )
 
-    async def with_new_labels(
-        self, tried: TriedObject, name: str, pod: JSON | None, changes: Sequence[TriedObject]
+    async def report_new_labels(
+        self, tried: TriedObject, namespace_name: str, pod: JSON | None, changes: Sequence[TriedObject]
     ) -> TriedObject:
-        """Report the rules that new labels of the namespace `name` turn on, for the object or for its Pod."""
-        namespace = _relabelled(name, changes)
-        writes = await self._writes(tried, name) if namespace else []
-        if namespace and pod and not namespace.is_new:  # in a new namespace, the Pod has had no dry run at all
-            writes.append(Write(pod, "pods"))
-        if namespace is None or not writes:
+        """Report the rules that the release turns on by relabelling the namespace, for the object or for its Pod."""
+        namespace = _find_relabelled_namespace(namespace_name, changes)
+        if namespace is None:
             return tried
-        return await self._with_rules_turned_on(tried, namespace, writes, changes)
 
-    async def _with_rules_turned_on(
-        self, tried: TriedObject, namespace: TriedObject, writes: Sequence[Write], changes: Sequence[TriedObject]
-    ) -> TriedObject:
-        """Compare the rules for these writes under the old and the new labels of the namespace."""
-        # The objects of a new namespace have had their dry runs in `default`.
-        old_labels = (await self._labels("default", ()) or {}) if namespace.is_new else _labels_of(namespace.live)
-        new_labels = _labels_of(namespace.body)
-        pairs = product(await self._rules.after(changes), writes)
-        applying = [(rule, write) for rule, write in pairs if rule.applies(write, new_labels)]
-        gap = f"a dry run cannot check it with the new labels of {namespace.title}"
-        if titles := [rule.title for rule, write in applying if rule.is_switched(write, old_labels, new_labels)]:
-            return tried.doubting(f"{gap}; that concerns {_listed(titles)}")
-        if unlisted := self._rules.unlisted(list(AdmissionStage)):
-            return tried.doubting(f"{gap}; {_may_not_list(unlisted)}")
-        # A rule without expressions is a webhook, and Berth cannot see which labels a webhook reads.
-        if titles := [rule.title for rule, _ in applying if not rule.expressions]:
-            return tried.noting(f"{gap}; they turn on nothing, but {_listed(titles)} may read them")
-        return tried
+        writes = await self._writes_by_helm(tried, namespace_name)
+        if pod and not namespace.is_new:  # in a new namespace, the Pod has had no dry run at all
+            writes.append(_creation_of(pod))
+        if not writes:
+            return tried
+        return await self._report_rules_turned_on(tried, namespace, writes, changes)
 
-    async def _writes(self, tried: TriedObject, namespace: str) -> list[Write]:
+    async def _writes_by_helm(self, tried: TriedObject, namespace: str) -> list[Write]:
         """Return Helm's own request for the object, or [] if that request changes nothing inside the namespace."""
         if tried.is_unchanged or tried.is_dropped or tried.refusal:
             return []
         path = await self._client.path_of(tried.body, namespace)
         if tried.body["kind"] == "Namespace" or "/namespaces/" not in path:
             return []
-        *_, resource, _name = path.split("/")
-        is_hook = bool(tried.events)  # Helm creates a hook anew, even if it exists
-        return [Write(tried.body, resource, "UPDATE" if tried.live and not is_hook else "CREATE")]
 
-    async def _labels(self, name: str, changes: Sequence[TriedObject]) -> JSON | None:
-        """Return the labels that a namespace will have, or None without the right to know."""
-        if namespace := _relabelled(name, changes):
+        *_, resource, _name = path.split("/")
+        is_update = bool(tried.live) and not tried.is_hook  # Helm creates a hook anew, even if it exists
+        return [Write(tried.body, resource, "UPDATE" if is_update else "CREATE")]
+
+    async def _report_rules_turned_on(
+        self, tried: TriedObject, namespace: TriedObject, writes: Sequence[Write], changes: Sequence[TriedObject]
+    ) -> TriedObject:
+        """Compare the rules for these writes under the old and the new labels of the namespace."""
+        old_labels = await self._labels_during_dry_run(namespace)
+        new_labels = _labels_of(namespace.body)
+        switched_titles = []
+        webhook_titles = []
+        for rule in await self._rules.after(changes):
+            seen_writes = [write for write in writes if rule.applies(write, new_labels)]
+            if any(rule.is_switched(write, old_labels, new_labels) for write in seen_writes):
+                switched_titles.append(rule.title)
+            if seen_writes and rule.is_webhook:
+                webhook_titles.append(rule.title)
+
+        gap = f"a dry run cannot check it with the new labels of {namespace.title}"
+        if switched_titles:
+            return tried.doubting(f"{gap}; that concerns {_join_unique(switched_titles)}")
+        forbidden = self._rules.forbidden_resources(list(AdmissionStage))
+        if forbidden:
+            return tried.doubting(f"{gap}; {_ask_for_right_to_list(forbidden)}")
+        if webhook_titles:
+            return tried.noting(f"{gap}; they turn on nothing, but {_join_unique(webhook_titles)} may read them")
+        return tried
+
+    async def _labels_during_dry_run(self, namespace: TriedObject) -> JSON:
+        if not namespace.is_new:
+            return _labels_of(namespace.live)
+        # The objects of a new namespace have had their dry runs in `default`.
+        return await self._namespace_labels_today("default") or {}
+
+    async def _namespace_labels(self, name: str, changes: Sequence[TriedObject]) -> JSON | None:
+        """Return the labels that a namespace will have after the changes, or None without the right to know."""
+        namespace = _find_relabelled_namespace(name, changes)
+        if namespace is not None:
             return _labels_of(namespace.body)
+        return await self._namespace_labels_today(name)
+
+    async def _namespace_labels_today(self, name: str) -> JSON | None:
+        """Return the labels of a namespace in the cluster, or None without the right to know."""
         # The role `berth-why` may list namespaces, but not get one.
         listed = await self._client.list_if_allowed("/api/v1/namespaces", fieldSelector=f"metadata.name={name}")
         if listed is None:
@@ -145,11 +185,16 @@ class Unchecked:
         return {_NAME_LABEL: name, "name": name}  # the labels that Helm's --create-namespace will give it
 
 
-def _relabelled(name: str, changes: Sequence[TriedObject]) -> TriedObject | None:
+def _creation_of(pod: JSON) -> Write:
+    return Write(pod, resource="pods", operation="CREATE")
+
+
+def _find_relabelled_namespace(name: str, changes: Sequence[TriedObject]) -> TriedObject | None:
     """Return the namespace if the release creates it or changes its labels."""
     for change in changes:
-        is_applied = change.title == f"Namespace {name}" and not (change.is_dropped or change.refusal)
-        if is_applied and (change.is_new or _labels_of(change.body) != _labels_of(change.live)):
+        if change.title != f"Namespace {name}" or change.is_dropped or change.refusal:
+            continue
+        if change.is_new or _labels_of(change.body) != _labels_of(change.live):
             return change
     return None
 
@@ -159,10 +204,10 @@ def _labels_of(namespace: JSON) -> JSON:
     return mapping(namespace, "metadata", "labels") | {_NAME_LABEL: text(namespace, "metadata", "name")}
 
 
-def _may_not_list(resources: Sequence[str]) -> str:
-    return f"to see whether that matters, allow this account to list {_listed(resources)}"
+def _ask_for_right_to_list(resources: Sequence[str]) -> str:
+    return f"to see whether that matters, allow this account to list {_join_unique(resources)}"
 
 
-def _listed(titles: Sequence[str]) -> str:
+def _join_unique(titles: Sequence[str]) -> str:
     """Join the titles with commas, without repeats."""
     return ", ".join(dict.fromkeys(titles))

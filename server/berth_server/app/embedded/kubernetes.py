@@ -2,15 +2,16 @@
 
 The connection to the API server refuses writes. It stays open, because explanations read Events on demand.
 
-This is how `berth why` answers without an installed server. `question` decides which resources are listed, once and
+This is how `berth why` answers without an installed server. `listing` decides which resources are listed, once and
 without a watch, and `gaps` reports those that could not be listed. The server's clock is stopped.
 """
 
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
+from http import HTTPStatus
 from importlib.metadata import version as version_of
 from typing import Any, Final
 
@@ -18,6 +19,7 @@ from berth_server.api.ports import KubeError, RefusedError
 from berth_server.api.server_info import ClusterInfo
 from berth_server.app.embedded.dumps import read_config
 from berth_server.app.embedded.gaps import GapError, Gaps
+from berth_server.app.embedded.listing import list_all_namespaces, try_namespace_only
 from berth_server.app.embedded.question import Question
 from berth_server.app.embedded.routing import with_routing
 from berth_server.app.embedded.server import listening
@@ -44,6 +46,7 @@ from berth_server.objects.related import CANDIDATES
 from berth_server.objects.timestamps import instant
 from berth_server.observability.host_log import StdlibLog
 from berth_server.placement.context.listings import mark_absence
+from berth_server.state.cluster import ClusterState
 
 USER_AGENT: Final = f"berth/{version_of('berth-scheduler')}"
 _SETTINGS: Final = Settings(cluster="-", metrics_listen=None, driver="off")
@@ -65,8 +68,10 @@ async def is_cluster_of(kubeconfig: str, context: str, api_server: str, uid: str
     try:
         source = Source(kubeconfig, context, like_kubectl=True)
         async with Connection(source, USER_AGENT, may_write=lambda _: False) as connection:
+            if connection.server == api_server:
+                return True
             # Behind a port-forward, a server knows its API server by an address inside the cluster.
-            return connection.server == api_server or (uid != "" and await cluster_uid(connection) == uid)
+            return bool(uid) and await cluster_uid(connection) == uid
     except (CredentialsError, KubeError):
         return False
 
@@ -91,64 +96,101 @@ async def serving(
     step. `as_user` and `as_groups` impersonate, as in kubectl.
     """
     source = Source(kubeconfig, context, like_kubectl=True, as_user=as_user, as_groups=tuple(as_groups))
-    total = 0
     warnings: list[str] = []
-    given = read_config(config_file, warnings.append, scheduler_file)
-
-    def count(objects: int) -> None:
-        nonlocal total
-        total += objects
-        progress(f"listing the cluster: {total:,} objects")
-
+    user_config = read_config(config_file, warnings.append, scheduler_file)
     progress("")  # clears the status line, because an exec plugin may prompt on the terminal
     question = Question.of(subjects, namespace)
+    counter = _ObjectCounter(progress)
+
     async with AsyncExitStack() as stack:
-        try:
-            unopened = RetryingConnection(source, USER_AGENT, may_write=lambda _: False)
-            connection = await stack.enter_async_context(unopened)
+        with _failing_with_start_error(source):
+            connection = await _connect_read_only(source, stack)
             progress(f"connecting to {connection.server}")
             as_of = await _server_time(connection)
-            # `routing_doubt` is a warning if it is unknown whether a policy routes new Pods to Berth.
-            config, routing_doubt = await with_routing(given, connection)
-            config = replace(config, groups=await _served_groups(connection))
+
+            # Find out which resources to list.
+            routed_config, routing_warning = await with_routing(user_config, connection)
+            config = replace(routed_config, groups=await _discover_group_versions(connection))
             connection.accepts_gzip = await _is_far(connection)
             kinds = Kinds(kinds_of(_SETTINGS, config), groups_of(_SETTINGS, config))
-            lister = Lister(connection, Scheme(kinds.followed, kinds.decoder), namespace, seconds, count)
-            count(0)  # shows the status line before the first page arrives
-            store, parts = await _start(question, lister, config, as_of, stack)
-            service = parts.service
+
+            # List them, and serve the result.
+            lister = Lister(connection, Scheme(kinds.followed, kinds.decoder), namespace, seconds, counter.add)
+            counter.show()
+            store, parts = await _start_service(question, lister, config, as_of, stack)
+            state = parts.service.state
             server = await stack.enter_async_context(listening(parts, grace=1.0))
-            gaps = Gaps(kinds, store.listed, question.subjects, question.affecting(service.state))
-            warnings += gaps.warnings() if question.needs_cluster(store, service.state) else gaps.without_placement()
-        except (CredentialsError, GapError) as error:
-            raise StartError(str(error)) from None
-        except KubeError as error:
-            is_unauthorized = isinstance(error, RefusedError) and error.code == 401
-            fix = "log in again" if is_unauthorized else "check that kubectl reaches it"
-            raise StartError(f"cannot read the cluster of {source}: {error}; {fix}") from None
-        progress(f"evaluating {total:,} objects")
-        warnings += filter_warnings(service.reader.engines)
-        # Most users may not list policies. So warn only if the question is not about particular objects, and some
-        # workload's Pod has one of Berth's scheduler names.
-        scheduled = (item.scheduler for item in service.state.items.values() if item.owners)
-        if routing_doubt and not question.names and not set(config.pods.scheduler_names).isdisjoint(scheduled):
-            warnings.append(routing_doubt)
-        # The user cannot see what is free on the Nodes. Record that in the state, so that no answer relies on them.
+
+            # Check whether the lists are enough for an answer.
+            gaps = Gaps(kinds, store.listed, question.subjects, question.relevant_kinds(state))
+            warnings += gaps.warnings() if question.needs_cluster(store, state) else gaps.warnings_without_placement()
+
+        progress(f"evaluating {counter.total:,} objects")
+        warnings += filter_warnings(parts.service.reader.engines)
+        if routing_warning and _routing_may_matter(question, config, state):
+            warnings.append(routing_warning)
         if gaps.is_blind:
-            mark_absence(service.state, POD, CANDIDATES, Absence.FORBIDDEN)
+            # The user cannot see what is free on the Nodes. Record that in the state, so that no answer relies on them.
+            mark_absence(state, POD, CANDIDATES, Absence.FORBIDDEN)
+
         await server.set_synced(synced=True)
         yield str(server.addresses[0]), warnings
 
 
-async def _start(
+class _ObjectCounter:
+    """Counts the listed objects, and shows their number in the status line."""
+
+    def __init__(self, progress: Callable[[str], None]) -> None:
+        self._progress = progress
+        self.total = 0
+
+    def add(self, count: int) -> None:
+        self.total += count
+        self.show()
+
+    def show(self) -> None:
+        self._progress(f"listing the cluster: {self.total:,} objects")
+
+
+@contextmanager
+def _failing_with_start_error(source: Source) -> Iterator[None]:
+    """Turn every failure to read the cluster into a StartError for the user."""
+    try:
+        yield
+    except (CredentialsError, GapError) as error:
+        raise StartError(str(error)) from None
+    except KubeError as error:
+        is_unauthorized = isinstance(error, RefusedError) and error.code == HTTPStatus.UNAUTHORIZED
+        fix = "log in again" if is_unauthorized else "check that kubectl reaches it"
+        raise StartError(f"cannot read the cluster of {source}: {error}; {fix}") from None
+
+
+async def _connect_read_only(source: Source, stack: AsyncExitStack) -> RetryingConnection:
+    connection = RetryingConnection(source, USER_AGENT, may_write=lambda _: False)
+    return await stack.enter_async_context(connection)
+
+
+def _routing_may_matter(question: Question, config: Config, state: ClusterState) -> bool:
+    """Whether to warn that Berth could not find out if a policy routes new Pods to it.
+
+    Most users may not list policies. So they are warned only if the question is not about particular objects, and some
+    workload's Pod has one of Berth's scheduler names.
+    """
+    if question.names:
+        return False
+    berth_names = set(config.pods.scheduler_names)
+    return any(item.owners and item.scheduler in berth_names for item in state.items.values())
+
+
+async def _start_service(
     question: Question, lister: Lister, config: Config, as_of: datetime, stack: AsyncExitStack
 ) -> tuple[SnapshotStore, Parts]:
     """Start a service on as much of the cluster as the question needs. `stack` stops it."""
     connection = lister.connection
-    named = ClusterInfo(connection.context, connection.server)
+    info = ClusterInfo(connection.context, connection.server)
     lookup = ClusterLookup(connection)
     store = await stack.enter_async_context(aclosing(SnapshotStore(lister)))
-    cluster = ClusterAccess(store, "a snapshot", as_of, named=named, lookup=lookup, queue_source=QueueSource.NONE)
+    cluster = ClusterAccess(store, "a snapshot", as_of, named=info, lookup=lookup, queue_source=QueueSource.NONE)
 
     def new_parts() -> Parts:
         parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=cluster, may_evict=False, has_metrics=False)
@@ -159,11 +201,12 @@ async def _start(
     # A question about particular objects can often be answered from their namespace alone.
     if question.names:
         parts = new_parts()
-        if await question.read_namespace(store, parts.service):
+        if await try_namespace_only(question, store, parts.service):
             return store, parts
+
     # The whole cluster needs a new service, because a service takes over existing nominations only when it starts.
     parts = new_parts()
-    await question.read_cluster(store, parts.service)
+    await list_all_namespaces(question, store, parts.service)
     return store, parts
 
 
@@ -186,13 +229,17 @@ async def _is_far(connection: Connection) -> bool:
     return time.monotonic() - began > _NEAR_SECONDS
 
 
-async def _served_groups(connection: Connection) -> GroupsConfig:
-    """Return the newest served API versions of PodGroup and CompositePodGroup; None for one that is not served."""
+async def _discover_group_versions(connection: Connection) -> GroupsConfig:
+    return GroupsConfig(
+        pod_group=await _newest_served_version(connection, "podGroup"),
+        composite_pod_group=await _newest_served_version(connection, "compositePodGroup"),
+    )
 
-    async def newest(field: str) -> Any:
-        for version in VERSIONS[field]:
-            if version != OFF and await serves(connection, Api(field, API_GROUP, version, f"{field.lower()}s")):
-                return version
-        return None
 
-    return GroupsConfig(await newest("podGroup"), await newest("compositePodGroup"))
+async def _newest_served_version(connection: Connection, config_key: str) -> Any:
+    """Return the newest API version of a kind of group that the cluster serves, or None if it serves none."""
+    plural = f"{config_key.lower()}s"
+    for version in VERSIONS[config_key]:  # newest first
+        if version != OFF and await serves(connection, Api(config_key, API_GROUP, version, plural)):
+            return version
+    return None

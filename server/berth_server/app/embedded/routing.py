@@ -5,13 +5,14 @@ configuration in an annotation.
 """
 
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from berth_server.api.ports import KubeError
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import Config, parse_config
+from berth_server.config.file import Config
+from berth_server.config.file_parser import parse_config
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.discovery import serves
@@ -27,29 +28,52 @@ _ANNOTATION: Final = "berth.dev/config"
 _ASSUMED: Final = "so answers assume that no new Pod is routed to Berth; if some are, pass the server's --config"
 
 
-async def with_routing(given: Config, connection: Connection) -> tuple[Config, str]:
-    """Return `given` with the settings of Pods and preemption of the Berth that gets routed Pods, if there is one.
+class _UnknownRoutingError(Exception):
+    """It cannot be found out whether the cluster routes Pods to Berth. The message says why."""
+
+
+async def with_routing(user_config: Config, connection: Connection) -> tuple[Config, str]:
+    """Return `user_config` with the settings of Pods and preemption of the Berth that gets routed Pods, if any.
 
     The second value is a warning if the routing cannot be found out, and otherwise "".
 
     The user's own settings win. Profiles are never taken, because the cluster must not choose which plugins run here.
     """
+    if user_config.pods.routing.enabled:
+        return user_config, ""
     try:
-        if given.pods.routing.enabled or not await serves(connection, POLICIES):
-            return given, ""
-        policies = page_of(await connection.request("GET", POLICIES.path(), params={"labelSelector": _LABEL})).items
+        installed = await _read_installed_config(connection)
+    except _UnknownRoutingError as error:
+        return user_config, f"{error}, {_ASSUMED}"
+    if installed is None:
+        return user_config, ""
+
+    user_has_set_preemption = user_config.preemption != PreemptionConfig()
+    preemption = user_config.preemption if user_has_set_preemption else installed.preemption
+    return replace(user_config, pods=installed.pods, preemption=preemption), ""
+
+
+async def _read_installed_config(connection: Connection) -> Config | None:
+    """Return the configuration in the routing policy, or None if the cluster has no such policy."""
+    try:
+        if not await serves(connection, POLICIES):
+            return None
+        page = await connection.request("GET", POLICIES.path(), params={"labelSelector": _LABEL})
+        policies = page_of(page).items
     except KubeError:
-        return given, f"cannot list {POLICIES.plural}, {_ASSUMED}"
+        raise _UnknownRoutingError(f"cannot list {POLICIES.plural}") from None
+
     if not policies:
-        return given, ""
+        return None
     if len(policies) > 1:
-        return given, f"several {POLICIES.plural} have the label {_LABEL}, {_ASSUMED}"
-    policy = decode_served(msgspec.json.Decoder(), policies[0])
+        raise _UnknownRoutingError(f"several {POLICIES.plural} have the label {_LABEL}")
+    return _parse_annotation(decode_served(msgspec.json.Decoder(), policies[0]))
+
+
+def _parse_annotation(policy: Any) -> Config:
     annotations = at(policy, "metadata", "annotations")  # empty if the policy has none
     try:
-        installed = parse_config(annotations[_ANNOTATION])
+        return parse_config(annotations[_ANNOTATION])
     except (KeyError, ConfigError):
-        return given, f"this version cannot read the annotation {_ANNOTATION} of the routing policy, {_ASSUMED}"
-    # Settings that equal the defaults mean that the user has set none.
-    preemption = installed.preemption if given.preemption == PreemptionConfig() else given.preemption
-    return replace(given, pods=installed.pods, preemption=preemption), ""
+        problem = f"this version cannot read the annotation {_ANNOTATION} of the routing policy"
+        raise _UnknownRoutingError(problem) from None

@@ -8,7 +8,6 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -52,35 +51,61 @@ async def serving(
     scheduling continues inside the block. See `berth.embedded.running` for `config`, `progress` and `note`.
     Raises StartError if the files cannot be read.
     """
-    reporter = LoadReporter(
-        progress or LoadReporter().progress, note or partial(logging.getLogger(__name__).warning, "note: %s")
-    )
-    parts, lacking = _build((cluster, *more), config, scheduler_config, reporter, driver=driver)
-    tasks: list[asyncio.Task[None]] = []
-    scheduling_loop = Driver(parts.service, StdlibLog()) if driver else None
-    driving = None
+    reporter = LoadReporter(progress or LoadReporter().progress, note or _log_note)
+    parts, lacking_kinds = _build_from_files((cluster, *more), config, scheduler_config, reporter, driver=driver)
+    tasks = _ServerTasks(parts, has_driver=driver)
     try:
         await parts.service.start()
         async with listening(parts, grace=0.0 if driver else 1.0) as server:
-            _note_missing_groups(parts, lacking, reporter)
+            _note_missing_groups(parts, lacking_kinds, reporter)
             _note_unreadable_capacity(parts, reporter)
-            tasks += [asyncio.create_task(begin(), name=name) for name, begin in parts.background.items()]
-            served = EmbeddedCluster(str(server.addresses[0]), parts.service, lacking, driver=driver)
-            if scheduling_loop is not None:
-                driving = asyncio.create_task(scheduling_loop.run(), name="driver")
-                await served.until_idle()
+
+            tasks.start_background_work()
+            embedded_cluster = EmbeddedCluster(str(server.addresses[0]), parts.service, lacking_kinds, driver=driver)
+            if driver:
+                tasks.start_driver()
+                await embedded_cluster.until_idle()
+
             await server.set_synced(synced=True)
-            yield served
+            yield embedded_cluster
     finally:
-        if scheduling_loop is not None and driving is not None:
-            driving.cancel()
-            await scheduling_loop.settle()
-        await parts.service.drain()
-        await parts.service.telemetry.recorder.drain()
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await tasks.stop()
         await parts.service.stop()
+
+
+class _ServerTasks:
+    """The scheduling loop and the background work of an embedded server. `stop` ends whatever was started."""
+
+    def __init__(self, parts: Parts, *, has_driver: bool) -> None:
+        self._parts = parts
+        self._driver = Driver(parts.service, StdlibLog()) if has_driver else None
+        self._driver_task: asyncio.Task[None] | None = None
+        self._background_tasks: list[asyncio.Task[None]] = []
+
+    def start_background_work(self) -> None:
+        for name, work in self._parts.background.items():
+            self._background_tasks.append(asyncio.create_task(work(), name=name))
+
+    def start_driver(self) -> None:
+        assert self._driver is not None
+        self._driver_task = asyncio.create_task(self._driver.run(), name="driver")
+
+    async def stop(self) -> None:
+        """Stop scheduling, wait for the writes in flight, and only then cancel the background work."""
+        if self._driver is not None and self._driver_task is not None:
+            self._driver_task.cancel()
+            await self._driver.settle()
+
+        await self._parts.service.drain()
+        await self._parts.service.telemetry.recorder.drain()
+
+        for task in self._background_tasks:
+            task.cancel()
+        await asyncio.gather(*self._background_tasks, return_exceptions=True)
+
+
+def _log_note(note: str) -> None:
+    logging.getLogger(__name__).warning("note: %s", note)
 
 
 @asynccontextmanager
@@ -130,29 +155,33 @@ def _note_unreadable_capacity(parts: Parts, reporter: LoadReporter) -> None:
             return
 
 
-def _build(
+def _build_from_files(
     sources: tuple[str, ...], config_file: str, scheduler_file: str, reporter: LoadReporter, *, driver: bool
 ) -> tuple[Parts, frozenset[str]]:
     """Return the server's parts, and the kinds of which the files have no information."""
     if KUBERNETES in sources:
         raise StartError("an embedded server cannot use a live cluster: pass a file, a folder, or -")
-    warnings: list[str] = []
+
+    config_warnings: list[str] = []
     settings = Settings(cluster=sources[0], metrics_listen=None, driver="off")
-    config = read_config(config_file, warnings.append, scheduler_file)
+    config = read_config(config_file, config_warnings.append, scheduler_file)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     scheme = Scheme(kinds.followed, kinds.decoder)
+
     try:
         loaded = load_cluster(sources[0], scheme, *sources[1:], reporter=reporter)
-    # The file is no manifest, but the output of `berth dump`.
-    except IsDumpError as error:
+    except IsDumpError as error:  # the file is no manifest, but the output of `berth dump`
         if driver:
             raise StartError(f"{sources[0]}: a dump is read-only; serve it without a driver") from None
-        return restored_parts(error.file, StdlibLog(), reporter.note, config_file, scheduler_file), frozenset()
+        dump_parts = restored_parts(error.file, StdlibLog(), reporter.note, config_file, scheduler_file)
+        return dump_parts, frozenset()
     except ManifestError as error:
         raise StartError(str(error)) from None
-    for warning in warnings:  # not earlier, because a dump reports them itself
+
+    for warning in config_warnings:  # not earlier, because a dump reports them itself
         reporter.note(warning)
     reporter.progress(f"evaluating {len(loaded.objects):,} objects")
+
     store = EmbeddedStore(scheme)
     store.load(loaded.objects)
     # Without a driver, nothing schedules from the queue, which then only shows an order.

@@ -16,7 +16,9 @@ import pytest
 from berth.cli import main
 from berth_server.api.ports import ObjectRef
 from berth_server.api.results import ItemSummary
-from berth_server.app.demo.console import WIDTH, Console, news
+from berth_server.app.demo.console import Console
+from berth_server.app.demo.console_changes import describe_item_changes
+from berth_server.app.demo.console_layout import WIDTH
 from berth_server.app.demo.welcome import welcome
 from berth_server.app.wiring import Parts, build_parts
 from berth_server.config.addresses import TcpAddress, UnixAddress
@@ -267,14 +269,18 @@ def run(name: str, phase: str, pod: str = "") -> ItemSummary:
 )
 def test_news(before: list[ItemSummary], after: list[ItemSummary], want_lines: list[str]) -> None:
     """Lines are printed only if something changed."""
-    assert list(news(before, after, "12:00:00")) == want_lines
+    assert list(describe_item_changes(before, after, "12:00:00")) == want_lines
 
 
 def test_much_news_is_three_lines() -> None:
     """Names that do not fit on a line are replaced by a count."""
     before = [run(f"etl-{number}", "Pending") for number in range(40)]
     placed_ones = [replace(each, phase="Scheduled", assigned=CandidateRef("python-1")) for each in before[:20]]
-    lines = list(news(before, [*placed_ones, *(replace(each, phase="Cancelled") for each in before[20:])], "12:00:00"))
+    lines = list(
+        describe_item_changes(
+            before, [*placed_ones, *(replace(each, phase="Cancelled") for each in before[20:])], "12:00:00"
+        )
+    )
     assert len(lines) == 3
     assert max(len(line) for line in lines) <= WIDTH
     assert [line.endswith(" more") for line in lines] == [False, True, True]

@@ -1,0 +1,41 @@
+"""Builds the commands that the demo suggests, so that they work when the user pastes them into a shell."""
+
+import json
+import os
+import shlex
+import shutil
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from berth_server.api import results
+from berth_server.api.requests import ExistingItem
+from berth_server.config.addresses import ListenAddress, TcpAddress
+
+
+def grpcurl_call(item: results.ItemSummary | ExistingItem, target: str, method: str) -> str:
+    """Return a blank line and the command that asks about an item. If grpcurl is missing, a hint comes first."""
+    command = shell_command_for("grpcurl")
+    hint = "" if command else "  (grpcurl is not installed; in a checkout, `make grpcurl` puts it into .venv/bin)\n"
+    request = {"item": {item.kind.lower(): {"namespace": item.namespace, "name": item.name}}}
+    body = json.dumps(request, separators=(",", ":"))
+    return f"{hint}\n  {command or 'grpcurl'} -plaintext -d '{body}' \\\n    {target} berth.v1.{method}"
+
+
+def target_of(addresses: Sequence[ListenAddress]) -> str:
+    """Return the address for clients, which is a TCP address if there is one."""
+    for address in addresses:
+        if isinstance(address, TcpAddress):
+            return str(address)
+    return str(addresses[0])
+
+
+def shell_command_for(program: str) -> str | None:
+    """Return how a shell finds `program`, or None if it is not installed. The virtual environment's copy wins."""
+    in_venv = Path(sys.executable).parent / program
+    on_path = shutil.which(program)
+    if os.access(in_venv, os.X_OK) and on_path != str(in_venv):
+        # The bare name would not run the virtual environment's copy, so give its path.
+        path = os.path.relpath(in_venv) if in_venv.is_relative_to(Path.cwd()) else str(in_venv)
+        return shlex.quote(path)
+    return program if on_path else None

@@ -1,0 +1,181 @@
+"""Decides what it means for a Helm upgrade that the API server has refused the dry run of a workload's Pod.
+
+Not every refusal makes the upgrade fail. The upgrade itself may *lift* it, as by raising a LimitRange's maximum. So the
+workload gets one of three results: a refusal (the upgrade will fail), a doubt (it may fail), or a harmless note.
+
+Admission runs in stages, and stops at the first refusal. If that refusal is harmless, the later stages have still not
+seen the Pod. Such a *gap* is reported too.
+"""
+
+from dataclasses import replace
+from http import HTTPStatus
+
+from berth.application.helm_needs import NAMED_BY, needs
+from berth.application.helm_objects import TriedObject
+from berth.application.values import JSON, get, mapping, pod_count, text
+from berth_server.app.embedded import helm_messages
+from berth_server.app.embedded.helm_changes import changes_among, may_lift_refusal
+from berth_server.app.embedded.helm_pod_requests import (
+    dry_run_pod,
+    is_refusal,
+    titles_of_new_objects,
+    without_resources,
+)
+from berth_server.app.embedded.helm_rules import AdmissionStage
+from berth_server.app.embedded.helm_unchecked import Unchecked
+from berth_server.kube.client.exchange import Response
+from berth_server.kube.dry_run import DryRunClient
+from berth_server.objects.frozen import Frozen
+
+
+class RefusedPod(Frozen):
+    """A Pod whose dry run was refused, with all that is needed to interpret the refusal."""
+
+    client: DryRunClient
+    unchecked: Unchecked
+    release_objects: list[TriedObject]
+    release_namespace: str
+    changes: list[TriedObject]
+    """The objects that Helm will have created, changed or deleted when the real Pod is created."""
+    workload: TriedObject
+    pod: JSON
+    is_stand_in: bool
+    """Whether `pod` has the workload's present ServiceAccount or class, because the new one does not exist yet."""
+
+    @property
+    def _namespace(self) -> str:
+        return text(self.pod, "metadata", "namespace")
+
+    async def interpret(self, response: Response) -> TriedObject:
+        """Return the workload with the refusal, doubt or notes that follow from the response. Raises KubeError."""
+        message = helm_messages.message_of(response)
+        if helm_messages.is_missing_right(message):
+            return self._report_missing_right()
+        if helm_messages.is_full_quota(message):
+            return await self._report_full_quota()
+        if helm_messages.is_missing_namespace(message, self._namespace):
+            return await self._report_new_namespace()
+
+        lifting_title = await self._find_lifting_object(message)
+        if lifting_title is not None:
+            return await self._report_lifted_refusal(message, lifting_title)
+        return self._report_lasting_refusal(message, response.code)
+
+    def _report_missing_right(self) -> TriedObject:
+        fix = f"allow this account to create Pods in namespace {self._namespace}, which a dry run needs"
+        return self.workload.doubting(f"its Pods were not checked against Pod Security, policies and webhooks; {fix}")
+
+    async def _report_full_quota(self) -> TriedObject:
+        """Quotas come last in admission, so all else has passed. The forecast knows what the old Pods give back."""
+        gap = "what webhooks and policies change in its Pods is unknown while a quota is full"
+        return await self.unchecked.report_gap(self.workload, self.pod, self.changes, gap, [AdmissionStage.MUTATION])
+
+    async def _report_new_namespace(self) -> TriedObject:
+        """Report a Pod whose namespace does not exist yet, so that the API server has checked nothing."""
+        workload = self.workload
+        account = text(self.pod, "spec", "serviceAccountName") or "default"
+        if not self._new_namespace_has_account(account):
+            problem = "which neither the release nor the new namespace has"
+            workload = workload.doubting(f"its Pods need ServiceAccount {account}, {problem}")
+
+        gap = "the namespace is new, so no webhook or policy has seen its Pods"
+        stages = [AdmissionStage.MUTATION, AdmissionStage.POLICIES, AdmissionStage.WEBHOOKS]
+        return await self.unchecked.report_gap(workload, self.pod, self.changes, gap, stages)
+
+    def _new_namespace_has_account(self, account: str) -> bool:
+        """A new namespace has only the ServiceAccount `default` and those of the release."""
+        new_titles = titles_of_new_objects(self.release_objects, self._namespace, self.release_namespace)
+        return account == "default" or f"ServiceAccount {account}" in new_titles
+
+    async def _find_lifting_object(self, message: str) -> str | None:
+        """Return the kind and name of the object whose change may lift the refusal, or None if the refusal lasts."""
+        # New labels of the namespace may turn on a rule that repairs the Pod, or turn off the rule that refused it.
+        switched = await self.unchecked.rules_switched_by_labels(self.pod, self.changes)
+        may_be_repaired = any(rule.stage is AdmissionStage.MUTATION for rule in switched.on)
+        is_refusing_rule_off = any(rule.mention in message for rule in switched.off)
+        if may_be_repaired or is_refusing_rule_off:
+            return f"Namespace {self._namespace}"
+
+        for change in self.changes:
+            if may_lift_refusal(change, message, self._namespace):
+                return change.title
+        return None
+
+    async def _report_lifted_refusal(self, message: str, lifting_title: str) -> TriedObject:
+        """Note the harmless refusal, and report the stages of admission that it has kept the Pod from."""
+        hidden_stages = _stages_hidden_by(helm_messages.refusing_stage(message, self.changes))
+
+        if AdmissionStage.POD_SECURITY in hidden_stages and helm_messages.is_about_limits(message):
+            # Pod Security ignores resources, so a Pod without them gets past the LimitRange to the true answer.
+            retry = await dry_run_pod(self.client, without_resources(self.pod))
+            if is_refusal(retry) and helm_messages.is_from_pod_security(helm_messages.message_of(retry)):
+                return await self.interpret(retry)
+            if self._has_passed_pod_security(retry):
+                hidden_stages.remove(AdmissionStage.POD_SECURITY)
+
+        note = f"until the upgrade has changed {lifting_title}, {_describe_refusal(message)}"
+        workload = replace(self.workload, note=note)
+        gap = "a refusal that the upgrade lifts hides what other webhooks and policies do with its Pods"
+        return await self.unchecked.report_gap(workload, self.pod, self.changes, gap, hidden_stages)
+
+    def _has_passed_pod_security(self, response: Response) -> bool:
+        if not is_refusal(response):
+            return True
+        stage = helm_messages.refusing_stage(helm_messages.message_of(response), self.changes)
+        return stage > AdmissionStage.POD_SECURITY
+
+    def _report_lasting_refusal(self, message: str, code: int) -> TriedObject:
+        problem = _describe_refusal(message)
+        # A policy may have refused only the stand-in. Pod Security would refuse the real Pod too.
+        if self.is_stand_in and not helm_messages.is_from_pod_security(message):
+            return self.workload.doubting(f"without the release's new ServiceAccount or class, {problem}")
+
+        may_be_unreachable_webhook = code == HTTPStatus.INTERNAL_SERVER_ERROR
+        if may_be_unreachable_webhook or not _upgrade_needs_new_pods(self.workload):
+            return self.workload.doubting(problem)
+        return replace(self.workload, refusal=f"{problem}; {self._suggest_fix(problem)}")
+
+    def _suggest_fix(self, problem: str) -> str:
+        """Return what helps against a lasting refusal. For a pre-upgrade hook, the help may just come too late."""
+        for change in changes_among(self.release_objects):
+            if self._is_refused_for_lack_of(change, problem) or may_lift_refusal(change, problem, self._namespace):
+                return f"Helm applies {change.title} only after this hook, so apply that in an earlier release"
+        return "correct the Pod template"
+
+    def _is_refused_for_lack_of(self, change: TriedObject, problem: str) -> bool:
+        """Whether `change` is a new ServiceAccount or class that the Pod needs, and that the refusal names."""
+        if not change.is_new or change.body["kind"] not in NAMED_BY:
+            return False
+        if helm_messages.is_from_pod_security(problem):
+            return False
+        name = text(change.body, "metadata", "name")
+        return name in problem and needs(self.workload.body, change.body, self._namespace)
+
+
+def _describe_refusal(message: str) -> str:
+    return f"the API server refuses its Pods: {helm_messages.without_pod_name(message)}"
+
+
+def _stages_hidden_by(refusing_stage: AdmissionStage) -> list[AdmissionStage]:
+    """Return the stages whose result a refusal hides. No Pod comes back, so that includes the mutations."""
+    hidden = [stage for stage in AdmissionStage if stage >= refusing_stage or stage is AdmissionStage.MUTATION]
+    # The refusing stage may have a second policy or webhook, but a namespace has only one Pod Security level.
+    if refusing_stage is AdmissionStage.POD_SECURITY:
+        hidden.remove(AdmissionStage.POD_SECURITY)
+    return hidden
+
+
+def _upgrade_needs_new_pods(workload: TriedObject) -> bool:
+    """Whether the upgrade fails without new Pods of this workload.
+
+    It does not if no Pod is replaced, as with the strategy OnDelete or a partition that covers all replicas.
+    """
+    if workload.is_hook:
+        return text(workload.body, "kind") in ("Job", "Pod")  # Helm waits for no other hook
+    if workload.is_new:
+        return True
+    strategy = mapping(workload.body, "spec", "updateStrategy")
+    if strategy.get("type") == "OnDelete":
+        return False
+    partition = get(strategy, "rollingUpdate", "partition") or 0
+    return partition < pod_count(workload.body)
