@@ -8,6 +8,7 @@ In the order in which a call meets them:
 - `rate_limiter`: limits the calls per second of each caller.
 - `audit`: logs each write that a caller requests.
 - `rights`: the RBAC verbs and resources.
-- `authorizing`: checks the rights that each call needs, and decides what to redact.
+- `authorizing`, `authorizing_inspection`: check the rights that each call needs, and decide what to redact.
+- `item_redactor`: decides which other Pods and Runs an answer may name.
 - `redaction`: removes from a result what the caller may not see.
 """

@@ -18,12 +18,36 @@ from berth_server.observability.logging import Log
 Answer = TypeVar("Answer")
 
 
-class AuditedService(Service):
-    """Wraps a `ports.Service` and logs its writes.
+class _AuditedCall:
+    """The audit line of one call. `fields` describe the object that the call is about."""
 
-    Most methods take the same steps: collect the log fields that describe the object (`about`), call the service
-    through `_logging_failure`, and log the outcome if the call succeeded.
-    """
+    __slots__ = ("_caller", "_fields", "_log", "_verb")
+
+    def __init__(self, log: Log, verb: str, caller: str, fields: dict[str, str]) -> None:
+        self._log = log
+        self._verb = verb
+        self._caller = caller
+        self._fields = fields
+
+    async def run(self, work: Awaitable[Answer]) -> Answer:
+        """Await `work` and log any failure, including cancellation: a cancelled write may still have been applied."""
+        try:
+            return await work
+        except PlacementError as error:
+            self.log(error.reason.value)
+            raise
+        except BaseException as error:
+            self.log(type(error).__name__)
+            raise
+
+    def log(self, outcome: str, **more_fields: str) -> None:
+        """Write the line with this outcome."""
+        fields = self._fields | more_fields
+        self._log.info("call", verb=self._verb, caller=self._caller, outcome=outcome, **fields)
+
+
+class AuditedService(Service):
+    """Wraps a `ports.Service` and logs its writes."""
 
     def __init__(self, service: Service, log: Log) -> None:
         self._service = service
@@ -40,11 +64,11 @@ class AuditedService(Service):
     @override
     async def plan(self, request: requests.PlanRequest) -> results.PlanResult:
         """A dry run is not logged."""
-        work = self._service.plan(request)
         if request.dry_run:
-            return await work
-        answer = await self._logging_failure("plan", request.owner, work, _item_fields(request.item))
-        self._audit_plan(request, answer)
+            return await self._service.plan(request)
+        call = _AuditedCall(self._log, "plan", request.owner, _item_fields(request.item))
+        answer = await call.run(self._service.plan(request))
+        _log_plan_outcome(call, answer)
         return answer
 
     @override
@@ -52,13 +76,13 @@ class AuditedService(Service):
         self, batch: Sequence[requests.PlanRequest | results.Failure], *, independent: bool = False
     ) -> Sequence[results.PlanResult | results.Failure]:
         """Logs one line for each plan, or one line if the whole batch fails."""
-        owner = next((request.owner for request in batch if isinstance(request, requests.PlanRequest)), "")
-        outcomes = await self._logging_failure(
-            "plan_batch", owner, self._service.plan_batch(batch, independent=independent), {}
-        )
-        for request, result in zip(batch, outcomes, strict=True):
+        batch_call = _AuditedCall(self._log, "plan_batch", _owner_of_batch(batch), fields={})
+        outcomes = await batch_call.run(self._service.plan_batch(batch, independent=independent))
+
+        for request, outcome in zip(batch, outcomes, strict=True):
             if isinstance(request, requests.PlanRequest) and not request.dry_run:
-                self._audit_plan(request, result)
+                plan_call = _AuditedCall(self._log, "plan", request.owner, _item_fields(request.item))
+                _log_plan_outcome(plan_call, outcome)
         return outcomes
 
     @override
@@ -69,90 +93,82 @@ class AuditedService(Service):
     @override
     async def reserve_group(self, request: requests.ReserveGroupRequest) -> group_results.ReserveGroupResult:
         """Logs one line for the whole group."""
-        about = _name_fields(request.what)
-        answer = await self._logging_failure(
-            "reserve_group", request.owner, self._service.reserve_group(request), about
-        )
-        outcome = answer.plan.outcome.value
-        self._audit("reserve_group", request.owner, outcome, {**about, "members": str(answer.held)})
+        call = _AuditedCall(self._log, "reserve_group", request.owner, _name_fields(request.what))
+        answer = await call.run(self._service.reserve_group(request))
+        call.log(answer.plan.outcome.value, members=str(answer.held))
         return answer
 
     @override
     async def bind_group(self, request: requests.BindGroupRequest) -> group_results.BindGroupResult:
         """Logs one line for the whole group."""
-        about = _name_fields(request.what)
-        answer = await self._logging_failure("bind_group", request.owner, self._service.bind_group(request), about)
-        bound = sum(isinstance(member.result, results.BindResult) for member in answer.members)
-        outcome = "Bound" if bound == len(answer.members) else "PartlyBound"
-        self._audit("bind_group", request.owner, outcome, {**about, "members": str(bound)})
+        call = _AuditedCall(self._log, "bind_group", request.owner, _name_fields(request.what))
+        answer = await call.run(self._service.bind_group(request))
+        bound = [member for member in answer.members if isinstance(member.result, results.BindResult)]
+        outcome = "Bound" if len(bound) == len(answer.members) else "PartlyBound"
+        call.log(outcome, members=str(len(bound)))
         return answer
 
     @override
     async def release_group(self, request: requests.ReleaseGroupRequest) -> int:
         """Logs one line for the whole group."""
-        about = _name_fields(request.what)
-        released = await self._logging_failure(
-            "release_group", request.owner, self._service.release_group(request), about
-        )
-        outcome = "Released" if released else "Nothing"
-        self._audit("release_group", request.owner, outcome, {**about, "members": str(released)})
-        return released
+        call = _AuditedCall(self._log, "release_group", request.owner, _name_fields(request.what))
+        released_count = await call.run(self._service.release_group(request))
+        call.log("Released" if released_count else "Nothing", members=str(released_count))
+        return released_count
 
     @override
     async def reserve(self, request: requests.ReserveRequest) -> results.ReserveResult:
-        about = {**_item_fields(request.item), "candidate": request.candidate.name}
-        answer = await self._logging_failure("reserve", request.owner, self._service.reserve(request), about)
-        self._audit("reserve", request.owner, "Reserved", {**about, **_id_fields(answer.reservation)})
+        fields = {**_item_fields(request.item), "candidate": request.candidate.name}
+        call = _AuditedCall(self._log, "reserve", request.owner, fields)
+        answer = await call.run(self._service.reserve(request))
+        call.log("Reserved", **_id_fields(answer.reservation))
         return answer
 
     @override
     async def renew(self, request: requests.RenewRequest) -> results.ReservationInfo:
         """Only a failure is logged, because a holder renews every few seconds."""
-        about = self._reservation_fields(request.reservation_id)
-        return await self._logging_failure("renew", request.owner, self._service.renew(request), about)
+        call = _AuditedCall(self._log, "renew", request.owner, self._reservation_fields(request.reservation_id))
+        return await call.run(self._service.renew(request))
 
     @override
     async def renew_batch(self, request: requests.RenewBatchRequest) -> Mapping[str, results.Failure]:
         """Logs one line if any renewal fails."""
-        failures = await self._logging_failure("renew_batch", audited_caller(), self._service.renew_batch(request), {})
+        call = _AuditedCall(self._log, "renew_batch", audited_caller(), fields={})
+        failures = await call.run(self._service.renew_batch(request))
         if failures:
-            self._audit("renew_batch", audited_caller(), "PartlyRenewed", {"failed": str(len(failures))})
+            call.log("PartlyRenewed", failed=str(len(failures)))
         return failures
 
     @override
     async def wait_for_reservation(self, request: requests.WaitRequest) -> results.WaitResult:
         """Logs one line when the wait ends."""
-        about = _name_fields(request.what)
-        answer = await self._logging_failure("wait", request.owner, self._service.wait_for_reservation(request), about)
+        call = _AuditedCall(self._log, "wait", request.owner, _name_fields(request.what))
+        answer = await call.run(self._service.wait_for_reservation(request))
         outcome = answer.reason or "Reserved"  # `reason` is set only if the wait has led to no reservation
-        self._audit("wait", request.owner, outcome, {**about, "members": str(len(answer.reservations))})
+        call.log(outcome, members=str(len(answer.reservations)))
         return answer
 
     @override
     async def transfer(self, request: requests.TransferRequest) -> results.ReservationInfo:
-        about = {**_item_fields(request.item), "from_reservation": request.reservation_id}
-        answer = await self._logging_failure("transfer", request.owner, self._service.transfer(request), about)
-        self._audit(
-            "transfer", request.owner, "Reserved", {**about, "candidate": answer.candidate.name, **_id_fields(answer)}
-        )
-        return answer
+        fields = {**_item_fields(request.item), "from_reservation": request.reservation_id}
+        call = _AuditedCall(self._log, "transfer", request.owner, fields)
+        reservation = await call.run(self._service.transfer(request))
+        call.log("Reserved", candidate=reservation.candidate.name, **_id_fields(reservation))
+        return reservation
 
     @override
     async def release(self, request: requests.ReleaseRequest) -> bool:
-        about = _item_fields(request.item) if request.item else self._reservation_fields(request.reservation_id)
-        released = await self._logging_failure("release", request.owner, self._service.release(request), about)
-        self._audit("release", request.owner, "Released" if released else "Nothing", about)
-        return released
+        fields = _item_fields(request.item) if request.item else self._reservation_fields(request.reservation_id)
+        call = _AuditedCall(self._log, "release", request.owner, fields)
+        is_released = await call.run(self._service.release(request))
+        call.log("Released" if is_released else "Nothing")
+        return is_released
 
     @override
     async def bind(self, request: requests.BindRequest) -> results.BindResult:
-        if isinstance(request.what, str):  # a reservation ID
-            about = self._reservation_fields(request.what)
-        else:
-            item, candidate = request.what
-            about = {**_item_fields(item), "candidate": candidate.name}
-        answer = await self._logging_failure("bind", request.owner, self._service.bind(request), about)
-        self._audit("bind", request.owner, answer.outcome.value, {**about, "candidate": answer.candidate.name})
+        call = _AuditedCall(self._log, "bind", request.owner, self._bind_fields(request))
+        answer = await call.run(self._service.bind(request))
+        call.log(answer.outcome.value, candidate=answer.candidate.name)
         return answer
 
     @override
@@ -161,48 +177,30 @@ class AuditedService(Service):
 
     @override
     async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
-        popped = await self._logging_failure(
-            "pop", audited_caller(), self._service.pop(max_items=max_items, wait=wait, lease=lease), {}
-        )
-        for attempt in popped:
-            self._audit(
-                "pop", audited_caller(), "Popped", {**_item_fields(attempt.item), "attempt_id": attempt.attempt_id}
-            )
-        return popped
+        call = _AuditedCall(self._log, "pop", audited_caller(), fields={})
+        attempts = await call.run(self._service.pop(max_items=max_items, wait=wait, lease=lease))
+        for attempt in attempts:
+            call.log("Popped", **_item_fields(attempt.item), attempt_id=attempt.attempt_id)
+        return attempts
 
     @override
     async def done(self, attempt_id: str) -> None:
-        await self._logging_failure(
-            "done", audited_caller(), self._service.done(attempt_id), {"attempt_id": attempt_id}
-        )
-        self._audit("done", audited_caller(), "Done", {"attempt_id": attempt_id})
+        call = _AuditedCall(self._log, "done", audited_caller(), {"attempt_id": attempt_id})
+        await call.run(self._service.done(attempt_id))
+        call.log("Done")
 
     @override
     def abandon(self, attempt_ids: Sequence[str]) -> None:
         self._service.abandon(attempt_ids)
+        call = _AuditedCall(self._log, "pop", audited_caller(), fields={})
         for attempt_id in attempt_ids:
-            self._audit("pop", audited_caller(), "Abandoned", {"attempt_id": attempt_id})
+            call.log("Abandoned", attempt_id=attempt_id)
 
-    async def _logging_failure(self, verb: str, owner: str, work: Awaitable[Answer], about: dict[str, str]) -> Answer:
-        """Await `work` and log any failure, including cancellation: a cancelled write may still have been applied."""
-        try:
-            return await work
-        except PlacementError as error:
-            self._audit(verb, owner, error.reason.value, about)
-            raise
-        except BaseException as error:
-            self._audit(verb, owner, type(error).__name__, about)
-            raise
-
-    def _audit_plan(self, request: requests.PlanRequest, result: results.PlanResult | results.Failure) -> None:
-        about = _item_fields(request.item)
-        if isinstance(result, results.Failure):
-            self._audit("plan", request.owner, result.reason.value, about)
-            return
-        decided = result.result  # the name of its class is the outcome, such as Reserved or Unschedulable
-        if isinstance(decided, (results.Reserved, results.AlreadyReserved)):
-            about |= {"candidate": decided.reservation.candidate.name, **_id_fields(decided.reservation)}
-        self._audit("plan", request.owner, type(decided).__name__, about)
+    def _bind_fields(self, request: requests.BindRequest) -> dict[str, str]:
+        if isinstance(request.what, str):  # a reservation ID
+            return self._reservation_fields(request.what)
+        item, candidate = request.what
+        return {**_item_fields(item), "candidate": candidate.name}
 
     def _reservation_fields(self, reservation_id: str) -> dict[str, str]:
         reservation = self._service.reservation(reservation_id)
@@ -216,8 +214,25 @@ class AuditedService(Service):
             **_id_fields(reservation),
         }
 
-    def _audit(self, verb: str, owner: str, outcome: str, about: dict[str, str]) -> None:
-        self._log.info("call", verb=verb, caller=owner, outcome=outcome, **about)
+
+def _owner_of_batch(batch: Sequence[requests.PlanRequest | results.Failure]) -> str:
+    """Return the owner of the first valid request, or "" if there is none."""
+    for request in batch:
+        if isinstance(request, requests.PlanRequest):
+            return request.owner
+    return ""
+
+
+def _log_plan_outcome(call: _AuditedCall, answer: results.PlanResult | results.Failure) -> None:
+    if isinstance(answer, results.Failure):
+        call.log(answer.reason.value)
+        return
+    outcome = type(answer.result).__name__  # such as Reserved or Unschedulable
+    if isinstance(answer.result, (results.Reserved, results.AlreadyReserved)):
+        reservation = answer.result.reservation
+        call.log(outcome, candidate=reservation.candidate.name, **_id_fields(reservation))
+    else:
+        call.log(outcome)
 
 
 def _id_fields(reservation: results.ReservationInfo) -> dict[str, str]:

@@ -1,39 +1,27 @@
-"""Wrappers that authorize each external call and redact what the caller may not see.
+"""Authorizes each external call that places items, and redacts what the caller may not see.
 
-Most redaction hides candidates: the Nodes or Runtime Pods on which a Pod or Run can be placed. The wrappers run after
-the request is decoded, so they authorize the same namespace that the service uses. The in-process scheduling loop
-bypasses them.
+Redaction hides candidates: the Nodes or Runtime Pods on which a Pod or Run can be placed. The wrapper runs after the
+request is decoded, so it authorizes the same namespace that the service uses. The in-process scheduling loop bypasses
+the wrapper.
 """
 
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
 from typing_extensions import override
 
-from berth_server.api import explanation, group_results, preemption, requests, results, simulation
-from berth_server.api.decisions import DecisionsRequest, DecisionsResult
-from berth_server.api.paging import ListQuery
-from berth_server.api.ports import LEASE_SECONDS, Inspection, Service
-from berth_server.api.server_info import ServerInfo
+from berth_server.api import group_results, requests, results
+from berth_server.api.ports import LEASE_SECONDS, Service
 from berth_server.auth import rights
 from berth_server.auth.access import Authorizer
 from berth_server.auth.redaction import (
-    namespaces_of,
-    redact_awaited,
     redact_diagnosis,
-    redact_evictions,
-    redact_explanation,
     redact_group_plan,
-    redact_mentions,
-    redact_pending_cause,
-    redact_step_result,
 )
 from berth_server.objects.access import Right
-from berth_server.objects.advice import Cause, Remedy
 from berth_server.objects.candidate import PoolKey
-from berth_server.objects.followed import Api
 
 Rows = TypeVar("Rows", results.FilterResult, results.ScoreResult)
 
@@ -67,7 +55,7 @@ class AuthorizingService(Service):
     @override
     async def plan(self, request: requests.PlanRequest) -> results.PlanResult:
         await self._check(_right_to_plan(request), request.item.namespace)
-        return await self._redacted(await self._service.plan(request))
+        return await self._redact_plan(await self._service.plan(request))
 
     @override
     async def plan_batch(
@@ -75,32 +63,35 @@ class AuthorizingService(Service):
     ) -> Sequence[results.PlanResult | results.Failure]:
         """If any request is denied, the whole batch is denied."""
         plans = [request for request in batch if isinstance(request, requests.PlanRequest)]
-        for right in dict.fromkeys(_right_to_plan(plan).within(plan.item.namespace) for plan in plans):
+        needed_rights = [_right_to_plan(plan).within(plan.item.namespace) for plan in plans]
+        for right in dict.fromkeys(needed_rights):
             await self._authorizer.check(right)
-        outcomes = await self._service.plan_batch(batch, independent=independent)
-        return [
-            outcome if isinstance(outcome, results.Failure) else await self._redacted(outcome) for outcome in outcomes
-        ]
+
+        visible_outcomes: list[results.PlanResult | results.Failure] = []
+        for outcome in await self._service.plan_batch(batch, independent=independent):
+            if isinstance(outcome, results.Failure):
+                visible_outcomes.append(outcome)
+            else:
+                visible_outcomes.append(await self._redact_plan(outcome))
+        return visible_outcomes
 
     @override
     async def plan_group(self, request: requests.PlanGroupRequest) -> group_results.PlanGroupResult:
         """A group and its members share a namespace, so one check covers them."""
         await self._check(rights.READ, request.what.namespace)
         answer = await self._service.plan_group(request)
-        for pool in answer.pools:
-            if not await self._may_list_candidates(pool):
-                return redact_group_plan(answer)
-        return answer
+        if await self._may_list_candidates_of_all(answer.pools):
+            return answer
+        return redact_group_plan(answer)
 
     @override
     async def reserve_group(self, request: requests.ReserveGroupRequest) -> group_results.ReserveGroupResult:
         """The result is redacted as in `plan_group`."""
         await self._check(rights.RESERVE, request.what.namespace)
         answer = await self._service.reserve_group(request)
-        for pool in answer.plan.pools:
-            if not await self._may_list_candidates(pool):
-                return replace(answer, plan=redact_group_plan(answer.plan))
-        return answer
+        if await self._may_list_candidates_of_all(answer.plan.pools):
+            return answer
+        return replace(answer, plan=redact_group_plan(answer.plan))
 
     @override
     async def bind_group(self, request: requests.BindGroupRequest) -> group_results.BindGroupResult:
@@ -113,8 +104,8 @@ class AuthorizingService(Service):
         await self._check(rights.RESERVE, request.what.namespace)
         if request.only_own:  # the caller wants the reservations of others left alone, even if it may release them
             return await self._service.release_group(request)
-        of_others = await self._authorizer.allows(rights.DELETE.within(request.what.namespace))
-        return await self._service.release_group(replace(request, of_others=of_others))
+        may_release_others = await self._authorizer.allows(rights.DELETE.within(request.what.namespace))
+        return await self._service.release_group(replace(request, of_others=may_release_others))
 
     @override
     async def reserve(self, request: requests.ReserveRequest) -> results.ReserveResult:
@@ -146,26 +137,33 @@ class AuthorizingService(Service):
     @override
     async def release(self, request: requests.ReleaseRequest) -> bool:
         """The owner needs no right; any other caller needs the right to delete reservations."""
-        if request.item is not None:  # as in `release_group`, an item's name can be guessed, so a right is needed
-            return await self._service.release(replace(request, authorize=partial(self._check, rights.RESERVE)))
-        held = self._service.reservation(request.reservation_id)
-        if held is None or held.owner == request.owner:
+        if request.item is not None:
+            # As in `release_group`, an item's name can be guessed, so even the owner needs a right. The service calls
+            # `authorize` with the namespace.
+            check_right_to_reserve = partial(self._check, rights.RESERVE)
+            return await self._service.release(replace(request, authorize=check_right_to_reserve))
+
+        reservation = self._service.reservation(request.reservation_id)
+        if reservation is None or reservation.owner == request.owner:
             return await self._service.release(request)
-        await self._check(rights.DELETE, held.namespace)
+
+        await self._check(rights.DELETE, reservation.namespace)
         return await self._service.release(replace(request, of_others=True))
 
     @override
     async def bind(self, request: requests.BindRequest) -> results.BindResult:
-        if isinstance(request.what, str):
-            # The service reports an unknown reservation ID itself.
-            held = self._service.reservation(request.what)
-            namespace = None if held is None else held.namespace
-        else:
-            item, _candidate = request.what
-            namespace = item.namespace
+        namespace = self._namespace_to_bind_in(request)
         if namespace is not None:
             await self._check(rights.BIND, namespace)
         return await self._service.bind(request)
+
+    def _namespace_to_bind_in(self, request: requests.BindRequest) -> str | None:
+        """Return the item's namespace, or None for an unknown reservation ID, which the service reports itself."""
+        if isinstance(request.what, str):  # a reservation ID
+            reservation = self._service.reservation(request.what)
+            return None if reservation is None else reservation.namespace
+        item, _candidate = request.what
+        return item.namespace
 
     @override
     def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
@@ -194,7 +192,7 @@ class AuthorizingService(Service):
     async def _check_renewal(self, namespace: str) -> None:
         await self._authorizer.check(rights.RESERVE.within(namespace), is_renewal=True)
 
-    async def _redacted(self, answer: results.PlanResult) -> results.PlanResult:
+    async def _redact_plan(self, answer: results.PlanResult) -> results.PlanResult:
         """Remove the candidates that were not chosen, unless the caller may list candidates."""
         if await self._may_list_candidates(answer.pool):
             return answer
@@ -203,163 +201,11 @@ class AuthorizingService(Service):
     async def _may_list_candidates(self, pool: PoolKey) -> bool:
         return await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace))
 
-
-class AuthorizingInspection(Inspection):
-    """Wraps a `ports.Inspection`. Listing all namespaces needs a cluster-wide right."""
-
-    def __init__(self, inspection: Inspection, authorizer: Authorizer) -> None:
-        self._inspection = inspection
-        self._authorizer = authorizer
-
-    @override
-    async def explain(self, request: explanation.ExplainRequest) -> explanation.ExplainResult:
-        """A caller who may not list candidates gets only the reason and counts."""
-        await self._authorizer.check(rights.READ.within(request.item.namespace))
-        answer = await self._inspection.explain(replace(request, may_list=self._may_list_in_kubernetes))
-        if await self._may_list_candidates(answer.plan.pool):
-            return await self._redact_other_items(answer)
-        return redact_explanation(answer)
-
-    @override
-    async def explain_pending(self, request: explanation.ExplainPendingRequest) -> explanation.ExplainPendingResult:
-        """The result lists items, and each cause is redacted as in `explain`."""
-        await self._authorizer.check(rights.READ.within(request.namespace))
-        await self._authorizer.check(rights.ITEMS.within(request.namespace))
-        answer = await self._inspection.explain_pending(replace(request, may_list=self._may_list_in_kubernetes))
-        causes = [await self._redact_pending(pending) for pending in answer.causes]
-        unready = [await self._redact_pending(pending) for pending in answer.unready_causes]
-        restarted = [await self._redact_pending(pending) for pending in answer.restarted_causes]
-        return replace(answer, causes=causes, unready_causes=unready, restarted_causes=restarted)
-
-    @override
-    async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
-        """A caller who may not list candidates gets only counts, and may not simulate changes to candidates."""
-        named = [*(step.what for step in request.steps), *(change.what for change in request.changes)]
-        for right in dict.fromkeys(
-            (rights.CANDIDATES if isinstance(what, simulation.CandidateKey) else rights.READ).within(what.namespace)
-            for what in named
-        ):
-            await self._authorizer.check(right)
-        for change in request.changes:
-            if isinstance(change, simulation.Drain):  # the answer names the evicted items
-                await self._authorizer.check(rights.ITEMS.within(change.what.namespace))
-        answer = await self._inspection.simulate(request)
-        outcomes = []
-        remedies = await self._redact_remedies(answer.remedies)
-        for result in answer.results:
-            may_list_pools = [
-                await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace)) for pool in result.pools
-            ]
-            outcomes.append(await self._redact_step(result if all(may_list_pools) else redact_step_result(result)))
-            # The remedies are for the whole simulation, so one hidden pool withholds them all.
-            remedies = remedies if all(may_list_pools) else []
-        evicted = [await self._redact_step(step) for step in answer.evicted]
-        return replace(answer, results=outcomes, evicted=evicted, remedies=remedies)
-
-    @override
-    async def preview_preemption(self, request: preemption.PreviewRequest) -> preemption.PreviewResult:
-        """Victims and budgets are named only where the caller may list items."""
-        await self._authorizer.check(rights.READ.within(request.what.namespace))
-        return await self._redact_preview(await self._inspection.preview_preemption(request))
-
-    async def _may_list_in_kubernetes(self, api: Api, namespace: str) -> bool:
-        """Whether the caller may list a resource of Kubernetes itself, such as Events.
-
-        An explanation quotes Events and workloads, so it must show only those that the caller could read with kubectl.
-        """
-        return await self._authorizer.allows(Right("list", api.plural, namespace, api.group))
-
-    async def _redact_step(self, step: simulation.StepResult) -> simulation.StepResult:
-        step = replace(step, cause=await self._redact_cause(step.cause))
-        if step.preemption is None:
-            return step
-        return replace(step, preemption=await self._redact_preview(step.preemption))
-
-    async def _redact_preview(self, answer: preemption.PreviewResult) -> preemption.PreviewResult:
-        named = namespaces_of(answer)
-        visible = await self._listable(named)
-        return answer if visible == named else redact_evictions(answer, visible)
-
-    async def _redact_pending(self, pending: explanation.PendingCause) -> explanation.PendingCause:
-        if await self._may_list_candidates(pending.example.plan.pool):
-            return replace(pending, example=await self._redact_other_items(pending.example))
-        return redact_pending_cause(pending)
-
-    async def _redact_other_items(self, answer: explanation.ExplainResult) -> explanation.ExplainResult:
-        """Hide the items that the cause and the remedies name in namespaces where the caller may not list items."""
-        answer = replace(answer, cause=await self._redact_cause(answer.cause))
-        return replace(answer, remedies=await self._redact_remedies(answer.remedies)) if answer.remedies else answer
-
-    async def _redact_cause(self, item_cause: Cause | None) -> Cause | None:
-        if item_cause is None:
-            return None
-        named = {mention.namespace for mention in item_cause.mentions}  # of the other items that the cause names
-        return redact_mentions(item_cause, await self._listable(named))
-
-    async def _redact_remedies(self, remedies: Sequence[Remedy]) -> list[Remedy]:
-        # A remedy's `awaited` are the terminating items whose end it waits for.
-        named = {item.namespace for remedy in remedies for item in remedy.awaited}
-        return redact_awaited(remedies, await self._listable(named))
-
-    async def _listable(self, namespaces: set[str]) -> set[str]:
-        """Return the namespaces in which the caller may list items."""
-        if not namespaces or await self._authorizer.allows(rights.ITEMS):  # a right without a namespace is cluster-wide
-            return namespaces
-        return {name for name in namespaces if await self._authorizer.allows(rights.ITEMS.within(name))}
-
-    @override
-    async def list_items(self, query: ListQuery) -> results.Page[results.ItemSummary]:
-        await self._authorizer.check(rights.ITEMS.within(query.namespace))
-        return await self._inspection.list_items(query)
-
-    @override
-    async def list_groups(self, query: ListQuery) -> results.Page[group_results.GroupSummary]:
-        await self._authorizer.check(rights.ITEMS.within(query.namespace))
-        return await self._inspection.list_groups(query)
-
-    @override
-    async def list_candidates(self, query: ListQuery) -> results.Page[results.CandidateSummary]:
-        await self._authorizer.check(rights.CANDIDATES.within(query.namespace))
-        return await self._inspection.list_candidates(query)
-
-    @override
-    async def list_reservations(self, query: ListQuery) -> results.Page[results.ReservationInfo]:
-        await self._authorizer.check(rights.RESERVATIONS.within(query.namespace))
-        return await self._inspection.list_reservations(query)
-
-    @override
-    async def list_pending(self, query: ListQuery) -> results.Page[results.PendingItem]:
-        """A caller who may not list items gets only the queue."""
-        await self._authorizer.check(rights.PENDING.within(query.namespace))
-        if query.include_unqueued and not await self._authorizer.allows(rights.ITEMS.within(query.namespace)):
-            query = replace(query, include_unqueued=False)
-        return await self._inspection.list_pending(query)
-
-    @override
-    async def queue_stats(self) -> results.QueueStats:
-        """The statistics cover all namespaces, so the right is cluster-wide."""
-        await self._authorizer.check(rights.PENDING)
-        return await self._inspection.queue_stats()
-
-    @override
-    async def decisions(self, request: DecisionsRequest) -> DecisionsResult:
-        """Decisions name only the chosen candidates, so they need no redaction."""
-        await self._authorizer.check(rights.DECISIONS.within(request.namespace))
-        return await self._inspection.decisions(request)
-
-    @override
-    async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:
-        """A dump covers all namespaces, so the right is cluster-wide."""
-        await self._authorizer.check(rights.DUMPS)
-        return await self._inspection.dump(redact=redact)
-
-    @override
-    async def server_info(self) -> ServerInfo:
-        """Every authenticated caller may read the server's information."""
-        return await self._inspection.server_info()
-
-    async def _may_list_candidates(self, pool: PoolKey) -> bool:
-        return await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace))
+    async def _may_list_candidates_of_all(self, pools: Iterable[PoolKey]) -> bool:
+        for pool in pools:
+            if not await self._may_list_candidates(pool):
+                return False
+        return True
 
 
 def _without_rows(answer: Rows) -> Rows:

@@ -14,14 +14,14 @@ BYTES_PER_CALL: Final = 1024
 """A large request counts as several calls: one for each this many bytes."""
 _MAX_BUCKETS: Final = 4096
 _MIN_WAIT_SECONDS: Final = 0.001
-"""The shortest wait, in seconds."""
+"""The shortest wait. Without it, rounding could cause a loop of waits of zero length."""
 
 
 class _Bucket(Mutable):
-    """A caller had `left` tokens at the monotonic time `at`. A token pays for one call."""
+    """The tokens that a caller had at the monotonic time `refilled_at`. A token pays for one call."""
 
-    left: float
-    at: float
+    tokens: float
+    refilled_at: float
 
 
 class RateLimiter:
@@ -50,26 +50,42 @@ class RateLimiter:
         The bucket may go negative, which delays the caller's next calls. For example, a request of 10 KiB that has paid
         for one call takes nine more tokens.
         """
-        if (bucket := self._buckets.get(identity)) is not None:
-            bucket.left -= max(size / BYTES_PER_CALL - paid, 0.0)
+        bucket = self._buckets.get(identity)
+        if bucket is None:
+            return
+        unpaid_tokens = size / BYTES_PER_CALL - paid
+        if unpaid_tokens > 0:
+            bucket.tokens -= unpaid_tokens
 
     def wait(self, identity: str, count: float) -> float:
         """Take `count` tokens and return 0, or take none and return the seconds until they are available.
 
         `count` must be less than `burst`.
         """
+        bucket = self._refilled_bucket(identity)
+        if bucket.tokens >= count:
+            bucket.tokens -= count
+            return 0.0
+        seconds_to_refill = (count - bucket.tokens) / self._rate
+        return max(seconds_to_refill, _MIN_WAIT_SECONDS)
+
+    def _refilled_bucket(self, identity: str) -> _Bucket:
+        """Return the caller's bucket, with the tokens that it has earned since its last call."""
         now = self._clock.monotonic()
         bucket = self._buckets.get(identity)
         if bucket is None:
-            bucket = self._buckets[identity] = _Bucket(self._burst, now)
-            # Evict the least recently used bucket, which has usually refilled by now.
-            while len(self._buckets) > _MAX_BUCKETS:
-                self._buckets.popitem(last=False)
+            bucket = self._add_full_bucket(identity, now)
         self._buckets.move_to_end(identity)
-        bucket.left = min(self._burst, bucket.left + (now - bucket.at) * self._rate)
-        bucket.at = now
-        if bucket.left < count:
-            # The minimum prevents a loop of zero-length waits caused by rounding.
-            return max((count - bucket.left) / self._rate, _MIN_WAIT_SECONDS)
-        bucket.left -= count
-        return 0.0
+
+        earned_tokens = (now - bucket.refilled_at) * self._rate
+        bucket.tokens = min(self._burst, bucket.tokens + earned_tokens)
+        bucket.refilled_at = now
+        return bucket
+
+    def _add_full_bucket(self, identity: str, now: float) -> _Bucket:
+        bucket = _Bucket(tokens=self._burst, refilled_at=now)
+        self._buckets[identity] = bucket
+        # Evict the least recently used bucket, which has usually refilled by now.
+        while len(self._buckets) > _MAX_BUCKETS:
+            self._buckets.popitem(last=False)
+        return bucket

@@ -2,7 +2,7 @@
 
 Such a caller still sees where its own Pod or Run is placed, and how many candidates were rejected for each reason. The
 names of other items, such as the victims of a preemption, depend on another right: the right to list the items of their
-namespace. `authorizing` checks the rights and calls these functions; `visible` are the namespaces that passed.
+namespace. These functions check no rights themselves; `visible` are the namespaces where the caller has that one.
 """
 
 from collections.abc import Container, Sequence
@@ -12,7 +12,7 @@ from berth_server.api import results
 from berth_server.api.explanation import ExplainResult, PendingCause
 from berth_server.api.group_results import GroupResult, MemberResult, PlanGroupResult
 from berth_server.api.preemption import PreviewResult
-from berth_server.api.simulation import StepResult
+from berth_server.api.simulation import RolloutResult, StepForecast, StepResult
 from berth_server.api.verdict import Verdict
 from berth_server.objects.advice import Cause, Remedy
 from berth_server.objects.conditions import SCHEDULER_ERROR
@@ -27,49 +27,65 @@ def redact_diagnosis(diagnosis: results.Diagnosis) -> results.Diagnosis:
 def redact_explanation(answer: ExplainResult) -> ExplainResult:
     """Return an explanation with only the reason and the counts."""
     plan = replace(answer.plan, diagnosis=redact_diagnosis(answer.plan.diagnosis), best=())
-    bare = replace(answer, would_fit_if=(), remedies=(), remedies_incomplete=False, matrix=None, nearest=None)
-    return replace(bare, plan=plan, cause=_public(answer.cause))
+    return replace(
+        answer,
+        plan=plan,
+        cause=_redact_cause(answer.cause),
+        would_fit_if=(),
+        remedies=(),
+        remedies_incomplete=False,
+        matrix=None,
+        nearest=None,
+    )
 
 
-def _public(item_cause: Cause | None) -> Cause | None:
-    """Return the cause as a caller sees it who may not list candidates.
+def _redact_cause(cause: Cause | None) -> Cause | None:
+    """Return the cause as a caller sees it who may not list candidates."""
+    if cause is None:
+        return None
+    public_message = cause.public
+    if public_message is None:  # the cause has nothing to hide
+        return cause
+    return Cause(cause.reason, public_message, _public_facts(cause), missing_kind=cause.missing_kind)
 
-    `public` is the message for such a caller, or None if nothing needs hiding. `private_facts` are the facts to hide,
-    and None there means all of them.
-    """
-    if item_cause is None or item_cause.public is None:
-        return item_cause
-    facts: Sequence[str] = ()
-    if item_cause.private_facts is not None:
-        facts = [fact for fact in item_cause.facts if fact not in item_cause.private_facts]
-    return Cause(item_cause.reason, item_cause.public, facts, missing_kind=item_cause.missing_kind)
+
+def _public_facts(cause: Cause) -> Sequence[str]:
+    if cause.private_facts is None:  # the cause does not say which facts are private, so all of them are
+        return ()
+    return [fact for fact in cause.facts if fact not in cause.private_facts]
 
 
 def redact_awaited(remedies: Sequence[Remedy], visible: Container[str]) -> list[Remedy]:
     """Return remedies that name terminating items only in the `visible` namespaces. `count` still counts all."""
-    return [
-        replace(remedy, awaited=[item for item in remedy.awaited if item.namespace in visible]) for remedy in remedies
-    ]
+    redacted = []
+    for remedy in remedies:
+        visible_items = [item for item in remedy.awaited if item.namespace in visible]
+        redacted.append(replace(remedy, awaited=visible_items))
+    return redacted
 
 
-def redact_mentions(item_cause: Cause, visible: Container[str]) -> Cause:
+def redact_mentions(cause: Cause, visible: Container[str]) -> Cause:
     """Return a cause that names other items only in the `visible` namespaces."""
-    facts = item_cause.facts
-    for hidden in (mention for mention in item_cause.mentions if mention.namespace not in visible):
-        facts = [fact.replace(f"{hidden.title} ", "A Pod that you may not list ") for fact in facts]
-    return replace(item_cause, facts=facts, mentions=())
+    facts = cause.facts
+    for other_item in cause.mentions:
+        if other_item.namespace not in visible:
+            facts = [fact.replace(f"{other_item.title} ", "A Pod that you may not list ") for fact in facts]
+    return replace(cause, facts=facts, mentions=())
 
 
 def redact_pending_cause(pending: PendingCause) -> PendingCause:
     """Return a cause whose summary has no labels, taints, conditions or amounts of candidates."""
-    example_cause = pending.example.cause
-    summary = pending.summary
+    return replace(pending, summary=_public_summary(pending), example=redact_explanation(pending.example))
+
+
+def _public_summary(pending: PendingCause) -> str:
     if pending.unschedulable:
-        summary = ", ".join(pending.reasons)
-    elif example_cause is not None and example_cause.public not in (None, example_cause.message):
-        # The example's message has something to hide, so the summary may have too.
-        summary = example_cause.reason
-    return replace(pending, summary=summary, example=redact_explanation(pending.example))
+        return ", ".join(pending.reasons)
+    cause = pending.example.cause
+    if cause is None or cause.public is None or cause.public == cause.message:
+        return pending.summary
+    # The example's message has something to hide, so the summary may have too.
+    return cause.reason
 
 
 def redact_group_plan(answer: PlanGroupResult) -> PlanGroupResult:
@@ -82,23 +98,46 @@ def redact_step_result(result: StepResult) -> StepResult:
 
     The placements would reveal the candidates and their capacity.
     """
-    diagnosis = None if result.diagnosis is None else redact_diagnosis(result.diagnosis)
-    # `last` is the verdict on the last copy that was tried.
-    has_failed = result.last.reason == SCHEDULER_ERROR  # the messages of a group then repeat the error
-    group = None if result.group is None or has_failed else redact_group_plan(result.group)
-    rollout = (
-        None if result.rollout is None else replace(result.rollout, verdict=_redact_verdict(result.rollout.verdict))
+    return replace(
+        result,
+        placements={},
+        would_fit_if=(),
+        diagnosis=None if result.diagnosis is None else redact_diagnosis(result.diagnosis),
+        cause=_redact_cause(result.cause),
+        last=_redact_verdict(result.last),
+        group=_redacted_group_of(result),
+        rollout=_redact_rollout(result.rollout),
+        forecast=_redact_forecast(result.forecast),
     )
-    forecast = result.forecast and replace(result.forecast, verdict=_redact_verdict(result.forecast.verdict))
-    if forecast and forecast.public_fix:  # set if `fix` names a zone
-        forecast = replace(forecast, fix=forecast.public_fix)
-    bare = replace(result, placements={}, would_fit_if=(), diagnosis=diagnosis, group=group, forecast=forecast)
-    return replace(bare, cause=_public(result.cause), last=_redact_verdict(result.last), rollout=rollout)
+
+
+def _redacted_group_of(result: StepResult) -> PlanGroupResult | None:
+    if result.group is None:
+        return None
+    # If a plugin has failed on the last copy that was tried, the group's messages repeat its error.
+    if result.last.reason == SCHEDULER_ERROR:
+        return None
+    return redact_group_plan(result.group)
+
+
+def _redact_rollout(rollout: RolloutResult | None) -> RolloutResult | None:
+    if rollout is None:
+        return None
+    return replace(rollout, verdict=_redact_verdict(rollout.verdict))
+
+
+def _redact_forecast(forecast: StepForecast | None) -> StepForecast | None:
+    if forecast is None:
+        return None
+    fix = forecast.public_fix or forecast.fix  # `public_fix` is set if `fix` names a zone
+    return replace(forecast, verdict=_redact_verdict(forecast.verdict), fix=fix)
 
 
 def _redact_verdict(verdict: Verdict) -> Verdict:
     """Hide the message of a plugin's failure: the error of a custom plugin names the candidate on which it failed."""
-    return Verdict(verdict.code, verdict.reason, "a plugin fails") if verdict.reason == SCHEDULER_ERROR else verdict
+    if verdict.reason == SCHEDULER_ERROR:
+        return Verdict(verdict.code, verdict.reason, "a plugin fails")
+    return verdict
 
 
 def namespaces_of(answer: PreviewResult) -> set[str]:

@@ -34,6 +34,13 @@ class Known(Frozen, Generic[Value]):
     since: float
 
 
+class _FailedReview(Frozen):
+    """The error of the last failed request. No new request is sent before the monotonic time `retry_at`."""
+
+    error: KubeError
+    retry_at: float
+
+
 class ReviewCache(Generic[Key, Value]):
     """Caches each review for `fresh` seconds."""
 
@@ -46,24 +53,23 @@ class ReviewCache(Generic[Key, Value]):
         self._pending: dict[Key, asyncio.Task[Value]] = {}
         """The requests that are in flight or wait for a slot."""
         self._request_slots = asyncio.Semaphore(MAX_IN_FLIGHT)
-        self._failure: tuple[float, KubeError] | None = None
-        """The last failed request: the monotonic time until which no new request is sent, and the error."""
+        self._last_failure: _FailedReview | None = None
 
-    async def ask(self, key: Key, ask: Callable[[], Awaitable[Value]], *, stale: float = 0.0) -> Value:
-        """Return the cached review, or call `ask` if it is missing or has expired.
+    async def ask(self, key: Key, send_review: Callable[[], Awaitable[Value]], *, stale: float = 0.0) -> Value:
+        """Return the cached review, or call `send_review` if it is missing or has expired.
 
-        If `ask` fails, return a review up to `stale` seconds old, or raise PlacementError ACCESS_UNKNOWN.
+        If `send_review` fails, return a review up to `stale` seconds expired, or raise PlacementError ACCESS_UNKNOWN.
         """
         known = self._cached_within(key, self._fresh)
         if known is not None:
             return known.verdict
         try:
-            return await self._request_or_join(key, ask)
+            return await self._request_or_join(key, send_review)
         except KubeError as error:
-            old = self._cached_within(key, stale)
-            if old is None:
+            expired = self._cached_within(key, stale)
+            if expired is None:
                 raise self._unavailable(error) from None
-            return old.verdict
+            return expired.verdict
 
     def _unavailable(self, error: KubeError) -> PlacementError:
         """Return the error for the caller. Log the API server's error, unless it repeats the one logged last."""
@@ -76,26 +82,30 @@ class ReviewCache(Generic[Key, Value]):
             Reason.ACCESS_UNKNOWN, "Cannot authorize the call: the API server is unavailable. Try again."
         )
 
-    async def _request_or_join(self, key: Key, ask: Callable[[], Awaitable[Value]]) -> Value:
-        asking = self._pending.get(key)
-        if asking is None:
-            if self._failure is not None:
-                retry_at, last_error = self._failure
-                if self._clock.monotonic() < retry_at:
-                    raise last_error
-            if len(self._pending) >= MAX_PENDING:
-                raise KubeError(f"{MAX_PENDING} access reviews are already pending")
-            asking = self._pending[key] = asyncio.create_task(self._request_and_store(key, ask))
-            asking.add_done_callback(lambda task: self._request_done(key, task))
+    async def _request_or_join(self, key: Key, send_review: Callable[[], Awaitable[Value]]) -> Value:
+        request = self._pending.get(key)
+        if request is None:
+            self._check_may_send_request()
+            request = asyncio.create_task(self._request_and_store(key, send_review))
+            self._pending[key] = request
+            request.add_done_callback(lambda task: self._request_done(key, task))
         # A cancelled caller must not cancel the request that others share.
-        return await asyncio.shield(asking)
+        return await asyncio.shield(request)
 
-    async def _request_and_store(self, key: Key, ask: Callable[[], Awaitable[Value]]) -> Value:
+    def _check_may_send_request(self) -> None:
+        """Raise KubeError during the pause after a failure, or if too many requests are pending."""
+        failure = self._last_failure
+        if failure is not None and self._clock.monotonic() < failure.retry_at:
+            raise failure.error
+        if len(self._pending) >= MAX_PENDING:
+            raise KubeError(f"{MAX_PENDING} access reviews are already pending")
+
+    async def _request_and_store(self, key: Key, send_review: Callable[[], Awaitable[Value]]) -> Value:
         async with self._request_slots:
             # Count the TTL from the request, not from the response.
-            asked = self._clock.monotonic()
-            verdict = await ask()
-        self._known[key] = Known(verdict, asked)
+            requested_at = self._clock.monotonic()
+            verdict = await send_review()
+        self._known[key] = Known(verdict, requested_at)
         self._known.move_to_end(key)
         while len(self._known) > MAX_ENTRIES:
             self._known.popitem(last=False)
@@ -105,10 +115,10 @@ class ReviewCache(Generic[Key, Value]):
         del self._pending[key]
         error = None if task.cancelled() else task.exception()
         if isinstance(error, KubeError):
-            self._failure = (self._clock.monotonic() + RETRY_SECONDS, error)
+            self._last_failure = _FailedReview(error, retry_at=self._clock.monotonic() + RETRY_SECONDS)
 
     def _cached_within(self, key: Key, seconds: float) -> Known[Value] | None:
-        """Return the cached review if it is less than `seconds` old, and mark it as recently used."""
+        """Return the cached review if it is less than `seconds` expired, and mark it as recently used."""
         known = self._known.get(key)
         if known is None or self._clock.monotonic() - known.since >= seconds:
             return None

@@ -215,7 +215,8 @@ def _authenticates_callers(certificates: Certificates | None, access: AccessCont
 def _with_authorization(service: Service, inspection: Inspection, access: AccessControl) -> tuple[Service, Inspection]:
     """Wrap both, so that each call first checks the caller's rights."""
     # This is imported late, because an embedded server does not need it.
-    from berth_server.auth.authorizing import AuthorizingInspection, AuthorizingService  # noqa: PLC0415
+    from berth_server.auth.authorizing import AuthorizingService  # noqa: PLC0415
+    from berth_server.auth.authorizing_inspection import AuthorizingInspection  # noqa: PLC0415
 
     return AuthorizingService(service, access.authorizer), AuthorizingInspection(inspection, access.authorizer)
 
