@@ -14,7 +14,8 @@ from berth.cli.findings import State
 from berth_server.app.doctor import examine
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import kinds_of
-from berth_server.config.file import Config, parse_config
+from berth_server.config.file import Config
+from berth_server.config.file_parser import parse_config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
 from berth_server.config.resolve import resolve

@@ -1,6 +1,6 @@
 """The settings of `berth-server drive`, from flags and variables."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,20 +14,20 @@ from berth_server.config.settings import LOG_FORMAT_HELP, LogLevel, log_level_op
 MAX_LEASE: Final = 300.0
 
 
-def _target(raw: str) -> str:
+def _parse_target(raw: str) -> str:
     """Validate the server's address, and return the text unchanged."""
     parse_listen_address(raw)
     return raw
 
 
-def _lease(raw: str) -> float:
+def _parse_lease(raw: str) -> float:
     with suppress(ValueError):
         if 1 <= float(raw) <= MAX_LEASE:
             return float(raw)
     raise ValueError(f"must be 1 to {MAX_LEASE:g} seconds, not {raw}")
 
 
-def _file(raw: str) -> Path:
+def _parse_existing_file(raw: str) -> Path:
     if not Path(raw).is_file():
         raise ValueError(f"{raw} is not a file")
     return Path(raw)
@@ -39,29 +39,49 @@ class DriveSettings:
 
     # `option` takes the default, the parser, the value's name in `--help`, and the help text.
     target: str = option(
-        "127.0.0.1:50051", _target, "ADDRESS", "The server's host:port or unix:///path (default 127.0.0.1:50051)."
+        "127.0.0.1:50051", _parse_target, "ADDRESS", "The server's host:port or unix:///path (default 127.0.0.1:50051)."
     )
     lease: float = option(
-        30.0, _lease, "SECONDS", "Time allowed to schedule a Run or Pod before the server requeues it (default 30)."
+        30.0,
+        _parse_lease,
+        "SECONDS",
+        "Time allowed to schedule a Run or Pod before the server requeues it (default 30).",
     )
     log_format: Literal["json", "text"] | None = choice(None, "json|text", LOG_FORMAT_HELP)
     log_level: LogLevel = log_level_option()
-    tls_ca_file: Path | None = option(None, _file, "FILE", "Use TLS, and verify the server with these CAs (PEM).")
-    tls_cert_file: Path | None = option(None, _file, "FILE", "The client certificate (PEM), for mutual TLS.")
-    tls_key_file: Path | None = option(None, _file, "FILE", "The private key of the client certificate (PEM).")
-    token_file: Path | None = option(None, _file, "FILE", "A service account token to send; reloaded every minute.")
+    tls_ca_file: Path | None = option(
+        None, _parse_existing_file, "FILE", "Use TLS, and verify the server with these CAs (PEM)."
+    )
+    tls_cert_file: Path | None = option(
+        None, _parse_existing_file, "FILE", "The client certificate (PEM), for mutual TLS."
+    )
+    tls_key_file: Path | None = option(
+        None, _parse_existing_file, "FILE", "The private key of the client certificate (PEM)."
+    )
+    token_file: Path | None = option(
+        None, _parse_existing_file, "FILE", "A service account token to send; reloaded every minute."
+    )
 
 
 def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> DriveSettings:
     """Return the settings; an empty flag selects the default. Raises ConfigError with all errors."""
+    values_by_field = given_values(DriveSettings, flags, environ)
+    not_empty = {field: value for field, value in values_by_field.items() if value.raw}
+
     faults: list[str] = []
-    # By field name: each value that a flag or a variable gives. `raw` is its text before parsing.
-    given = {name: value for name, value in given_values(DriveSettings, flags, environ).items() if value.raw}
-    values = parse_values(DriveSettings, given, faults)  # appends to `faults`
-    if ("tls_cert_file" in given) != ("tls_key_file" in given):
-        faults.append("--tls-cert-file and --tls-key-file: set both or neither")
-    if "tls_ca_file" not in given and given.keys() & {"tls_cert_file", "tls_key_file", "token_file"}:
-        faults.append("--tls-ca-file: must be given with a certificate or a token, because they require TLS")
+    values = parse_values(DriveSettings, not_empty, errors=faults)
+    faults += _tls_faults(given_fields=not_empty.keys())
     if faults:
         raise ConfigError(faults)
     return DriveSettings(**values)
+
+
+def _tls_faults(given_fields: Collection[str]) -> Iterator[str]:
+    has_certificate = "tls_cert_file" in given_fields
+    has_key = "tls_key_file" in given_fields
+    if has_certificate != has_key:
+        yield "--tls-cert-file and --tls-key-file: set both or neither"
+
+    has_credentials = has_certificate or has_key or "token_file" in given_fields
+    if has_credentials and "tls_ca_file" not in given_fields:
+        yield "--tls-ca-file: must be given with a certificate or a token, because they require TLS"

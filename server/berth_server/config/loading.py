@@ -6,7 +6,8 @@ from typing import Final
 
 from berth.manifests.limits import problem_of, read_utf8
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import Config, SchedulerImport, parse_config
+from berth_server.config.file import Config, SchedulerImport
+from berth_server.config.file_parser import parse_config
 from berth_server.config.scheduler_file import is_scheduler_config, parse_scheduler_config
 
 _WRONG_FLAG: Final = "is a configuration of kube-scheduler: pass it with --scheduler-config, not with --config"

@@ -7,9 +7,9 @@ A field of type `Any` below is a key that is accepted but not used.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 
@@ -17,7 +17,9 @@ from berth.manifests.schema import SchemaError, Text, camel_case, convert
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import SchedulerImport
 from berth_server.config.kinds import KUBE_SCHEDULER_LEASE, KUBE_SCHEDULER_NAME
-from berth_server.config.scheduler_profile import KubeProfile, ProfileTranslator
+from berth_server.config.kube_profile import KubeProfile
+from berth_server.config.kube_profile_checks import find_profile_errors, find_profile_warnings
+from berth_server.config.scheduler_profile import translate_profile
 from berth_server.config.strict_yaml import load_yaml_documents
 from berth_server.config.values import duration
 from berth_server.objects.frozen import Frozen
@@ -70,6 +72,13 @@ class _LeaderElection(Frozen):
     renew_deadline: _LeaseTime = 0.0
     retry_period: _LeaseTime = 0.0
 
+    def lease(self) -> str:
+        """Return the Lease of kube-scheduler, as namespace/name."""
+        default_namespace, default_name = KUBE_SCHEDULER_LEASE.split("/")
+        namespace = self.resource_namespace or default_namespace
+        name = self.resource_name or default_name
+        return f"{namespace}/{name}"
+
     def settings(self) -> dict[str, str]:
         """Return the times that are set, as Berth's own file would give them."""
         times = {
@@ -86,75 +95,108 @@ class _Configuration(Frozen):
     leader_election: _LeaderElection = msgspec.field(default_factory=_LeaderElection)
 
 
+class _LocatedDocument(NamedTuple):
+    """A YAML document, and its location for messages, such as `file.yaml: data.config`."""
+
+    where: str
+    data: Any
+
+
 def is_scheduler_config(text: str) -> bool:
     """Whether `text` has a KubeSchedulerConfiguration, valid or not."""
     try:
-        return _KIND in text and bool(_configurations(source="", text=text))
+        return _KIND in text and bool(_find_configurations(source="", text=text))
     except ConfigError:
         return False
 
 
 def parse_scheduler_config(text: str, source: str) -> SchedulerImport:
     """Parse the file named `source`. Raises ConfigError with all errors, each of which starts with `source`."""
-    candidates = _configurations(source, text)
-    if not candidates:
+    configurations = _find_configurations(source, text)
+    if not configurations:
         raise ConfigError([f"{source}: has no {_KIND}, and no ConfigMap with one; Berth's own file goes to --config"])
-    if len(candidates) > 1:
-        raise ConfigError([f"{source}: has {len(candidates)} objects of kind {_KIND}; keep only one"])
-    where, data = candidates[0]
+    if len(configurations) > 1:
+        raise ConfigError([f"{source}: has {len(configurations)} objects of kind {_KIND}; keep only one"])
+
+    where, data = configurations[0]
     if data.get("apiVersion") != _API_VERSION:
         raise ConfigError([f"{where}: apiVersion: must be {_API_VERSION}; convert the file to that version"])
     try:
         file = convert(data, _Configuration, key_of=_key_of, other_keys=_SKIPPED)
     except SchemaError as error:
         raise ConfigError([f"{where}: {fault}" for fault in error.faults]) from None
-    return _translated(file, where)
+    return _translate_file(file, where)
 
 
-def _translated(file: _Configuration, where: str) -> SchedulerImport:
+def _translate_file(file: _Configuration, where: str) -> SchedulerImport:
     """Translate all profiles, and the settings of leader election. `where` is the file's location, for messages."""
-    entries = file.profiles or (KubeProfile(),)
-    # As in kube-scheduler, a single profile needs no name.
-    if len(entries) == 1 and entries[0].scheduler_name is None:
-        entries = (replace(entries[0], scheduler_name=KUBE_SCHEDULER_NAME),)
-    managed = (resource for extender in file.extenders for resource in extender.managed_resources)
-    ignored = [resource.name for resource in managed if resource.ignored_by_scheduler]
-    # The name appears in answers, so leave out a password in the URL.
-    extenders = tuple(f"Extender {re.sub(r'//[^/]*@', '//', extender.url_prefix)}" for extender in file.extenders)
+    kube_profiles = _profiles_with_defaults(file)
+    extender_resources = _resources_ignored_by_scheduler(file.extenders)
+    # Berth calls no extender, so each extender counts as an unsupported part of every profile.
+    extender_titles = tuple(_title_of_extender(extender) for extender in file.extenders)
+
     profiles = []
-    faults = []
-    warnings = []
-    names = [entry.scheduler_name for entry in entries]
-    for index, entry in enumerate(entries):
+    faults: list[str] = []
+    warnings: list[str] = []
+    for index, kube_profile in enumerate(kube_profiles):
         path = f"{where}: profiles[{index}]"
-        if entry.scheduler_name is None:
-            faults.append(f"{path}.schedulerName: must be set when there are several profiles")
-        elif entry.scheduler_name in names[:index]:
-            faults.append(f"{path}.schedulerName: {entry.scheduler_name!r} already has a profile; rename one")
-        translator = ProfileTranslator(entry, path)
-        profile = translator.profile(ignored)
-        # Berth calls no extender, so each extender counts as an unsupported part of every profile.
-        profiles.append(replace(profile, unsupported=profile.unsupported + extenders))
-        faults += translator.faults
-        warnings += translator.warnings
+        faults += _find_name_errors(kube_profile.scheduler_name, kube_profiles[:index], path)
+        faults += find_profile_errors(kube_profile, path)
+        warnings += find_profile_warnings(kube_profile, path)
+        profile = translate_profile(kube_profile, path, extender_resources)
+        profiles.append(replace(profile, unsupported=profile.unsupported + extender_titles))
     if faults:
         raise ConfigError(faults)
-    namespace, name = KUBE_SCHEDULER_LEASE.split("/")
-    lease = f"{file.leader_election.resource_namespace or namespace}/{file.leader_election.resource_name or name}"
-    return SchedulerImport(tuple(profiles), lease, tuple(warnings), file.leader_election.settings())
+
+    election = file.leader_election
+    return SchedulerImport(tuple(profiles), election.lease(), tuple(warnings), election.settings())
 
 
-def _configurations(source: str, text: str) -> list[tuple[str, dict[str, Any]]]:
-    """Return each configuration in a file, with its location. Raises ConfigError."""
-    documents = [(source, document) for document in _documents(source, text)]
-    entries = [entry for _, document in documents for entry in _config_map_entries(source, document)]
-    documents += [(where, document) for where, content in entries for document in _documents(where, content)]
-    return [(where, data) for where, data in documents if isinstance(data, dict) and data.get("kind") == _KIND]
+def _profiles_with_defaults(file: _Configuration) -> tuple[KubeProfile, ...]:
+    """As in kube-scheduler, a file needs no profile, and a single profile needs no name."""
+    profiles = file.profiles or (KubeProfile(),)
+    if len(profiles) == 1 and profiles[0].scheduler_name is None:
+        return (replace(profiles[0], scheduler_name=KUBE_SCHEDULER_NAME),)
+    return profiles
 
 
-def _documents(where: str, text: str) -> list[Any]:
+def _find_name_errors(name: str | None, earlier_profiles: Sequence[KubeProfile], path: str) -> Iterator[str]:
+    if name is None:
+        yield f"{path}.schedulerName: must be set when there are several profiles"
+    elif any(profile.scheduler_name == name for profile in earlier_profiles):
+        yield f"{path}.schedulerName: {name!r} already has a profile; rename one"
+
+
+def _resources_ignored_by_scheduler(extenders: Sequence[_Extender]) -> list[str]:
+    names = []
+    for extender in extenders:
+        names += [resource.name for resource in extender.managed_resources if resource.ignored_by_scheduler]
+    return names
+
+
+def _title_of_extender(extender: _Extender) -> str:
+    """The title appears in answers, so it leaves out a password in the URL."""
+    url = re.sub(r"//[^/]*@", "//", extender.url_prefix)
+    return f"Extender {url}"
+
+
+def _find_configurations(source: str, text: str) -> list[_LocatedDocument]:
+    """Return each configuration in a file, whether at the top level or inside a ConfigMap. Raises ConfigError."""
+    top_level = _load_documents(source, text)
+    in_config_maps = []
+    for document in top_level:
+        for where, entry_text in _config_map_entries(source, document.data):
+            in_config_maps += _load_documents(where, entry_text)
+    return [document for document in top_level + in_config_maps if _is_configuration(document.data)]
+
+
+def _is_configuration(data: Any) -> bool:
+    return isinstance(data, dict) and data.get("kind") == _KIND
+
+
+def _load_documents(where: str, text: str) -> list[_LocatedDocument]:
     try:
-        return load_yaml_documents(text)
+        return [_LocatedDocument(where, data) for data in load_yaml_documents(text)]
     except ValueError as error:
         raise ConfigError([f"{where}: {error}"]) from error
 

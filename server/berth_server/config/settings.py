@@ -22,54 +22,54 @@ _TIMING: Final = Timing()
 _OFF: Final = "off"
 _NAME: Final = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 _MAX_NAME: Final = 253
-_TRUTHS: Final = {"true": True, "1": True, "false": False, "0": False}
+_BOOLEAN_WORDS: Final = {"true": True, "1": True, "false": False, "0": False}
 
 
-def _truth(raw: Any) -> bool:
+def _parse_bool(raw: Any) -> bool:
     if isinstance(raw, bool):
         return raw
-    if not isinstance(raw, str) or raw.lower() not in _TRUTHS:
+    if not isinstance(raw, str) or raw.lower() not in _BOOLEAN_WORDS:
         raise ValueError(f"must be true or false, not {raw!r}")
-    return _TRUTHS[raw.lower()]
+    return _BOOLEAN_WORDS[raw.lower()]
 
 
-def _switch(raw: Any) -> bool:
+def _parse_on_off(raw: Any) -> bool:
     """Accept `on` and `off`, and the booleans that YAML reads them as."""
     if raw in ("on", _OFF):
         return bool(raw == "on")
-    return _truth(raw)
+    return _parse_bool(raw)
 
 
-def _listen(raw: Any) -> tuple[ListenAddress, ...]:
+def _parse_listen_addresses(raw: Any) -> tuple[ListenAddress, ...]:
     texts = raw.split(",") if isinstance(raw, str) else raw
     if not isinstance(texts, (list, tuple)) or not texts:
         raise ValueError("must be an address or a list of them")
     return tuple(parse_listen_address(parse_text(text).strip()) for text in texts)
 
 
-def _object_name(raw: Any) -> str:
+def _parse_object_name(raw: Any) -> str:
     text = parse_text(raw)
     if len(text) > _MAX_NAME or not _NAME.fullmatch(text):
         raise ValueError(f"must be the name of a Kubernetes object: lowercase letters, digits, - and ., not {raw!r}")
     return text
 
 
-def _advertise(raw: Any) -> TcpAddress:
-    address = _tcp(raw)
+def _parse_reachable_address(raw: Any) -> TcpAddress:
+    address = _parse_tcp(raw)
     if address.is_wildcard:
         raise ValueError(f"must be a host that clients can reach, not {raw!r}")
     return address
 
 
-def _tcp(raw: Any) -> TcpAddress:
+def _parse_tcp(raw: Any) -> TcpAddress:
     return parse_tcp_address(parse_text(raw))
 
 
-def _tcp_or_off(raw: Any) -> TcpAddress | None:
-    return None if raw == _OFF else _tcp(raw)
+def _parse_tcp_or_off(raw: Any) -> TcpAddress | None:
+    return None if raw == _OFF else _parse_tcp(raw)
 
 
-def _as_of(raw: Any) -> datetime | Literal["now"]:
+def _parse_as_of(raw: Any) -> datetime | Literal["now"]:
     if raw == "now":
         return "now"
     instant = parse_time(parse_text(raw))
@@ -78,14 +78,14 @@ def _as_of(raw: Any) -> datetime | Literal["now"]:
     return instant
 
 
-def _play(raw: Any) -> float | None:
+def _parse_play(raw: Any) -> float | None:
     """Return how many seconds a Run lasts, or None if `--play` is off. A bare `--play` arrives as "true"."""
-    if isinstance(raw, bool) or (isinstance(raw, str) and raw.lower() in _TRUTHS):
-        return DEFAULT_PLAY if _truth(raw) else None
-    return _duration(parse_text(raw))
+    if isinstance(raw, bool) or (isinstance(raw, str) and raw.lower() in _BOOLEAN_WORDS):
+        return DEFAULT_PLAY if _parse_bool(raw) else None
+    return _parse_positive_duration(parse_text(raw))
 
 
-def _duration(raw: Any) -> float:
+def _parse_positive_duration(raw: Any) -> float:
     text = str(raw).strip()
     seconds = parse_duration(text)
     if seconds is None or seconds <= 0:
@@ -99,17 +99,17 @@ def log_level_option() -> Any:
     return choice("info", "|".join(get_args(LogLevel)), text)
 
 
-def _on_off(text: str, *, default: bool) -> bool:
+def _on_off_option(text: str, *, default: bool) -> bool:
     """Declare a flag that takes `on` or `off`. `text` is its help."""
-    return option(default, _switch, "on|off", f"{text} (default {'on' if default else 'off'}).")
+    return option(default, _parse_on_off, "on|off", f"{text} (default {'on' if default else 'off'}).")
 
 
-def _seconds(text: str, default: float) -> float:
+def _duration_option(text: str, default: float) -> float:
     """Declare a flag that takes a duration. `text` is its help."""
-    return option(default, _duration, "DURATION", f"{text} (default {default:g}s).")
+    return option(default, _parse_positive_duration, "DURATION", f"{text} (default {default:g}s).")
 
 
-def _file(text: str) -> Path | None:
+def _file_option(text: str) -> Path | None:
     """Declare an optional flag that takes a path. `text` is its help."""
     return option(None, parse_path, "FILE", text)
 
@@ -133,14 +133,14 @@ class Settings:
     )
     listen: tuple[ListenAddress, ...] = option(
         (TcpAddress("127.0.0.1", 50051),),
-        _listen,
+        _parse_listen_addresses,
         "ADDRESS",
         "Serve gRPC on host:port or unix:///path; repeatable (default 127.0.0.1:50051).",
         multiple=True,
     )
     metrics_listen: TcpAddress | None = option(
         TcpAddress("127.0.0.1", 9464),
-        _tcp_or_off,  # type: ignore[arg-type]  # mypy infers the type from the default alone
+        _parse_tcp_or_off,  # type: ignore[arg-type]  # mypy infers the type from the default alone
         "ADDRESS|off",
         "Serve Prometheus metrics on host:port (default 127.0.0.1:9464).",
     )
@@ -152,68 +152,81 @@ class Settings:
     )
     as_of: datetime | Literal["now"] | None = option(
         None,
-        _as_of,
+        _parse_as_of,
         "INSTANT",
         "The time at which manifests given with --cluster are evaluated: RFC 3339, or `now`"
         " (default: the latest Runtime Pod heartbeat in the manifests).",
     )
     play: float | None = option(
         None,
-        _play,
+        _parse_play,
         "[DURATION]",
         "Simulate a running cluster from manifests; each Run lasts DURATION (default 20s).",
         is_flag=False,
         flag_value="true",
     )
     config: Path | None = option(None, parse_path, "FILE", "The YAML configuration file.", in_file=False)
-    scheduler_config: Path | None = _file("A KubeSchedulerConfiguration, or its ConfigMap, whose profiles Berth uses.")
+    scheduler_config: Path | None = _file_option(
+        "A KubeSchedulerConfiguration, or its ConfigMap, whose profiles Berth uses."
+    )
     log_format: Literal["json", "text"] | None = choice(None, "json|text", LOG_FORMAT_HELP)
     log_level: LogLevel = log_level_option()
-    reflection: bool = option(True, _truth, "true|false", "Serve gRPC reflection, which grpcurl uses (default true).")
+    reflection: bool = option(
+        True, _parse_bool, "true|false", "Serve gRPC reflection, which grpcurl uses (default true)."
+    )
     kubeconfig: str = option(
         "", parse_text, "FILE", "The kubeconfig file (default: $KUBECONFIG, in-cluster credentials, ~/.kube/config)."
     )
     context: str = option("", parse_text, "NAME", "The kubeconfig context (default: the current context).")
-    events: bool = _on_off("Write Kubernetes Events", default=True)
-    log_decisions: bool = _on_off("Log every scheduling decision with its ID", default=False)
-    rescue_scheduled: bool = _on_off("Requeue a Run if its Runtime Pod disappears before the Run starts", default=True)
+    events: bool = _on_off_option("Write Kubernetes Events", default=True)
+    log_decisions: bool = _on_off_option("Log every scheduling decision with its ID", default=False)
+    rescue_scheduled: bool = _on_off_option(
+        "Requeue a Run if its Runtime Pod disappears before the Run starts", default=True
+    )
     traces: Literal["otlp", "off"] = choice(
         "off", "otlp|off", "Export OTLP traces; needs the otel extra (default off)."
     )
-    leader_elect: bool = _on_off("Elect a leader among the replicas on a live cluster", default=True)
-    lease_name: str = option("berth", _object_name, "NAME", "Name of the leader election Lease (default berth).")
+    leader_elect: bool = _on_off_option("Elect a leader among the replicas on a live cluster", default=True)
+    lease_name: str = option("berth", _parse_object_name, "NAME", "Name of the leader election Lease (default berth).")
     lease_namespace: str = option(
-        "", _object_name, "NAME", "Namespace of the leader election Lease (default: this Pod's, else `default`)."
+        "", _parse_object_name, "NAME", "Namespace of the leader election Lease (default: this Pod's, else `default`)."
     )
-    lease_duration: float = _seconds("How long a standby waits for a leader that stops renewing", _TIMING.lease)
-    renew_deadline: float = _seconds("A leader exits after this long without renewing its Lease", _TIMING.renew)
-    retry_period: float = _seconds("The interval between renewals of the Lease", _TIMING.retry)
+    lease_duration: float = _duration_option("How long a standby waits for a leader that stops renewing", _TIMING.lease)
+    renew_deadline: float = _duration_option("A leader exits after this long without renewing its Lease", _TIMING.renew)
+    retry_period: float = _duration_option("The interval between renewals of the Lease", _TIMING.retry)
     advertise: TcpAddress | None = option(
-        None, _advertise, "ADDRESS", "The host:port at which clients reach this replica (default: its listen address)."
+        None,
+        _parse_reachable_address,
+        "ADDRESS",
+        "The host:port at which clients reach this replica (default: its listen address).",
     )
-    tls_cert_file: Path | None = _file("The server's TLS certificate chain (PEM); reloaded when it changes.")
-    tls_key_file: Path | None = _file("The private key of the server's TLS certificate (PEM).")
-    tls_client_ca_file: Path | None = _file("Require client certificates signed by one of these CAs (PEM).")
+    tls_cert_file: Path | None = _file_option("The server's TLS certificate chain (PEM); reloaded when it changes.")
+    tls_key_file: Path | None = _file_option("The private key of the server's TLS certificate (PEM).")
+    tls_client_ca_file: Path | None = _file_option("Require client certificates signed by one of these CAs (PEM).")
     health_listen: TcpAddress | None = option(
-        None, _tcp, "ADDRESS", "Serve grpc.health.v1 without TLS on this host:port, for kubelet probes."
+        None, _parse_tcp, "ADDRESS", "Serve grpc.health.v1 without TLS on this host:port, for kubelet probes."
     )
-    metrics_token_file: Path | None = _file("Require this bearer token to read metrics; reloaded at each scrape.")
-    metrics_tls: bool = _on_off("Serve metrics over TLS with the server's certificate", default=False)
+    metrics_token_file: Path | None = _file_option(
+        "Require this bearer token to read metrics; reloaded at each scrape."
+    )
+    metrics_tls: bool = _on_off_option("Serve metrics over TLS with the server's certificate", default=False)
     auth: Literal["kubernetes", "none"] | None = choice(
         None, "kubernetes|none", "Check callers with Kubernetes RBAC (default: kubernetes with TLS, otherwise none)."
     )
     extender_listen: TcpAddress | None = option(
-        None, _tcp_or_off, "ADDRESS|off", "Serve the HTTP extender for kube-scheduler on host:port (default off)."
+        None, _parse_tcp_or_off, "ADDRESS|off", "Serve the HTTP extender for kube-scheduler on host:port (default off)."
     )
-    extender_client_ca_file: Path | None = _file(
+    extender_client_ca_file: Path | None = _file_option(
         "Require client certificates of these CAs on the extender's port (default: --tls-client-ca-file)."
     )
     extender_profile: str = option(
         "", parse_text, "NAME", "The profile whose custom plugins the extender runs (default: the first)."
     )
-    show: bool = option(False, _truth, "", "Print placements and pending work at startup.", in_file=False, is_flag=True)
+    show: bool = option(
+        False, _parse_bool, "", "Print placements and pending work at startup.", in_file=False, is_flag=True
+    )
     welcome: bool = option(
-        False, _truth, "", "Print what waits and commands to try; log only warnings.", in_file=False, is_flag=True
+        False, _parse_bool, "", "Print what waits and commands to try; log only warnings.", in_file=False, is_flag=True
     )
 
     @property

@@ -8,7 +8,8 @@ import yaml
 from berth_server.app.neighbours import neighbours
 from berth_server.app.wiring import kinds_of
 from berth_server.config.addresses import TcpAddress
-from berth_server.config.file import Config, parse_config
+from berth_server.config.file import Config
+from berth_server.config.file_parser import parse_config
 from berth_server.config.kinds import PodsConfig, RoutingConfig
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.settings import Settings

@@ -10,7 +10,7 @@ from berth_server.api.explanation import ExplainPendingRequest, ExplainRequest
 from berth_server.api.requests import HypotheticalItem
 from berth_server.api.simulation import SimulateRequest, Step
 from berth_server.auth import rights
-from berth_server.auth.authorizing import AuthorizingInspection
+from berth_server.auth.authorizing_inspection import AuthorizingInspection
 from berth_server.rpc.codec.responses import encoded
 from testkit.fakes.rights import Granting
 from testkit.pods import named, node_json, pod_json, stage

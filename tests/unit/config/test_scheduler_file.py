@@ -12,7 +12,7 @@ from berth_server.app.plugins import filter_warnings
 from berth_server.app.wiring import StartError, engines_of, kinds_of
 from berth_server.config import scheduler_profile
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import parse_config
+from berth_server.config.file_parser import parse_config
 from berth_server.config.loading import load_config
 from berth_server.config.resolve import resolve
 from berth_server.config.settings import Settings

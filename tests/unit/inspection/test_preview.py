@@ -10,7 +10,7 @@ from berth import whatif
 from berth.v1 import preemption_pb2 as pb
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 from berth.v1.simulation_pb2 import SimulateRequest, SimulateResponse
-from berth_server.auth.authorizing import AuthorizingInspection
+from berth_server.auth.authorizing_inspection import AuthorizingInspection
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import pod_kind

@@ -9,7 +9,8 @@ from berth_server.api.paging import ListQuery
 from berth_server.api.requests import ExistingItem
 from berth_server.app.dump_records import RECORDS
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import Config, parse_config
+from berth_server.config.file import Config
+from berth_server.config.file_parser import parse_config
 from berth_server.config.queue import QueueConfig
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.inspection.replay import dump

@@ -8,7 +8,7 @@ import pytest
 
 from berth.plugins import ArrayFilter, Filter, QueueSort, Reads, Score
 from berth_server.app.wiring import StartError, engines_of, kinds_of
-from berth_server.config.file import parse_config
+from berth_server.config.file_parser import parse_config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from testkit.plugins.installing import install

@@ -7,7 +7,7 @@ import pytest
 from berth_server.api.explanation import ExplainPendingRequest, ExplainRequest
 from berth_server.api.ports import Found, KubeError, RefusedError
 from berth_server.auth import rights
-from berth_server.auth.authorizing import AuthorizingInspection
+from berth_server.auth.authorizing_inspection import AuthorizingInspection
 from berth_server.inspection.reports import reading, step
 from berth_server.inspection.reports.answers import MAX_REPORTS
 from berth_server.kube.lookup import ClusterLookup

@@ -7,11 +7,11 @@ import pytest
 from berth import embedded
 from berth.cli.watch import COLUMNS
 from berth_server.api.decisions import DecisionsRequest
-from berth_server.app.demo.console import preemptions
+from berth_server.app.demo.console_changes import describe_preemptions
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import kinds_of, preemption_of
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import parse_config
+from berth_server.config.file_parser import parse_config
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
@@ -107,5 +107,5 @@ async def test_the_gang_of_the_quickstart_preempts():
         await h.change("Pod", name, {"spec": {"schedulingGates": None}}, "studio")
     await h.run_for(3)
     assert h.evicted == ["crawler-1", "crawler-2"]
-    (line,) = preemptions(list(h.service.decisions))
+    (line,) = describe_preemptions(list(h.service.decisions))
     assert line.endswith("  PodGroup studio/render preempts: studio/crawler-1, studio/crawler-2")
