@@ -33,6 +33,8 @@ class _PluginEntry(Frozen):
 
 
 class ProfileEntry(Frozen):
+    """An entry of `profiles`."""
+
     name: Annotated[str, Meta(min_length=1, max_length=253, description="a string of 1 to 253 characters")]
     """The name by which a call selects the profile."""
     plugins: Mapping[str, _PluginEntry] = msgspec.field(default_factory=dict)

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, get, mapping, sequence, text
-from berth_server.kinds.pod.model.limit_ranger import LIMIT_RANGER, defaulted_resources
+from berth_server.kinds.pod.model.limit_ranger import LIMIT_RANGER, DefaultedResource, defaulted_resources
 
 _LIMIT_RANGE_FIELDS: Final = {"requests": "defaultRequest", "limits": "default"}
 """For each section of a container's resources, the field of a LimitRange that fills it."""
@@ -125,7 +125,7 @@ def _remove_from_injected_container(container: JSON, pod: JSON, default: _Change
     that annotation tells a default from the webhook's own value.
     """
     filled = defaulted_resources(text(pod, "metadata", "annotations", LIMIT_RANGER))
-    is_default = (text(container, "name"), default.section, default.resource) in filled
+    is_default = DefaultedResource(text(container, "name"), default.section, default.resource) in filled
 
     values = mapping(container, "resources", default.section)
     if is_default and values.get(default.resource) == default.old_value:

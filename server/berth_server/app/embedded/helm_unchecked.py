@@ -61,10 +61,8 @@ class Unchecked:
         self, pod: JSON, namespace_labels: JSON | None, changes: Sequence[TriedObject], stages: Sequence[AdmissionStage]
     ) -> list[str]:
         """Name the rules, and the Pod Security level, that will see the Pod in these stages."""
-        titles = []
-        for rule in await self._rules.after(changes):
-            if rule.stage in stages and rule.applies(_creation_of(pod), namespace_labels):
-                titles.append(rule.title)
+        rules_in_stages = [rule for rule in await self._rules.after(changes) if rule.stage in stages]
+        titles = [rule.title for rule in rules_in_stages if rule.applies(_creation_of(pod), namespace_labels)]
 
         level = text(namespace_labels, POD_SECURITY_LABEL)
         if AdmissionStage.POD_SECURITY in stages and level not in ("", "privileged"):
