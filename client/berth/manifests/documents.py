@@ -7,17 +7,19 @@ import codecs
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from berth.manifests.exact import half_of_a_pair
-from berth.manifests.faults import Fault, UnreadableError, shown
+from berth.manifests.faults import NO_LINE, Fault, UnreadableError, shown
 from berth.manifests.json_values import DuplicateKeyError, NotJsonError, json_values
 from berth.manifests.limits import OUT_OF_MEMORY, TOO_DENSE, is_dense
 from berth.manifests.places import Path, line_at, lines_of
 from berth.manifests.yaml_values import Aliases, yaml_value
 
 _SEPARATOR: Final = re.compile(r"^\ufeff?---(.*)$", re.MULTILINE)
-_MARKS: Final = (
+_LONE_CARRIAGE_RETURN: Final = re.compile(r"\r(?!\n)")
+_BYTE_ORDER_MARK: Final = "\ufeff"
+_ENCODINGS_BY_MARK: Final = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
@@ -60,99 +62,144 @@ def documents(
         aliases: The limit on what YAML aliases may expand to, if this file shares it with others.
     """
     if isinstance(data, bytes) and is_dense(data):  # such as `[0,0,0,...]`, which would take too much memory to parse
-        yield Fault(shown(source), 0, TOO_DENSE)
+        yield Fault(shown(source), NO_LINE, TOO_DENSE)
         return
+
+    parser = _SourceParser(shown(source), aliases or Aliases(), json_only=json_only, unique_keys=unique_keys)
+    is_out_of_memory = False
     try:
-        yield from _documents(source, data, aliases or Aliases(), json_only=json_only, unique_keys=unique_keys)
+        yield from parser.parse(data)
     except MemoryError:
-        pass  # report it below: the traceback still holds what was parsed
-    else:
-        return
-    yield Fault(shown(source), 0, OUT_OF_MEMORY)
-
-
-def _documents(
-    source: str, data: bytes | str, aliases: Aliases, *, json_only: bool, unique_keys: bool
-) -> Iterator[Document | Fault]:
-    try:
-        text = data if isinstance(data, str) else decoded(data)
-    except UnicodeDecodeError as error:
-        encoding = "UTF-8" if error.encoding == "utf-8" else "UTF-16"
-        yield Fault(shown(source), 0, f"byte {error.start} is not {encoding}")
-        return
-    if "\r" in text:  # YAML also ends a line at a lone CR, so the search for separators must too
-        text = re.sub(r"\r(?!\n)", "\n", text)
-    number = 0
-    for line, chunk in _chunks(text):
-        if isinstance(chunk, UnreadableError):
-            yield Fault(shown(source), line, chunk.problem)
-            continue
-        try:
-            for start, value, own_text in _values(chunk, aliases, json_only=json_only, unique_keys=unique_keys):
-                if value is not None:
-                    number += 1
-                    yield Document(shown(source), number, line + start, value, own_text)
-        except UnreadableError as error:
-            number += 1
-            lines_into_chunk = max(error.line, 1) - 1  # `error.line` starts at 1, and is 0 if unknown
-            yield Fault(shown(source), line + lines_into_chunk, shown(error.problem), chunk)
+        # The Fault is made after this block, because here the traceback still holds all that was parsed.
+        is_out_of_memory = True
+    if is_out_of_memory:
+        yield Fault(shown(source), NO_LINE, OUT_OF_MEMORY)
 
 
 def decoded(data: bytes) -> str:
     """Decode UTF-8, or UTF-16 with a byte order mark. Raises UnicodeDecodeError."""
-    for mark, encoding in _MARKS:
+    for mark, encoding in _ENCODINGS_BY_MARK:
         if data.startswith(mark):
             return data[len(mark) :].decode(encoding)
     return data.decode()
 
 
-def _chunks(text: str) -> Iterator[tuple[int, str | UnreadableError]]:
-    """Yield the first line number and the text of each chunk between `---` separators.
+class _Chunk(NamedTuple):
+    """The text between two `---` separators. It has one YAML document, or any number of JSON values."""
 
-    For a separator that has other text than a comment after it, yield an error in place of a text.
-    """
+    first_line: int
+    text: str
+
+
+class _ChunkValue(NamedTuple):
+    """A parsed value, with the number of lines above it in its chunk, and the text that it was parsed from."""
+
+    lines_above: int
+    value: Any
+    text: str
+
+
+class _SourceParser:
+    """Parses and numbers the documents of one source. The arguments are those of `documents`."""
+
+    def __init__(self, source: str, aliases: Aliases, *, json_only: bool, unique_keys: bool) -> None:
+        self._source = source
+        self._aliases = aliases
+        self._json_only = json_only
+        self._unique_keys = unique_keys
+        self._document_count = 0
+        """The documents so far. An unreadable document counts, and an empty one does not."""
+
+    def parse(self, data: bytes | str) -> Iterator[Document | Fault]:
+        try:
+            text = data if isinstance(data, str) else decoded(data)
+        except UnicodeDecodeError as error:
+            encoding = "UTF-8" if error.encoding == "utf-8" else "UTF-16"
+            yield Fault(self._source, NO_LINE, f"byte {error.start} is not {encoding}")
+            return
+        if "\r" in text:  # YAML also ends a line at a lone CR, so the search for separators must too
+            text = _LONE_CARRIAGE_RETURN.sub("\n", text)
+
+        for chunk in _split_at_separators(text):
+            if isinstance(chunk, UnreadableError):
+                yield Fault(self._source, chunk.line, chunk.problem)
+            else:
+                yield from self._documents_in(chunk)
+
+    def _documents_in(self, chunk: _Chunk) -> Iterator[Document | Fault]:
+        try:
+            for parsed in self._values_in(chunk.text):
+                if parsed.value is None:
+                    continue
+                self._document_count += 1
+                line = chunk.first_line + parsed.lines_above
+                yield Document(self._source, self._document_count, line, parsed.value, parsed.text)
+        except UnreadableError as error:
+            self._document_count += 1
+            lines_above = 0 if error.line == NO_LINE else error.line - 1
+            yield Fault(self._source, chunk.first_line + lines_above, shown(error.problem), chunk.text)
+
+    def _values_in(self, text: str) -> Iterator[_ChunkValue]:
+        content = text.strip()
+        if not content:
+            return
+
+        if self._json_only or content.startswith(("{", "[")):
+            values_by_offset = self._try_json(text)
+            if values_by_offset is not None:
+                yield from _locate_json_values(values_by_offset, text)
+                return
+        yield _ChunkValue(lines_above=0, value=self._parse_yaml(text), text=text)
+
+    def _try_json(self, text: str) -> list[tuple[int, Any]] | None:
+        """Return the offset and the value of each JSON value, or None if the text may be YAML, such as `{a: b}`."""
+        try:
+            return json_values(text, unique_keys=self._unique_keys)
+        except NotJsonError:
+            if self._json_only:
+                raise
+            return None
+        except DuplicateKeyError:
+            # The YAML parser reads JSON too, and raises a better error, with the lines of both keys.
+            yaml_value(text.replace("\t", " "))
+            raise
+
+    def _parse_yaml(self, text: str) -> Any:
+        value = yaml_value(text, self._aliases)
+        # libyaml rejects an escape for half of a surrogate pair, such as "\ud800". PyYAML's own parser does not.
+        if "\\u" in text or "\\U" in text:
+            surrogate_path = half_of_a_pair(value)
+            if surrogate_path is not None:
+                raise UnreadableError(1, f"{surrogate_path}: a lone surrogate is not a valid character")
+        return value
+
+
+def _split_at_separators(text: str) -> Iterator[_Chunk | UnreadableError]:
+    """Yield the chunks of a text, and an error for each `---` that has anything but a comment after it."""
     position = 0
     line = 1
-    for match in _SEPARATOR.finditer(text):
-        yield line, text[position : match.start()].removeprefix("\ufeff")
-        line += text.count("\n", position, match.start())
-        rest = match[1].strip()
-        if rest and not rest.startswith("#"):
-            yield line, UnreadableError(line, f"unexpected text after `---`: {shown(rest[:60])!r}")
-        # The rest of the line belongs to the separator. The next line may start with a byte order mark.
-        position = min(match.end() + 1, len(text))
-        line += text.count("\n", match.start(), position)
-    yield line, text[position:].removeprefix("\ufeff")
+    for separator in _SEPARATOR.finditer(text):
+        yield _Chunk(line, text[position : separator.start()].removeprefix(_BYTE_ORDER_MARK))
+        line += text.count("\n", position, separator.start())
+
+        rest_of_line = separator[1].strip()
+        if rest_of_line and not rest_of_line.startswith("#"):
+            yield UnreadableError(line, f"unexpected text after `---`: {shown(rest_of_line[:60])!r}")
+
+        # The next chunk starts after the separator's line break.
+        position = min(separator.end() + 1, len(text))
+        line += text.count("\n", separator.start(), position)
+    yield _Chunk(line, text[position:].removeprefix(_BYTE_ORDER_MARK))
 
 
-def _values(chunk: str, aliases: Aliases, *, json_only: bool, unique_keys: bool) -> Iterator[tuple[int, Any, str]]:
-    """Yield each value of a chunk as (line within the chunk starting at 0, value, source text)."""
-    bare = chunk.strip()
-    if not bare:
-        return
-    # Text that starts with a bracket is tried as JSON first. If it is none, it may be YAML in flow style: `{a: b}`.
-    if bare[0] in "{[" or json_only:
-        try:
-            values = json_values(chunk, unique_keys=unique_keys)
-        except NotJsonError:
-            if json_only:
-                raise
-        except DuplicateKeyError:
-            yaml_value(chunk.replace("\t", " "))  # the YAML parser reads JSON too, and reports both lines
-            raise
-        else:
-            # The text of each value ends where the next value starts.
-            ends = [*(start for start, _ in values[1:]), len(chunk)]
-            line = 0
-            previous_start = 0
-            for (start, value), end in zip(values, ends, strict=True):
-                line += chunk.count("\n", previous_start, start)
-                previous_start = start
-                yield line, value, chunk[start:end]
-            return
-    value = yaml_value(chunk, aliases)
-    if "\\u" in chunk or "\\U" in chunk:  # only needed without libyaml, which rejects lone surrogates
-        surrogate_path = half_of_a_pair(value)
-        if surrogate_path is not None:
-            raise UnreadableError(1, f"{surrogate_path}: a lone surrogate is not a valid character")
-    yield 0, value, chunk
+def _locate_json_values(values_by_offset: list[tuple[int, Any]], text: str) -> Iterator[_ChunkValue]:
+    """Yield each value with its line and its own text, which ends where the next value starts."""
+    starts = [start for start, _ in values_by_offset]
+    ends = [*starts[1:], len(text)]
+
+    lines_above = 0
+    previous_start = 0
+    for (start, value), end in zip(values_by_offset, ends, strict=True):
+        lines_above += text.count("\n", previous_start, start)
+        previous_start = start
+        yield _ChunkValue(lines_above, value, text[start:end])

@@ -13,7 +13,7 @@ from berth.manifests.scalars import EXACT
 
 _SCALARS: Final = frozenset({str, int, bool, type(None)})
 _CONTAINERS: Final = frozenset({dict, list})
-_HALF: Final = re.compile(r"[\ud800-\udfff]")
+_LONE_SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 """Matches half of a UTF-16 surrogate pair."""
 
 
@@ -27,7 +27,7 @@ def plain(value: Any, path: str = "") -> Any:
     A value that is already plain is returned without copying. Raises InexactError, or RecursionError for a value that
     contains itself.
     """
-    return value if _is_plain(value) else _made_plain(value, path)
+    return value if _is_plain(value) else _convert_to_plain(value, path)
 
 
 def half_of_a_pair(value: Any) -> str | None:
@@ -36,35 +36,45 @@ def half_of_a_pair(value: Any) -> str | None:
     while pending:
         path, node = pending.pop()
         match node:
-            case str() if _HALF.search(node):
+            case str() if _LONE_SURROGATE.search(node):
                 return path or "the value"
             case dict():
                 for key, member in node.items():
-                    if isinstance(key, str) and _HALF.search(key):
+                    if isinstance(key, str) and _LONE_SURROGATE.search(key):
                         escaped_key = ascii(key)[1:-1]  # without the quotes
                         return f"{path}[{escaped_key}]"
-                    pending.append((f"{path}.{key}" if path else str(key), member))
+                    member_path = f"{path}.{key}" if path else str(key)
+                    pending.append((member_path, member))
             case list() | tuple():
-                pending += ((f"{path}[{index}]", member) for index, member in enumerate(node))
+                for index, member in enumerate(node):
+                    pending.append((f"{path}[{index}]", member))
     return None
 
 
 def is_deeper(value: Any, levels: int) -> bool:
     """Return whether containers nest more than `levels` deep. It iterates, because recursion could overflow."""
-    level = [value] if type(value) in _CONTAINERS else []
+    if type(value) not in _CONTAINERS:
+        return False
+    containers = [value]
     for _ in range(levels):
-        contents = (node.values() if type(node) is dict else node for node in level)
-        level = [child for child in chain.from_iterable(contents) if type(child) in _CONTAINERS]
-        if not level:
+        containers = _containers_one_level_below(containers)
+        if not containers:
             return False
-    return bool(level)
+    return True
+
+
+def _containers_one_level_below(containers: list[Any]) -> list[Any]:
+    contents = (container.values() if type(container) is dict else container for container in containers)
+    return [child for child in chain.from_iterable(contents) if type(child) in _CONTAINERS]
 
 
 def _is_plain(value: Any) -> bool:
     """Return whether the value needs no conversion. This fast path for the usual case builds no paths."""
     if type(value) is dict:
         for key, member in value.items():
-            if type(key) is not str or not (type(member) in _SCALARS or _is_plain(member)):
+            if type(key) is not str:
+                return False
+            if type(member) not in _SCALARS and not _is_plain(member):
                 return False
         return True
     if type(value) is list:
@@ -72,42 +82,44 @@ def _is_plain(value: Any) -> bool:
     return type(value) in _SCALARS
 
 
-def _made_plain(value: Any, path: str) -> Any:
+def _convert_to_plain(value: Any, path: str) -> Any:
     match value:
         case dict():
-            return {_key(key, path): _made_plain(member, _below(path, key)) for key, member in value.items()}
+            return _convert_mapping(value, path)
         case list():
-            return [_made_plain(member, f"{path}[{index}]") for index, member in enumerate(value)]
+            return [_convert_to_plain(member, f"{path}[{index}]") for index, member in enumerate(value)]
         case float():
-            return _number(value, path)
+            return _exact_number(value, path)
         case None | str() | bool() | int():
             return value
-    raise InexactError(f"{_at(path)}JSON has no {type(value).__name__}, write it as a string")
+    raise InexactError(f"{_message_prefix(path)}JSON has no {type(value).__name__}, write it as a string")
 
 
-def _key(key: Any, path: str) -> str:
-    if isinstance(key, str):
-        return key
-    raise InexactError(f"{_at(path)}the key {key!r} is not a string, write it in quotes")
+def _convert_mapping(mapping: dict[Any, Any], path: str) -> dict[str, Any]:
+    converted = {}
+    for key, member in mapping.items():
+        if not isinstance(key, str):
+            raise InexactError(f"{_message_prefix(path)}the key {key!r} is not a string, write it in quotes")
+        converted[key] = _convert_to_plain(member, _path_of_key(path, str(key)))
+    return converted
 
 
-def _number(value: float, path: str) -> float:
+def _exact_number(value: float, path: str) -> float:
     if not math.isfinite(value):
-        raise InexactError(f"{_at(path)}JSON has no {value}")
+        raise InexactError(f"{_message_prefix(path)}JSON has no {value}")
     if not value.is_integer():
         return value
     if abs(value) >= EXACT:  # 2^53
-        raise InexactError(f"{_at(path)}{value:g} may have lost digits as a number, write it as a string")
+        raise InexactError(f"{_message_prefix(path)}{value:g} may have lost digits as a number, write it as a string")
     return int(value)
 
 
-def _below(path: str, key: Any) -> str:
+def _path_of_key(path: str, name: str) -> str:
     """Return the path of a key in the mapping at `path`: `spec.replicas`, or `labels[example.com/team]`."""
-    name = str(key)
     if "." in name or "/" in name:
         return f"{path}[{name}]"
     return f"{path}.{name}" if path else name
 
 
-def _at(path: str) -> str:
+def _message_prefix(path: str) -> str:
     return f"{path}: " if path else ""

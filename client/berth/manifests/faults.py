@@ -1,12 +1,16 @@
 """Read errors and their locations. An error affects one document only."""
 
 from dataclasses import dataclass, field
+from typing import Final
+
+NO_LINE: Final = 0
+"""The line of an error that concerns a whole source, or whose line is unknown. Real lines count from 1."""
 
 
 class UnreadableError(ValueError):
     """A text cannot be parsed.
 
-    `line` counts from 1 within that text, and is 0 if unknown. `problem` is a short phrase without the location.
+    `line` counts from 1 within that text, or is NO_LINE. `problem` is a short phrase without the location.
     """
 
     def __init__(self, line: int, problem: str) -> None:
@@ -17,7 +21,7 @@ class UnreadableError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """A read error: the source's name, the line (0 for the whole source), and a short description."""
+    """A read error: the source's name, the line (NO_LINE for the whole source), and a short description."""
 
     source: str
     line: int
@@ -26,7 +30,9 @@ class Fault:
     """The document that cannot be parsed, or empty if the fault is not that of one document."""
 
     def __str__(self) -> str:
-        return f"{self.source}: line {self.line}: {self.problem}" if self.line else f"{self.source}: {self.problem}"
+        if self.line == NO_LINE:
+            return f"{self.source}: {self.problem}"
+        return f"{self.source}: line {self.line}: {self.problem}"
 
 
 class FileWarning(str):
@@ -39,5 +45,11 @@ def shown(text: str) -> str:
     """Escape control characters, newlines and lone surrogates, so that the text prints safely on one line."""
     if text.isprintable():
         return text
-    # `ascii` gives the escape in quotes, which the slice removes.
-    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+    return "".join(_escape_unprintable(character) for character in text)
+
+
+def _escape_unprintable(character: str) -> str:
+    if character.isprintable():
+        return character
+    quoted_escape = ascii(character)
+    return quoted_escape[1:-1]

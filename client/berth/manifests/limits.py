@@ -1,6 +1,7 @@
-"""The one place that opens a user's file, and the limits on what is read from it. It needs only the standard library.
+"""Opens a user's files, and keeps a wrong or hostile file from using up the memory.
 
 A path may name a pipe or a device, and the headers of an archive may lie, so the limits apply to the bytes that arrive.
+All such files are opened here. This module needs only the standard library.
 """
 
 import codecs
@@ -21,21 +22,23 @@ SETTINGS_LIMIT: Final = 16 * 2**20
 PIECE: Final = 2**20
 """The bytes that are read or scanned at a time."""
 
-_RATIO: Final = 400
+_MAX_COMPRESSION_RATIO: Final = 400
 """The most that compression may shrink content. Dumps shrink less than 100 times."""
 _ANY_RATIO: Final = 8 * 2**20
 """Content up to this size is cheap to parse, so its ratio does not matter."""
 _READ_AHEAD: Final = 2**17
 """A decompressor may have taken this much of a member of an archive along with the member before it."""
-_MOST_VALUES: Final = 1_000_000
+_MAX_VALUES_IN_A_ROW: Final = 1_000_000
 """The most values between two objects. etcd limits an object to 1.5 MiB."""
-_METADATA: Final = (b"metadata", "metadata".encode("utf-16-le"))
+_METADATA_WORDS: Final = (b"metadata", "metadata".encode("utf-16-le"))
 """The word that every Kubernetes object contains, in UTF-8 and in UTF-16."""
 _PUNCTUATION: Final = b",:-?[{"
 """Each value of YAML or JSON needs one of these."""
 
 OUT_OF_MEMORY: Final = "is too large for the available memory; leave out some objects, or allow Berth more memory"
-TOO_DENSE: Final = f"has no Kubernetes object in more than {_MOST_VALUES:,} values; check that it is the right file"
+TOO_DENSE: Final = (
+    f"has no Kubernetes object in more than {_MAX_VALUES_IN_A_ROW:,} values; check that it is the right file"
+)
 
 
 class TooLargeError(OSError):
@@ -46,6 +49,25 @@ class TooLargeError(OSError):
 
     def __str__(self) -> str:
         return f"{self.filename}: {self.strerror}" if self.filename else str(self.strerror)
+
+
+class _StoredBytes:
+    """Counts the bytes that were read from the files of a source, before decompression. The count never falls."""
+
+    def __init__(self) -> None:
+        self._total = 0
+        self._total_of_earlier_files = 0
+        self._current_file: IO[bytes] | None = None
+
+    def begin_file(self, file: IO[bytes]) -> None:
+        self._current_file = file
+        self._total_of_earlier_files = self._total
+
+    def count(self) -> int:
+        assert self._current_file is not None
+        # The position can move back, as when a file is read twice, so the furthest position counts.
+        self._total = max(self._total, self._total_of_earlier_files + self._current_file.tell())
+        return self._total
 
 
 class Budget:
@@ -60,16 +82,11 @@ class Budget:
         self._fix = fix
         self._used = 0
         """The bytes of content that were accepted so far, after decompression."""
-        self._stored_before = 0
-        """The value of `_stored` when the current file began."""
-        self._stored = 0
-        """The bytes that were read from the source's files so far, before decompression."""
-        self._file: IO[bytes] | None = None
+        self._stored = _StoredBytes()
 
     def begin(self, file: IO[bytes]) -> None:
         """Note the seekable file that stores the content which is read next."""
-        self._file = file
-        self._stored_before = self._stored
+        self._stored.begin_file(file)
 
     def pieces(self, stream: IO[bytes], packed: IO[bytes] | None = None) -> Iterator[bytes]:
         """Yield a stream in pieces, until it is past a limit. `packed` is the file that it is unpacked from, if any."""
@@ -79,8 +96,10 @@ class Budget:
             size += len(piece)
             self.check_size(size)
             if packed:
-                # The first check finds one bomb among ordinary files, and the second many small or nested ones.
-                _check_ratio(size, packed.tell() - start + _READ_AHEAD)
+                # This stream's own ratio finds a bomb among ordinary files.
+                packed_size = packed.tell() - start + _READ_AHEAD
+                _check_ratio(size, packed_size)
+                # The ratio of the whole source finds many small bombs, and nested ones.
                 self.check_expansion(size)
             yield piece
 
@@ -90,18 +109,29 @@ class Budget:
 
     def check_size(self, size: int, *, alone: bool = False) -> None:
         """Raise TooLargeError if `size` more bytes are too many. `alone` disregards the content read so far."""
-        if size > self._limit - (0 if alone else self._used):
-            gibibytes = self._limit >> 30
-            limit = f"{gibibytes} GiB" if gibibytes else f"{self._limit >> 20} MiB"
-            others = "" if size > self._limit else ", with the files before it"
-            raise TooLargeError(f"is larger than the limit of {limit}{others}; {self._fix}")
+        if size > self._limit:
+            raise TooLargeError(f"is larger than the limit of {_format_size(self._limit)}; {self._fix}")
+        if not alone and self._used + size > self._limit:
+            raise TooLargeError(
+                f"is larger than the limit of {_format_size(self._limit)}, with the files before it; {self._fix}"
+            )
 
     def check_expansion(self, size: int) -> None:
         """Raise TooLargeError if `size` more bytes are too many for the stored bytes that were read so far."""
-        assert self._file is not None
-        # The position can move back, as when a file is read twice, so the furthest position counts.
-        self._stored = max(self._stored, self._stored_before + self._file.tell())
-        _check_ratio(self._used + size, self._stored)
+        _check_ratio(self._used + size, self._stored.count())
+
+
+def _check_ratio(size: int, stored_size: int) -> None:
+    if size > _ANY_RATIO and size > _MAX_COMPRESSION_RATIO * stored_size:
+        raise TooLargeError(
+            f"expands more than {_MAX_COMPRESSION_RATIO} times, which no dump does; if you trust it, unpack it first"
+        )
+
+
+def _format_size(size: int) -> str:
+    if size >= 2**30:
+        return f"{size // 2**30} GiB"
+    return f"{size // 2**20} MiB"
 
 
 def open_file(path: str | os.PathLike[str]) -> IO[bytes]:
@@ -114,8 +144,9 @@ def open_file(path: str | os.PathLike[str]) -> IO[bytes]:
 def read_bytes(path: str | os.PathLike[str]) -> bytes:
     """Return the content of a file of settings or credentials. Raises OSError, such as TooLargeError."""
     with open_file(path) as file:
+        budget = Budget(SETTINGS_LIMIT, fix="check that it is the right file")
         try:
-            return b"".join(Budget(SETTINGS_LIMIT, "check that it is the right file").pieces(file))
+            return b"".join(budget.pieces(file))
         except OSError as error:
             error.filename = os.fspath(path)
             raise
@@ -140,13 +171,13 @@ def is_dense(data: bytes) -> bool:
     """
     values = 0
     for start in range(0, len(data), PIECE):
-        if any(data.find(word, start, start + PIECE) >= 0 for word in _METADATA):
+        if any(data.find(word, start, start + PIECE) >= 0 for word in _METADATA_WORDS):
             values = 0
             continue
         piece = data[start : start + PIECE]
         without_punctuation = piece.translate(None, _PUNCTUATION)
         values += len(piece) - len(without_punctuation)
-        if values > _MOST_VALUES:
+        if values > _MAX_VALUES_IN_A_ROW:
             return True
     return False
 
@@ -155,8 +186,3 @@ def problem_of(error: OSError) -> str:
     """Return why a file cannot be read, as a phrase to follow its name."""
     problem = error.strerror or str(error)
     return problem[:1].lower() + problem[1:]
-
-
-def _check_ratio(size: int, stored: int) -> None:
-    if size > max(_ANY_RATIO, _RATIO * stored):
-        raise TooLargeError(f"expands more than {_RATIO} times, which no dump does; if you trust it, unpack it first")

@@ -3,16 +3,16 @@
 from collections.abc import Iterator
 from typing import Any, Final
 
-_MAPS: Final = ("labels", "annotations")
+_STRING_MAP_FIELDS: Final = ("labels", "annotations")
 
 
 def with_texts(metadata: dict[str, Any]) -> dict[str, Any]:
     """Return the metadata with each null label or annotation replaced by "". The input is not modified."""
     changed: dict[str, Any] = {}
-    for name in _MAPS:
-        given = metadata.get(name)
-        if isinstance(given, dict) and None in given.values():
-            changed[name] = {key: "" if value is None else value for key, value in given.items()}
+    for name in _STRING_MAP_FIELDS:
+        entries = metadata.get(name)
+        if isinstance(entries, dict) and None in entries.values():
+            changed[name] = {key: "" if value is None else value for key, value in entries.items()}
     return {**metadata, **changed} if changed else metadata
 
 
@@ -21,7 +21,9 @@ def no_texts(metadata: dict[str, Any]) -> Iterator[tuple[str, Any]]:
 
     For example, `version: 1.5` without quotes is a number in YAML. Null is not reported.
     """
-    for name in _MAPS:
-        given = metadata.get(name)
-        if isinstance(given, dict):
-            yield from ((f"{name}[{key}]", value) for key, value in given.items() if not isinstance(value, str | None))
+    for name in _STRING_MAP_FIELDS:
+        entries = metadata.get(name)
+        if isinstance(entries, dict):
+            for key, value in entries.items():
+                if value is not None and not isinstance(value, str):
+                    yield f"{name}[{key}]", value

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from datetime import UTC, date, datetime
 from typing import Any, Final, Protocol
 
-_FREE_KEYS: Final = frozenset(
+_FIELDS_WITH_USER_KEYS: Final = frozenset(
     {"labels", "annotations", "matchLabels", "nodeSelector", "limits", "requests", "overhead", "capacity", "parameters"}
     | {"options", "volumeAttributes", "allocatedResources", "allocatedResourceStatuses", "allocatable", "podFixed"}
     | {"resources", "hard", "used", "default", "defaultRequest", "max", "min", "maxLimitRequestRatio", "data"}
@@ -35,14 +35,22 @@ class Model(Protocol):
 def as_json(manifest: Mapping[str, Any] | Model) -> dict[str, Any]:
     """Return a manifest as JSON values. Raises TypeError if it is neither a mapping nor a model."""
     if isinstance(manifest, Mapping):
-        plain: dict[str, Any] = _plain(manifest)
-        return _camel(plain) if is_snake_case(manifest) else plain
+        converted: dict[str, Any] = _to_json_value(manifest)
+        return _to_camel_case(converted) if is_snake_case(manifest) else converted
     if not hasattr(manifest, "attribute_map"):  # a model's table from its attributes to the API's field names
         raise TypeError(f"a manifest must be a mapping or a Kubernetes model, not {type(manifest).__name__}")
-    # Models that a program built, and the items of a list, have no kind. The class name gives it: Job for V1Job.
-    kind = re.sub(r"^V\d+(?:(?:alpha|beta)\d+)?", "", type(manifest).__name__)
-    implied = {"apiVersion": _API_VERSIONS[kind]} if kind in _API_VERSIONS else {}
-    return {**implied, "kind": kind, **_plain(manifest)}
+    return {**_type_fields_from_class(manifest), **_to_json_value(manifest)}
+
+
+def _type_fields_from_class(model: Model) -> dict[str, str]:
+    """Return the kind that a model's class implies, such as Job for V1Job, and the apiVersion of a well-known kind.
+
+    A model that a program has built, or that is an item of a list, has neither field.
+    """
+    kind = re.sub(r"^V\d+(?:(?:alpha|beta)\d+)?", "", type(model).__name__)
+    if kind in _API_VERSIONS:
+        return {"apiVersion": _API_VERSIONS[kind], "kind": kind}
+    return {"kind": kind}
 
 
 def is_snake_case(manifest: Mapping[str, Any]) -> bool:
@@ -50,40 +58,61 @@ def is_snake_case(manifest: Mapping[str, Any]) -> bool:
     return "api_version" in manifest
 
 
-def _plain(value: Any) -> Any:
+def _to_json_value(value: Any) -> Any:
     """Convert mappings, lists, times and models to JSON values, at any depth. A model's unset fields are dropped."""
     match value:
         case Mapping():
-            return {key: _plain(child) for key, child in value.items()}
+            return {key: _to_json_value(child) for key, child in value.items()}
         case list() | tuple():
-            return [_plain(child) for child in value]
+            return [_to_json_value(child) for child in value]
         case datetime():
-            return (value.astimezone(UTC) if value.tzinfo else value).replace(tzinfo=None).isoformat() + "Z"
+            return _format_timestamp(value)
         case date():
             return value.isoformat()
-    if (names := getattr(value, "attribute_map", None)) is not None:
-        return {key: _plain(field) for name, key in names.items() if (field := getattr(value, name)) is not None}
+    if getattr(value, "attribute_map", None) is not None:
+        return _model_to_json(value)
     return value
 
 
-def _camel(value: Any) -> Any:
+def _format_timestamp(time: datetime) -> str:
+    """Write a time as RFC 3339. A time without a zone is taken to be in UTC."""
+    in_utc = time.astimezone(UTC) if time.tzinfo else time
+    return in_utc.replace(tzinfo=None).isoformat() + "Z"
+
+
+def _model_to_json(model: Any) -> dict[str, Any]:
+    fields = {}
+    for attribute, api_name in model.attribute_map.items():
+        value = getattr(model, attribute)
+        if value is not None:
+            fields[api_name] = _to_json_value(value)
+    return fields
+
+
+def _to_camel_case(value: Any) -> Any:
     """Rename the keys of a `to_dict()` result to the API's names, at any depth, and drop the fields that are None."""
     if isinstance(value, list):
-        return [_camel(child) for child in value]
+        return [_to_camel_case(child) for child in value]
     if not isinstance(value, dict):
         return value
-    named = ((field_name(key), child) for key, child in value.items() if child is not None)
-    return {key: child if _has_free_keys(key, child) else _camel(child) for key, child in named}
+
+    renamed = {}
+    for attribute, child in value.items():
+        if child is None:
+            continue
+        api_name = field_name(attribute)
+        renamed[api_name] = child if _has_user_keys(api_name, child) else _to_camel_case(child)
+    return renamed
 
 
-def _has_free_keys(field: str, value: Any) -> bool:
+def _has_user_keys(field: str, value: Any) -> bool:
     """Whether a field is a map whose keys the user chose, such as `labels`. Such keys must not be renamed."""
-    # `selector` is a map of labels in a Service, and a LabelSelector in a Deployment.
-    return (
-        isinstance(value, dict)
-        and (field in _FREE_KEYS or field == "selector")
-        and all(isinstance(child, str | int | float) for child in value.values())
-    )
+    if not isinstance(value, dict):
+        return False
+    if field not in _FIELDS_WITH_USER_KEYS and field != "selector":
+        return False
+    # The name alone does not decide it: `selector` is a map of labels in a Service, and an object in a Deployment.
+    return all(isinstance(child, str | int | float) for child in value.values())
 
 
 def field_name(attribute: str) -> str:

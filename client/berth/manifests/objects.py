@@ -43,9 +43,14 @@ class Object(Struct, frozen=True):
     @property
     def label(self) -> str:
         """A label for messages: `Kind/name`. An object without a name is identified by its position in the source."""
-        # Such as `#2[0]`, for the first item of the list in the second document.
-        place = f"#{self.document.number}" + "".join(f"[{step}]" for step in self.path if isinstance(step, int))
-        return shown(f"{self.kind}/{self.name or place}") if self.kind else place
+        if not self.kind:
+            return self._position()
+        return shown(f"{self.kind}/{self.name or self._position()}")
+
+    def _position(self) -> str:
+        """Return a text such as `#2[0]`, for the first item of the list in the second document."""
+        indexes = [f"[{step}]" for step in self.path if isinstance(step, int)]
+        return f"#{self.document.number}{''.join(indexes)}"
 
     def line_of(self, path: Path = ()) -> int:
         """Return the line of a field of the object in its source."""
@@ -61,19 +66,30 @@ def objects(document: Document) -> Iterator[Object]:
     pending = [Object(document, (), document.value)]
     while pending:
         current = pending.pop()
-        items = current.body.get("items") if isinstance(current.body, dict) else None
-        if not isinstance(items, list) or not current.kind:
+        if _is_list(current):
+            # The last entry of `pending` is taken first, so reversing keeps the order of the file.
+            pending.extend(reversed(_items_of(current)))
+        else:
             yield current
-            continue
-        implied = _implied(current)
-        # The stack reverses them again, so they come out in the file's order.
-        for index, item in reversed(list(enumerate(items))):
-            inherits_kind = isinstance(item, dict) and not item.keys() & {"apiVersion", "kind"}
-            body = {**implied, **item} if inherits_kind else item
-            pending.append(Object(document, (*current.path, "items", index), body, current.lists + 1))
 
 
-def _implied(parent: Object) -> dict[str, Any]:
+def _is_list(candidate: Object) -> bool:
+    if not isinstance(candidate.body, dict):
+        return False
+    return isinstance(candidate.body.get("items"), list) and candidate.kind != ""
+
+
+def _items_of(parent: Object) -> list[Object]:
+    implied_fields = _fields_implied_by(parent)
+    items = []
+    for index, item in enumerate(parent.body["items"]):
+        inherits_kind = isinstance(item, dict) and "apiVersion" not in item and "kind" not in item
+        body = {**implied_fields, **item} if inherits_kind else item
+        items.append(Object(parent.document, (*parent.path, "items", index), body, parent.lists + 1))
+    return items
+
+
+def _fields_implied_by(parent: Object) -> dict[str, Any]:
     """Return the apiVersion and kind that a typed list, such as a PodList, gives its items. A plain List gives none."""
     if parent.kind == "List" or not parent.kind.endswith("List"):
         return {}

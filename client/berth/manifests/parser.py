@@ -23,11 +23,19 @@ def name_stray_character(error: MarkedYAMLError, data: bytes | str) -> None:
     mark = error.problem_mark
     if mark is None or not (error.problem or "").endswith("cannot start any token"):
         return
-    text = data if isinstance(data, str) else data.decode(errors="replace")
-    lines = _LINE_BREAK.split(text.removeprefix("\ufeff"), maxsplit=mark.line + 1)
-    line = lines[mark.line] if mark.line < len(lines) else ""
-    character = line[mark.column : mark.column + 1]
+
+    character = _character_at(data, mark.line, mark.column)
     if character == "\t":
         error.problem = "found a tab; use spaces instead"
     elif character in ("@", "`", "%"):
         error.problem = f"found {character!r} at the start of a value; put the value in quotes"
+
+
+def _character_at(data: bytes | str, line: int, column: int) -> str:
+    """Return the character at a line and a column that count from 0, or "" if the text has none there."""
+    text = data if isinstance(data, str) else data.decode(errors="replace")
+    without_byte_order_mark = text.removeprefix("\ufeff")
+    lines = _LINE_BREAK.split(without_byte_order_mark, maxsplit=line + 1)
+    if line >= len(lines):
+        return ""
+    return lines[line][column : column + 1]

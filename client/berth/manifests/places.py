@@ -21,20 +21,26 @@ from berth.manifests.parser import Parser
 
 Path = tuple[str | int, ...]
 """The keys and list indexes that lead to a field, such as `("spec", "containers", 0, "name")`."""
-_NO_KEY: Final[Any] = object()
-"""In `_Open.position`: the mapping's next event is a key, and not a value."""
+_UNNAMED_KEY: Final = "*"
+"""The name in a Path for a key that is an alias, a list or a mapping, all of which YAML allows."""
 _STARTS: Final = (MappingStartEvent, SequenceStartEvent)
 _ENDS: Final = (MappingEndEvent, SequenceEndEvent)
 
 
 def value_at(value: Any, *path: str | int) -> Any:
     """Return the value at a path of keys and list indexes, or None if a step is missing or has the wrong type."""
+    current = value
     for step in path:
-        if isinstance(value, list) and isinstance(step, int):
-            value = value[step] if step < len(value) else None
-        else:
-            value = value.get(step) if isinstance(value, dict) else None
-    return value
+        current = _child_of(current, step)
+    return current
+
+
+def _child_of(parent: Any, step: str | int) -> Any:
+    if isinstance(parent, dict):
+        return parent.get(step)
+    if isinstance(parent, list) and isinstance(step, int) and step < len(parent):
+        return parent[step]
+    return None
 
 
 def lines_of(text: str) -> dict[Path, int]:
@@ -44,8 +50,9 @@ def lines_of(text: str) -> dict[Path, int]:
     line of their nearest listed ancestor.
     """
     lines: dict[Path, int] = {}
+    without_tabs = text.replace("\t", " ")  # JSON allows tabs where YAML does not
     try:
-        for path, line in _fields(text.replace("\t", " ")):  # JSON allows tabs where YAML does not
+        for path, line in _fields_with_lines(without_tabs):
             lines.setdefault(path, line)
     except yaml.YAMLError:
         pass  # keep the lines found before the error
@@ -59,13 +66,19 @@ def line_at(lines: dict[Path, int], path: Path) -> int:
     return lines.get(path, 0)
 
 
-@dataclass(slots=True)
-class _Open:
-    """A mapping or list whose end has not been read yet."""
+def _fields_with_lines(text: str) -> Iterator[tuple[Path, int]]:
+    """Yield the path and the line of each field and list entry of the first document."""
+    tracker = _PathTracker()
+    for event in _events_of_values(text):
+        if type(event) in _ENDS:
+            tracker.close_collection()
+        else:
+            path = tracker.advance(event)
+            if path is not None:
+                yield path, event.start_mark.line
 
-    is_mapping: bool
-    position: Any
-    """In a mapping, the key whose value comes next, or _NO_KEY. In a list, the index of the next entry."""
+        if not tracker.open_collections:  # the outermost value has ended, and with it the document
+            return
 
 
 def _events_of_values(text: str) -> Iterator[Any]:
@@ -77,50 +90,72 @@ def _events_of_values(text: str) -> Iterator[Any]:
             yield event
 
 
-def _fields(text: str) -> Iterator[tuple[Path, int]]:
-    """Yield the path and the line of each field and list entry of the first document.
+@dataclass(slots=True)
+class _CollectionPosition:
+    """How far a mapping or a list has been read."""
 
-    `stack` has the mappings and lists that are open, and `path` leads to the value that is being read.
+    is_mapping: bool
+    expects_key: bool
+    """True if a mapping's next event starts a key, and not a value. Always False for a list."""
+    next_index: int = 0
+    """The index of a list's next entry."""
+
+
+class _PathTracker:
+    """Follows the parser's flat sequence of events, and knows the path of the value that is being read.
+
+    A key or a list entry adds a step to the path, and the end of its value removes that step.
     """
-    stack: list[_Open] = []
-    path: list[str | int] = []
-    for event in _events_of_values(text):
-        kind = type(event)
-        if kind in _ENDS:
-            stack.pop()
+
+    def __init__(self) -> None:
+        self.open_collections: list[_CollectionPosition] = []
+        """The mappings and lists around the current event, with the innermost one last."""
+        self._path: list[str | int] = []
+
+    def advance(self, event: Any) -> Path | None:
+        """Take a scalar, an alias or the start of a collection. Return the path of the field that it starts, if any."""
+        if type(event) is ScalarEvent and self._expects_key():
+            return self._enter_key(event.value)
+
+        path = self._begin_value()
+        if type(event) in _STARTS:
+            is_mapping = type(event) is MappingStartEvent
+            self.open_collections.append(_CollectionPosition(is_mapping, expects_key=is_mapping))
         else:
-            is_key = bool(stack) and stack[-1].position is _NO_KEY
-            yield from _entered(event, stack, path)
-            if is_key and kind is ScalarEvent:  # the key's value comes next
-                continue
-            if kind in _STARTS:
-                is_mapping = kind is MappingStartEvent
-                stack.append(_Open(is_mapping, _NO_KEY if is_mapping else 0))
-                continue
-        if not stack:  # the outermost value has ended, and with it the document
+            self._end_value()
+        return path
+
+    def close_collection(self) -> None:
+        """Take the end of a mapping or a list."""
+        self.open_collections.pop()
+        self._end_value()
+
+    def _expects_key(self) -> bool:
+        return bool(self.open_collections) and self.open_collections[-1].expects_key
+
+    def _enter_key(self, key: str) -> Path:
+        self.open_collections[-1].expects_key = False
+        self._path.append(key)
+        return tuple(self._path)
+
+    def _begin_value(self) -> Path | None:
+        """Return the path of the value that starts, or None for a mapping's value, whose key was already reported."""
+        if not self.open_collections:
+            return ()
+
+        parent = self.open_collections[-1]
+        if not parent.is_mapping:
+            self._path.append(parent.next_index)
+            parent.next_index += 1
+            return tuple(self._path)
+        if parent.expects_key:
+            parent.expects_key = False
+            return (*self._path, _UNNAMED_KEY)
+        return None
+
+    def _end_value(self) -> None:
+        if not self.open_collections or not self._path:
             return
-        # A value has ended, so the enclosing mapping expects a key next.
-        if path:
-            path.pop()
-            if stack[-1].is_mapping:
-                stack[-1].position = _NO_KEY
-
-
-def _entered(event: Any, stack: list[_Open], path: list[str | int]) -> Iterator[tuple[Path, int]]:
-    """Extend `path` if the event starts a key or an entry of a list, and yield that field with its line."""
-    line = event.start_mark.line
-    if not stack:
-        yield (), line
-        return
-    parent = stack[-1]
-    if not parent.is_mapping:
-        path.append(parent.position)
-        parent.position += 1
-        yield tuple(path), line
-    elif parent.position is _NO_KEY:
-        is_scalar = type(event) is ScalarEvent
-        # YAML allows an alias, a list or a mapping as a key. Such a key has no name here, so it gets a placeholder.
-        parent.position = event.value if is_scalar else "*"
-        yield (*path, parent.position), line
-        if is_scalar:
-            path.append(parent.position)
+        self._path.pop()
+        parent = self.open_collections[-1]
+        parent.expects_key = parent.is_mapping

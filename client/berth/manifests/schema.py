@@ -3,8 +3,10 @@
 msgspec validates every value. It stops at the first error and words it for programmers, so this module walks the
 objects itself: it reports all errors, each with its path and with what is expected there.
 
-A field's key is its name in camel case, and null means unset. `Meta(description=...)` completes "must be ..." where
-the type alone cannot. `Meta(extra={"parse": f})` converts a value with `f`, which raises ValueError.
+A field's key is its name in camel case, and null means unset. An annotation can carry a `msgspec.Meta`:
+
+- `Meta(description="a duration")` gives the error "must be a duration", where the type alone would say too little.
+- `Meta(extra={"parse": parse_duration})` converts the value with that function, which may raise ValueError.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -47,7 +49,7 @@ def convert(
     top-level keys that are allowed but not converted, because the caller reads them itself.
     """
     reader = _SchemaReader(key_of)
-    value = reader.value(data, schema, path, other_keys)
+    value = reader.read(data, schema, path, other_keys)
     if reader.faults:
         raise SchemaError(reader.faults)
     return cast("T", value)
@@ -60,60 +62,87 @@ class _SchemaReader:
         self._key_of = key_of
         self.faults: list[str] = []
 
-    def value(self, data: Any, schema: Any, path: str, other_keys: Sequence[str] = ()) -> Any:
-        """Convert `data` to the type `schema`: a dataclass, a Mapping, a tuple of any length, or a plain type."""
-        schema = without_none(schema)
-        origin = get_origin(schema)
-        arguments = get_args(schema)
-        if is_dataclass(schema) or origin is Mapping:
-            data = {} if data is None else data
-            if not isinstance(data, dict) or not all(isinstance(key, str) for key in data):
-                return self._fault(path, "must be an object with names as keys")
-            if origin is Mapping:
-                _key_type, value_type = arguments
-                return {key: self.value(entry, value_type, _below(path, key)) for key, entry in data.items()}
-            return self._record(data, schema, path, other_keys)
-        if origin is tuple:
-            if not isinstance(data, list):
-                return self._fault(path, "must be a list")
-            entry_type = arguments[0]
-            return tuple(self.value(entry, entry_type, f"{path}[{index}]") for index, entry in enumerate(data))
-        return self._leaf(data, schema, path)
+    def read(self, data: Any, annotation: Any, path: str, other_keys: Sequence[str] = ()) -> Any:
+        """Convert `data` to the annotated type: a dataclass, a Mapping, a tuple of any length, or a plain type."""
+        schema = without_none(annotation)
+        if is_dataclass(schema):
+            return self._read_dataclass(data, schema, path, other_keys)
+        if get_origin(schema) is Mapping:
+            return self._read_mapping(data, schema, path)
+        if get_origin(schema) is tuple:
+            return self._read_tuple(data, schema, path)
+        return self._read_plain_value(data, schema, path)
 
-    def _record(self, data: dict[str, Any], schema: Any, path: str, other_keys: Sequence[str]) -> Any:
-        by_key = {self._key_of(field.name): field for field in fields(schema)}
-        known = [*by_key, *other_keys]
-        for key in data:
-            if key not in known:
-                self._fault(_below(path, key), f"is not known; known are {', '.join(known)}")
-        types = get_type_hints(schema, include_extras=True)
-        values = {}
-        for key, field in by_key.items():
+    def _read_dataclass(self, data: Any, schema: Any, path: str, other_keys: Sequence[str]) -> Any:
+        entries = self._expect_object(data, path)
+        if entries is None:
+            return None
+        fields_by_key = {self._key_of(field.name): field for field in fields(schema)}
+        self._report_unknown_keys(entries, [*fields_by_key, *other_keys], path)
+
+        annotations = get_type_hints(schema, include_extras=True)
+        arguments = {}
+        for key, field in fields_by_key.items():
+            entry = entries.get(key)
             is_required = field.default is MISSING and field.default_factory is MISSING
-            if is_required or data.get(key) is not None:
-                values[field.name] = self.value(data.get(key), types[field.name], _below(path, key))
-        return None if self.faults else schema(**values)
+            if is_required or entry is not None:
+                arguments[field.name] = self.read(entry, annotations[field.name], _path_of_key(path, key))
 
-    def _leaf(self, data: Any, schema: Any, path: str) -> Any:
-        meta = _meta(schema)
+        if self.faults:
+            return None
+        return schema(**arguments)
+
+    def _read_mapping(self, data: Any, schema: Any, path: str) -> dict[str, Any] | None:
+        entries = self._expect_object(data, path)
+        if entries is None:
+            return None
+        _, value_type = get_args(schema)
+        return {key: self.read(entry, value_type, _path_of_key(path, key)) for key, entry in entries.items()}
+
+    def _read_tuple(self, data: Any, schema: Any, path: str) -> tuple[Any, ...] | None:
+        if not isinstance(data, list):
+            self._report(path, "must be a list")
+            return None
+        entry_type = get_args(schema)[0]  # `str` for `tuple[str, ...]`
+        return tuple(self.read(entry, entry_type, f"{path}[{index}]") for index, entry in enumerate(data))
+
+    def _read_plain_value(self, data: Any, schema: Any, path: str) -> Any:
+        meta = _meta_of(schema)
         try:
-            return meta.extra["parse"](data) if meta.extra else msgspec.convert(data, schema)
+            if meta.extra:
+                parse = meta.extra["parse"]
+                return parse(data)
+            return msgspec.convert(data, schema)
         except ValueError:  # msgspec.ValidationError is one
-            return self._fault(path, f"must be {expected(schema)}")
+            self._report(path, f"must be {expected(schema)}")
+            return None
 
-    def _fault(self, path: str, problem: str) -> Any:
-        """Record an error. Return None, which stands in for the value."""
+    def _expect_object(self, data: Any, path: str) -> dict[str, Any] | None:
+        """Return the entries of an object, of which null has none. For any other value, report it and return None."""
+        if data is None:
+            return {}
+        if isinstance(data, dict) and all(isinstance(key, str) for key in data):
+            return data
+        self._report(path, "must be an object with names as keys")
+        return None
+
+    def _report_unknown_keys(self, entries: dict[str, Any], known_keys: list[str], path: str) -> None:
+        for key in entries:
+            if key not in known_keys:
+                self._report(_path_of_key(path, key), f"is not known; known are {', '.join(known_keys)}")
+
+    def _report(self, path: str, problem: str) -> None:
         self.faults.append(f"{path or 'the file'}: {problem}")
 
 
-def _meta(schema: Any) -> Meta:
+def _meta_of(schema: Any) -> Meta:
     """Return the Meta of `Annotated[T, Meta(...)]`, or an empty Meta for any other type."""
     return get_args(schema)[1] if get_origin(schema) is Annotated else Meta()
 
 
 def expected(schema: Any) -> str:
     """Describe the values of a plain type, in words that follow "must be"."""
-    meta = _meta(schema)
+    meta = _meta_of(schema)
     if meta.description:
         return meta.description
     if get_origin(schema) is Literal:
@@ -125,10 +154,11 @@ def expected(schema: Any) -> str:
 
 def without_none(schema: Any) -> Any:
     """Return `T` for `T | None`."""
-    if get_origin(schema) in (Union, UnionType):
-        (schema,) = (member for member in get_args(schema) if member is not NoneType)
-    return schema
+    if get_origin(schema) not in (Union, UnionType):
+        return schema
+    (other_type,) = [member for member in get_args(schema) if member is not NoneType]
+    return other_type
 
 
-def _below(path: str, key: str) -> str:
+def _path_of_key(path: str, key: str) -> str:
     return f"{path}.{key}" if path else key

@@ -11,11 +11,13 @@ import yaml
 from yaml.events import AliasEvent, CollectionEndEvent, CollectionStartEvent, Event, ScalarEvent
 
 from berth.manifests.parser import Parser, name_stray_character
-from berth.manifests.yaml_values import CHARACTERS_PER_VALUE
+from berth.manifests.yaml_size import ExpandedSize, ExpandedSizeCounter
 
-_MOST_VALUES: Final = 200_000
+_MAX_VALUES: Final = 200_000
 """A kubeconfig has about 40 keys and values for each cluster."""
-_MOST_LEVELS: Final = 100
+_MAX_LEVELS: Final = 100
+_ENDLESS_SIZE: Final = ExpandedSize(_MAX_VALUES, levels=0)
+"""The size of an anchor that is still open. An alias inside of its own anchor would expand without end."""
 
 
 class Loader(Parser):
@@ -39,37 +41,41 @@ def load_yaml(data: bytes | str, loader: type[Loader] = Loader) -> Any:
 
 def check_size(data: bytes | str, parser: Any = Parser) -> None:
     """Raise yaml.YAMLError if the text is past a limit or has a syntax error."""
-    values = 0
-    deepest = 0  # the deepest level reached inside of the innermost open collection
-    anchored: dict[str | None, tuple[int, int]] = {}  # the values and the levels of each anchor
-    # For each open mapping or list: its anchor, and `values` and `deepest` as they were before it began.
-    open_collections: list[tuple[str | None, int, int]] = []
-    for event in _events(data, parser):
+    meter = _SettingsMeter()
+    for event in _parse_events(data, parser):
+        meter.count(event)
+        if meter.counter.values > _MAX_VALUES:
+            raise _error_at(event, f"has more than {_MAX_VALUES:,} values, with its aliases expanded; remove some")
+        if meter.counter.deepest_level > _MAX_LEVELS:
+            raise _error_at(event, f"is nested too deeply, more than {_MAX_LEVELS} levels; check its brackets")
+
+
+class _SettingsMeter:
+    """Passes the parser's events to a counter, and remembers the size of each anchor (`&name`) for its aliases."""
+
+    def __init__(self) -> None:
+        self.counter = ExpandedSizeCounter()
+        self._size_by_anchor: dict[str | None, ExpandedSize] = {}
+        self._open_anchors: list[str | None] = []
+        """The anchor of each open mapping or list, or None if it has no anchor."""
+
+    def count(self, event: Event) -> None:
         if isinstance(event, ScalarEvent):
-            size = 1 + len(event.value) // CHARACTERS_PER_VALUE  # a long string counts as several values
-            anchored[event.anchor] = size, 0
-            values += size
+            values = self.counter.add_scalar(event.value)
+            self._size_by_anchor[event.anchor] = ExpandedSize(values, levels=0)
         elif isinstance(event, CollectionStartEvent):
-            open_collections.append((event.anchor, values, deepest))
-            anchored[event.anchor] = _MOST_VALUES, 0  # an alias inside of its own anchor expands without end
-            values += 1
-            deepest = len(open_collections)
+            self.counter.open_collection()
+            self._open_anchors.append(event.anchor)
+            self._size_by_anchor[event.anchor] = _ENDLESS_SIZE
         elif isinstance(event, CollectionEndEvent):
-            anchor, values_before, deepest_before = open_collections.pop()
-            levels = deepest - len(open_collections)
-            anchored[anchor] = values - values_before, levels
-            deepest = max(deepest, deepest_before)
-        elif isinstance(event, AliasEvent):
-            size, levels = anchored.get(event.anchor, (0, 0))  # the loader reports an undefined alias
-            values += size
-            deepest = max(deepest, len(open_collections) + levels)
-        if values > _MOST_VALUES:
-            raise _refusal(event, f"has more than {_MOST_VALUES:,} values, with its aliases expanded; remove some")
-        if deepest > _MOST_LEVELS:
-            raise _refusal(event, f"is nested too deeply, more than {_MOST_LEVELS} levels; check its brackets")
+            anchor = self._open_anchors.pop()
+            self._size_by_anchor[anchor] = self.counter.close_collection()
+        elif isinstance(event, AliasEvent) and event.anchor in self._size_by_anchor:
+            # An undefined alias is not counted. The loader reports it later.
+            self.counter.add_alias(self._size_by_anchor[event.anchor])
 
 
-def _events(data: bytes | str, parser: Any) -> Iterator[Event]:
+def _parse_events(data: bytes | str, parser: Any) -> Iterator[Event]:
     try:
         yield from yaml.parse(data, parser)
     except yaml.MarkedYAMLError as error:
@@ -77,6 +83,6 @@ def _events(data: bytes | str, parser: Any) -> Iterator[Event]:
         raise
 
 
-def _refusal(event: Event, problem: str) -> yaml.YAMLError:
+def _error_at(event: Event, problem: str) -> yaml.YAMLError:
     mark: Any = event.start_mark
     return yaml.YAMLError(f"line {mark.line + 1}: {problem}")
