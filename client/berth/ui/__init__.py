@@ -4,7 +4,8 @@ The package builds on the SDK and on the wording of `berth.cli`. The CLI loads i
 
 Serving:
 
-- `server`: the routes, the frame around each page, and the error pages.
+- `server`: the listener and the routes.
+- `responses`: the frame around each page, and the error pages.
 - `guard`: admits only the user's own browser.
 - `source`: the client from which pages read, with a cache.
 - `labels`: the cached labels of Nodes.
@@ -12,7 +13,7 @@ Serving:
 
 Showing:
 
-- `cluster_map`: lays out Nodes or Runtime Pods as a map.
+- `cluster_map`: lays out Nodes or Runtime Pods as a map. `short_names` fits their names on its tiles.
 - `outline`: turns the CLI's lines into headings and lists.
 - `item_answer`: the explanation of one Pod or Run, for its page and for the report.
 - `rendering`: renders the Jinja files in `templates/`. `static/` has the style sheet, the script and the icon.

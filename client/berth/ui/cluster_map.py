@@ -8,10 +8,10 @@ module calls no server.
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from os.path import commonprefix
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth.amounts import rounded
+from berth.ui.short_names import shorten_names
 from berth.v1 import resources_pb2 as pb
 from berth.v1.inspection_service_pb2 import CandidateSummary
 
@@ -25,8 +25,6 @@ MAX_ROWS: Final = 400
 MAX_TILES: Final = 6000
 MAX_DOMAINS: Final = 300
 _MAX_SLOTS: Final = 16
-_NAME_WIDTH: Final = 16
-"""About how many characters of a name fit on a tile."""
 _HOSTNAME: Final = "kubernetes.io/hostname"
 
 
@@ -52,7 +50,9 @@ class Tile:
     @property
     def free(self) -> int:
         """What a new item can get."""
-        return 0 if self.unavailable or self.change == "drained" else max(self.capacity - self.used - self.reserved, 0)
+        if self.unavailable or self.change == "drained":
+            return 0
+        return max(self.capacity - self.used - self.reserved, 0)
 
     @property
     def is_overcommitted(self) -> bool:
@@ -114,33 +114,46 @@ class Inventory:
         `runs`, GPUs and cpu come first. A resource that at least half of the candidates lack comes last, because its
         map would be nearly empty.
         """
-        owners = Counter[str]()
-        for row in self.candidates:
-            owners.update(name for name, use in row.resources.items() if use.capacity)
+        candidates_having = Counter[str]()
+        for candidate in self.candidates:
+            candidates_having.update(name for name, use in candidate.resources.items() if use.capacity)
 
-        def rank(name: str) -> tuple[bool, bool, bool, bool, str]:
-            is_rare = 2 * owners[name] <= len(self.candidates)
-            # False sorts before True.
-            return is_rare, name != "runs", not name.endswith("gpu"), name != "cpu", name
+        def sort_key(resource: str) -> tuple[bool, int, str]:
+            is_rare = 2 * candidates_having[resource] <= len(self.candidates)
+            return is_rare, _rank_of_resource(resource), resource
 
-        return sorted(owners, key=rank)
+        return sorted(candidates_having, key=sort_key)
 
     def groupings(self) -> list[str]:
         """Return what the map can be grouped by, the default first. Rack and zone labels precede the other labels."""
-        keys = {key for candidate in self.candidates for key in self.labels.get(candidate.node, ())} - {_HOSTNAME}
-        racks = sorted(key for key in keys if key.endswith("rack"))
-        zones = sorted(key for key in keys if key.endswith("zone"))
-        topology = racks + zones
-        of_runs = [POOL, NODE] if self.kind == "Run" else []
-        return [*of_runs, *topology, NOTHING, *sorted(keys.difference(topology))]
+        label_keys: set[str] = set()
+        for candidate in self.candidates:
+            label_keys.update(self.labels.get(candidate.node, ()))
+        label_keys.discard(_HOSTNAME)
 
-    def value(self, candidate: CandidateSummary, by: str) -> str | None:
+        rack_keys = sorted(key for key in label_keys if key.endswith("rack"))
+        zone_keys = sorted(key for key in label_keys if key.endswith("zone"))
+        other_keys = sorted(label_keys.difference(rack_keys, zone_keys))
+        run_groupings = [POOL, NODE] if self.kind == "Run" else []
+        return [*run_groupings, *rack_keys, *zone_keys, NOTHING, *other_keys]
+
+    def domain_of(self, candidate: CandidateSummary, by: str) -> str | None:
         """Return the candidate's domain under the grouping `by`, or None if the candidate's Node lacks that label."""
         if by == POOL:
             return f"{candidate.namespace}/{candidate.runtime}"
         if by == NODE:
             return candidate.node or None
         return self.labels.get(candidate.node, {}).get(by)
+
+
+def _rank_of_resource(resource: str) -> int:
+    if resource == "runs":
+        return 0
+    if resource.endswith("gpu"):
+        return 1
+    if resource == "cpu":
+        return 2
+    return 3
 
 
 @dataclass(slots=True)
@@ -164,27 +177,14 @@ class Map:
 
     def amount(self, value: int) -> str:
         """Format an amount of the resource. Cores get one decimal, because millicores do not fit a tile."""
-        if (self.kind, self.resource) == ("Pod", "cpu") and value > 1000:
+        if self.kind == "Pod" and self.resource == "cpu" and value > 1000:
             tenths_of_cores = value // 100
             return f"{tenths_of_cores / 10:.1f}".removesuffix(".0")
         return rounded(self.kind, self.resource, value)
 
     def short_names(self) -> dict[str, str]:
-        """Return a label that fits a tile for each candidate's name.
-
-        Generated names differ at their end, or just before their DNS domain. So the first abbreviation that keeps all
-        names distinct is used: the end of the host name, the end of the whole name, or its start and end.
-        """
-        names = {tile.name for tile in self.whole.tiles}
-        for shorten in (_end_of_host, _end, _start_and_end):
-            short = {name: shorten(name) if len(name) > _NAME_WIDTH else name for name in names}
-            if len(set(short.values())) == len(names):
-                return short
-        # The names differ only in the middle, so drop the start that the long names share.
-        shared = len(commonprefix([name for name in names if len(name) > _NAME_WIDTH]))  # noqa: RUF071 - no paths
-        return {
-            name: f"…{name[shared:]}" if shared and len(name) > max(_NAME_WIDTH, shared) else name for name in names
-        }
+        """Return a label that fits a tile for each candidate's name."""
+        return shorten_names({tile.name for tile in self.whole.tiles})
 
     def mark(self, placed: Mapping[str, int]) -> None:
         """Record how many items would go to each candidate, by its name."""
@@ -193,64 +193,84 @@ class Map:
 
     def pages(self) -> list[list[Domain]]:
         """Split the domains so that each page stays small."""
-        pages: list[list[Domain]] = [[]]
-        tiles = 0
+        full_pages: list[list[Domain]] = []
+        page: list[Domain] = []
+        tiles_on_page = 0
         for domain in self.domains:
-            if pages[-1] and (len(pages[-1]) == MAX_DOMAINS or tiles + len(domain.tiles) > MAX_TILES):
-                pages.append([])
-                tiles = 0
-            pages[-1].append(domain)
-            tiles += len(domain.tiles)
-        return pages
+            is_full = len(page) == MAX_DOMAINS or tiles_on_page + len(domain.tiles) > MAX_TILES
+            if page and is_full:
+                full_pages.append(page)
+                page = []
+                tiles_on_page = 0
+            page.append(domain)
+            tiles_on_page += len(domain.tiles)
+        return [*full_pages, page]
 
 
 def map_of(inventory: Inventory, resource: str = "", by: str = "", *, search: str = "") -> Map:
     """Build the map. An empty `resource` or `by` selects the default. `search` is a part of the candidates' names."""
-    resource = resource or next(iter(inventory.resources()), "")
-    by = by or inventory.groupings()[0]
-    held, kept = _reserved(inventory.reservations, resource)
-    domains: defaultdict[str | None, list[Tile]] = defaultdict(list)
-    for candidate in (summary for summary in inventory.candidates if search in summary.candidate.name):
-        use = candidate.resources.get(resource)
-        uid = candidate.candidate.uid
-        capacity, total = (use.capacity, use.used) if use is not None else (0, 0)
-        # The server counts held capacity as used, and capacity that is kept for a waiting item as free.
-        used = max(total - held[uid], 0)
-        free = max(capacity - total, 0)
-        reserved = (total - used) + min(kept[uid], free)
-        # An available Node has a `restriction`, such as Cordoned, if it takes only Pods that tolerate its state.
-        unavailable = candidate.restriction if candidate.available else candidate.reason or "Unavailable"
-        tile = Tile(candidate.candidate.name, candidate.namespace, capacity, used, reserved, unavailable)
-        tile.taints = [taint for taint in candidate.taints if not taint.endswith(":PreferNoSchedule")]
-        domains[inventory.value(candidate, by)].append(tile)
-    ordered = sorted(domains, key=lambda value: (value is None, value))
-    return Map(inventory.kind, resource, by, [Domain(value, domains[value]) for value in ordered])
+    shown_resource = resource or _default_resource(inventory)
+    grouping = by or inventory.groupings()[0]
+    reserved = _sum_reservations(inventory.reservations, shown_resource)
+
+    tiles_by_domain: defaultdict[str | None, list[Tile]] = defaultdict(list)
+    for candidate in inventory.candidates:
+        if search in candidate.candidate.name:
+            tile = _build_tile(candidate, shown_resource, reserved)
+            tiles_by_domain[inventory.domain_of(candidate, grouping)].append(tile)
+
+    domains = [Domain(value, tiles) for value, tiles in tiles_by_domain.items()]
+    # The candidates without the label come last.
+    domains.sort(key=lambda domain: (domain.value is None, domain.value))
+    return Map(inventory.kind, shown_resource, grouping, domains)
 
 
-def _end_of_host(name: str) -> str:
-    return _end(name.partition(".")[0])
+def _default_resource(inventory: Inventory) -> str:
+    resources = inventory.resources()
+    return resources[0] if resources else ""
 
 
-def _end(name: str) -> str:
-    """Keep the end of a name. A name that is only one character too long stays whole."""
-    kept = _NAME_WIDTH - 1  # the ellipsis takes a character
-    return name if len(name) <= _NAME_WIDTH + 1 else f"…{name[-kept:]}"
+class _ReservedAmounts(NamedTuple):
+    """How much of one resource is reserved on each candidate, by the candidate's UID."""
+
+    ordinary: Counter[str]
+    standing: Counter[str]
 
 
-def _start_and_end(name: str) -> str:
-    start = _NAME_WIDTH // 2
-    end = start - 1  # the ellipsis takes a character
-    return f"{name[:start]}…{name[-end:]}"
-
-
-def _reserved(reservations: Iterable[pb.Reservation], resource: str) -> tuple[Counter[str], Counter[str]]:
-    """Return two amounts of the resource for each candidate, by UID.
-
-    The first is held by ordinary reservations. The second is kept for waiting items by standing reservations.
-    """
-    held = Counter[str]()
-    kept = Counter[str]()
+def _sum_reservations(reservations: Iterable[pb.Reservation], resource: str) -> _ReservedAmounts:
+    amounts = _ReservedAmounts(ordinary=Counter(), standing=Counter())
     for reservation in reservations:
-        amounts = kept if reservation.state == pb.RESERVATION_STATE_STANDING else held
-        amounts[reservation.candidate.uid] += reservation.requests.get(resource, 0)
-    return held, kept
+        amount = reservation.requests.get(resource, 0)
+        if reservation.state == pb.RESERVATION_STATE_STANDING:
+            amounts.standing[reservation.candidate.uid] += amount
+        else:
+            amounts.ordinary[reservation.candidate.uid] += amount
+    return amounts
+
+
+def _build_tile(candidate: CandidateSummary, resource: str, reserved: _ReservedAmounts) -> Tile:
+    use = candidate.resources.get(resource)
+    capacity = use.capacity if use is not None else 0
+    reported_used = use.used if use is not None else 0
+    reported_free = max(capacity - reported_used, 0)
+
+    # The server reports an ordinary reservation as used, and a standing one as free. A tile shows both as reserved.
+    uid = candidate.candidate.uid
+    ordinary = min(reserved.ordinary[uid], reported_used)
+    standing = min(reserved.standing[uid], reported_free)
+    return Tile(
+        name=candidate.candidate.name,
+        namespace=candidate.namespace,
+        capacity=capacity,
+        used=reported_used - ordinary,
+        reserved=ordinary + standing,
+        unavailable=_why_unavailable(candidate),
+        taints=[taint for taint in candidate.taints if not taint.endswith(":PreferNoSchedule")],
+    )
+
+
+def _why_unavailable(candidate: CandidateSummary) -> str:
+    if not candidate.available:
+        return candidate.reason or "Unavailable"
+    # An available Node has a `restriction`, such as Cordoned, if it takes only Pods that tolerate its state.
+    return candidate.restriction

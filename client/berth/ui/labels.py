@@ -9,12 +9,12 @@ from typing import Final
 
 from berth.cli.failures import is_not_watched
 from berth.errors import InvalidArgumentError, PermissionDeniedError
-from berth.ui.source import Source
+from berth.ui.source import Reading, Source
 
-_SECONDS: Final = 600.0
-_NEW_NODE_REST: Final = 200
+_CACHE_SECONDS: Final = 600.0
+_NEW_NODE_PAUSE_FACTOR: Final = 200
 """A new Node causes an early read, but only after a pause of this many times the duration of the last read."""
-_PAGE: Final = 100
+_PAGE_SIZE: Final = 100
 """The number of Nodes in one call. It is small, because the labels of a GPU Node can take 10 kB."""
 
 
@@ -22,47 +22,59 @@ _PAGE: Final = 100
 class Labels:
     """The result of reading the labels.
 
-    `of` has the labels of each Node, by the Node's name. `problem` says why the labels are unknown, if they are.
-    `seconds` is how long the read took.
+    `problem` says why the labels are unknown, if they are. `seconds` is how long the read took.
     """
 
-    of: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    by_node: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     problem: str = ""
     seconds: float = 0.0
 
 
 async def node_labels(source: Source, nodes: Collection[str] = ()) -> Labels:
     """Return the labels. They are read every ten minutes, and sooner if one of `nodes` is new."""
-    # The cache reuses a result for `rest` times the duration of its read, and for `at_least` seconds.
-    reading = await source.read("labels", lambda: _read(source), at_least=_SECONDS, rest=_NEW_NODE_REST)
-    labels = reading.value
-    if not source.is_live or labels.problem:
-        return labels  # a snapshot gets no new Nodes, and without the right to list, every Node would look new
-    is_rested = source.clock() - reading.at > labels.seconds * _NEW_NODE_REST
-    if is_rested and any(name not in labels.of for name in nodes):
+    reading = await source.read(
+        "labels", lambda: _read_labels(source), at_least=_CACHE_SECONDS, pause_factor=_NEW_NODE_PAUSE_FACTOR
+    )
+    if _should_read_early(source, reading, nodes):
         source.forget("labels")
         return await node_labels(source)
-    return labels
+    return reading.value
 
 
-async def _read(source: Source) -> Labels:
+def _should_read_early(source: Source, reading: Reading[Labels], nodes: Collection[str]) -> bool:
+    labels = reading.value
+    if not source.is_live:  # a snapshot gets no new Nodes
+        return False
+    if labels.problem:  # without the right to list labels, every Node would look new
+        return False
+
+    seconds_since_read = source.clock() - reading.at
+    if seconds_since_read <= labels.seconds * _NEW_NODE_PAUSE_FACTOR:
+        return False
+    return any(name not in labels.by_node for name in nodes)
+
+
+async def _read_labels(source: Source) -> Labels:
     began = source.clock()
     try:
-        return Labels(await _listed(source), seconds=source.clock() - began)
+        labels_by_node = await _list_labels_by_node(source)
     except PermissionDeniedError as error:
         return Labels(problem=f"Grouping by label is off, because it needs the labels of Nodes: {error.message}")
     except InvalidArgumentError as error:
         if not is_not_watched(error):
             raise
         return Labels()  # the server watches no Nodes
+    return Labels(labels_by_node, seconds=source.clock() - began)
 
 
-async def _listed(source: Source) -> dict[str, dict[str, str]]:
+async def _list_labels_by_node(source: Source) -> dict[str, dict[str, str]]:
     labels: dict[str, dict[str, str]] = {}
     token = ""
     while True:
         # Nodes are the candidates for items of the kind Pod.
-        page = await source.client.list_candidates(kind="Pod", include_labels=True, page_size=_PAGE, page_token=token)
+        page = await source.client.list_candidates(
+            kind="Pod", include_labels=True, page_size=_PAGE_SIZE, page_token=token
+        )
         labels |= {node.candidate.name: dict(node.labels) for node in page.candidates}
         token = page.next_page_token
         if not token:

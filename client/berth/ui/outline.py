@@ -20,7 +20,10 @@ def outline(lines: Iterable[str]) -> list[Block]:
     """Nest the lines by their depth."""
     # The path from an invisible root to the latest block. A line of depth 0 becomes a child of the root.
     parents = [Block("")]
-    for line in map(as_line, filter(None, lines)):
+    for text in lines:
+        if not text:
+            continue
+        line = as_line(text)
         del parents[line.depth + 1 :]  # the line's parent is now the last
         if line.counted is not None:  # a row that counts the candidates which were rejected for one reason
             parents[-1].counts.append(line.counted)

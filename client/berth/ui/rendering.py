@@ -34,14 +34,18 @@ def url(path: str, **query: object) -> str:
 
 def object_url(kind: str, namespace: str, name: str) -> str:
     """Return the link to a Run, Pod, PodGroup or CompositePodGroup."""
-    return f"/{quote(kind.lower(), safe='')}s/{quote(namespace or 'default', safe='')}/{quote(name, safe='')}"
+    segments = (f"{kind.lower()}s", namespace or "default", name)
+    return "/" + "/".join(quote(segment, safe="") for segment in segments)
 
 
 def percent(part: float, whole: float = 1) -> int:
     """Return a share for the classes that size bars. Only an empty bar is 0, and only a full one is 100."""
     if part <= 0:
         return 0
-    return 100 if part >= whole else min(max(int(100 * part / whole), 1), 99)
+    if part >= whole:
+        return 100
+    rounded_down = int(100 * part / whole)
+    return min(max(rounded_down, 1), 99)
 
 
 @cache
@@ -57,12 +61,12 @@ def stylesheet() -> str:
     return f"{(STATIC / 'berth.css').read_text(encoding='utf-8')}{lengths}{slots}\n"
 
 
-def _breakable(name: str) -> Markup:
+def _with_line_break_hints(name: str) -> Markup:
     """Insert line-break hints into a CamelCase name, so that ten plugin columns fit side by side."""
     return Markup("<wbr>").join(re.split(r"(?<=[a-z])(?=[A-Z])", name))
 
 
-def _as_in_terminal(value: object) -> object:
+def _without_control_characters(value: object) -> object:
     """Blank out control characters, which can hide or reverse the text around them. HTML escaping leaves them in."""
     return printable(value) if isinstance(value, str) and not isinstance(value, Markup) else value
 
@@ -72,7 +76,7 @@ def _environment() -> Environment:
     environment = Environment(
         loader=FileSystemLoader(Path(__file__).with_name("templates")),
         autoescape=True,
-        finalize=_as_in_terminal,
+        finalize=_without_control_characters,
         undefined=StrictUndefined,
         trim_blocks=True,
         lstrip_blocks=True,
@@ -81,5 +85,5 @@ def _environment() -> Environment:
     # The functions and modules that the templates use.
     environment.globals |= {"url": url, "object_url": object_url, "percent": percent, "counted": counted}
     environment.globals |= {"span": span, "amounts": amounts, "matrices": matrices, "layout": cluster_map}
-    environment.filters |= {"breakable": _breakable, "cut": cut, "caveat": caveat, "all_clear": all_clear}
+    environment.filters |= {"breakable": _with_line_break_hints, "cut": cut, "caveat": caveat, "all_clear": all_clear}
     return environment

@@ -23,11 +23,12 @@ from berth.v1.inspection_service_pb2 import GetServerInfoResponse
 T = TypeVar("T")
 MIN_SECONDS: Final = 2.0
 """The shortest time between two reads of one page."""
-_REST: Final = 30
+_PAUSE_FACTOR: Final = 30
 """A result is reused for this many times the duration of its read, so a page keeps the server busy 3 % of the time."""
 _OBJECTS_PER_SECOND: Final = 500
 """Caps that pause at a second for this many objects, because a slow read of a small cluster is due to the network."""
 _INFO_SECONDS: Final = 60.0
+_INFO_PAUSE_FACTOR: Final = 300
 _MAX_RESULTS: Final = 32
 
 
@@ -38,6 +39,35 @@ class Reading(Generic[T]):
     value: T
     at: float
     until: float
+
+
+class _SharedReads:
+    """The latest read of each key, running or finished. Beyond _MAX_RESULTS keys, the least recently used one goes."""
+
+    def __init__(self) -> None:
+        self._tasks: OrderedDict[Hashable, asyncio.Task[Reading[Any]]] = OrderedDict()
+
+    def reusable_task(self, key: Hashable, now: float) -> asyncio.Task[Reading[Any]] | None:
+        """Return the key's read if it still runs, or if it has a result that has not expired."""
+        task = self._tasks.get(key)
+        if task is None or not task.done():
+            return task
+        if task.exception() is not None or task.result().until <= now:
+            return None
+        return task
+
+    def keep(self, key: Hashable, task: asyncio.Task[Reading[Any]]) -> None:
+        """Store a read as the most recently used one."""
+        self._tasks[key] = task
+        self._tasks.move_to_end(key)
+        if len(self._tasks) > _MAX_RESULTS:
+            self._tasks.popitem(last=False)
+
+    def forget(self, key: Hashable) -> None:
+        self._tasks.pop(key, None)
+
+    def clear(self) -> None:
+        self._tasks.clear()
 
 
 class Source:
@@ -66,13 +96,12 @@ class Source:
         """What the page header calls the cluster. Empty until `info` has been called."""
         self.read_at = clock()
         """When a snapshot was read."""
-        self._reloaded = AsyncExitStack()
+        self._reloaded_client_stack = AsyncExitStack()
         """Closes the client of the latest reload."""
-        self._reloading = asyncio.Lock()
-        self._objects = 0
+        self._reload_lock = asyncio.Lock()
+        self._object_count = 0
         """The number of objects in the cluster, as of the last call of `info`."""
-        self._reads: OrderedDict[Hashable, asyncio.Task[Reading[Any]]] = OrderedDict()
-        """The latest read of each key, running or finished. The least recently used comes first."""
+        self._reads = _SharedReads()
 
     @property
     def is_live(self) -> bool:
@@ -86,20 +115,20 @@ class Source:
 
     async def reload(self) -> None:
         """Read the snapshot again. If that raises EmbeddedError or BerthError, the earlier one stays."""
-        async with self._reloading, AsyncExitStack() as stack:
-            earlier = len(self.warnings)
+        async with self._reload_lock, AsyncExitStack() as stack:
+            earlier_warning_count = len(self.warnings)
             with Progress(f"reading {self.session.cluster}") as progress:
                 self.client = await self.session.connect(stack, progress)
             # Keep only the warnings that the new read has appended.
-            del self.warnings[:earlier]
+            del self.warnings[:earlier_warning_count]
             self._reads.clear()
             self.read_at = self.clock()
             await self.close()
-            self._reloaded = stack.pop_all()
+            self._reloaded_client_stack = stack.pop_all()
 
     async def close(self) -> None:
         """Close what `reload` has opened."""
-        await self._reloaded.aclose()
+        await self._reloaded_client_stack.aclose()
 
     def session_in(self, namespace: str) -> Session:
         """Return the session with another namespace."""
@@ -107,11 +136,18 @@ class Source:
 
     async def info(self) -> GetServerInfoResponse:
         """Return the server's description. It is read rarely, because the server counts all its objects."""
-        info = (await self.read("info", self.client.server_info, at_least=_INFO_SECONDS, rest=300)).value
-        self._objects = sum(view.objects for view in info.views)
-        is_files = self.session.cluster and self.session.kubernetes is None
-        self.name = PurePath(self.session.source(info)).name if is_files else self.session.source(info)
+        reading = await self.read(
+            "info", self.client.server_info, at_least=_INFO_SECONDS, pause_factor=_INFO_PAUSE_FACTOR
+        )
+        info = reading.value
+        self._object_count = sum(view.objects for view in info.views)
+        self.name = self._display_name(info)
         return info
+
+    def _display_name(self, info: GetServerInfoResponse) -> str:
+        full_name = self.session.source(info)
+        is_from_files = self.session.cluster and self.session.kubernetes is None
+        return PurePath(full_name).name if is_from_files else full_name
 
     async def now(self) -> datetime:
         """Return the time from which ages are computed."""
@@ -119,42 +155,49 @@ class Source:
         return info.as_of.ToDatetime(UTC) if info.HasField("as_of") else datetime.now(UTC)
 
     async def read(
-        self, key: Hashable, ask: Callable[[], Awaitable[T]], *, at_least: float = MIN_SECONDS, rest: int = _REST
+        self,
+        key: Hashable,
+        ask: Callable[[], Awaitable[T]],
+        *,
+        at_least: float = MIN_SECONDS,
+        pause_factor: int = _PAUSE_FACTOR,
     ) -> Reading[T]:
         """Return the result of `ask`. Requests with the same key share one call, and its result until it expires.
 
-        `key` identifies the data, such as `("groups", namespace)`. The result is reused for `rest` times the duration
-        of the call, and for `at_least` seconds. A failure is not reused.
+        `key` identifies the data, such as `("groups", namespace)`. The result is reused for `pause_factor` times the
+        duration of the call, and for `at_least` seconds. A failure is not reused.
         """
-        task = self._reads.get(key)
-        if task is None or self._has_failed_or_expired(task):
-            task = asyncio.create_task(self._timed(ask, at_least, rest))
-            self._reads[key] = task
-            # Retrieve any exception, or asyncio would log it if every request has gone away meanwhile.
-            task.add_done_callback(lambda done: done.cancelled() or done.exception())
-        self._reads.move_to_end(key)
-        if len(self._reads) > _MAX_RESULTS:
-            self._reads.popitem(last=False)
+        task = self._reads.reusable_task(key, self.clock())
+        if task is None:
+            task = asyncio.create_task(self._read_with_expiry(ask, at_least, pause_factor))
+            task.add_done_callback(_retrieve_exception)
+        self._reads.keep(key, task)
         # A request that is cancelled must not cancel the call that other requests share.
         return await asyncio.shield(task)
 
-    def _has_failed_or_expired(self, task: asyncio.Task[Reading[Any]]) -> bool:
-        if not task.done():
-            return False
-        return task.exception() is not None or task.result().until <= self.clock()
-
-    def pause_after(self, seconds: float, rest: int = _REST) -> float:
-        """Return how long to wait after a read that took `seconds`."""
-        # With the usual `rest`, a read of this length gives a pause of 1 s for every _OBJECTS_PER_SECOND objects.
-        longest_counted_read = self._objects / _OBJECTS_PER_SECOND / _REST
-        return max(rest * min(seconds, longest_counted_read), MIN_SECONDS)
-
-    def forget(self, key: Hashable) -> None:
-        """Drop a result before it expires."""
-        self._reads.pop(key, None)
-
-    async def _timed(self, ask: Callable[[], Awaitable[T]], at_least: float, rest: int) -> Reading[T]:
+    async def _read_with_expiry(
+        self, ask: Callable[[], Awaitable[T]], at_least: float, pause_factor: int
+    ) -> Reading[T]:
         began = self.clock()
         value = await ask()
         ended = self.clock()
-        return Reading(value, ended, ended + max(self.pause_after(ended - began, rest), at_least))
+
+        pause = max(self.pause_after(ended - began, pause_factor), at_least)
+        return Reading(value, at=ended, until=ended + pause)
+
+    def pause_after(self, seconds: float, pause_factor: int = _PAUSE_FACTOR) -> float:
+        """Return how long to wait after a read that took `seconds`."""
+        # For example, 5,000 objects allow a pause of 10 s. At the usual factor, a read counts as at most 1/3 s long.
+        longest_usual_pause = self._object_count / _OBJECTS_PER_SECOND
+        counted_seconds = min(seconds, longest_usual_pause / _PAUSE_FACTOR)
+        return max(pause_factor * counted_seconds, MIN_SECONDS)
+
+    def forget(self, key: Hashable) -> None:
+        """Drop a result before it expires."""
+        self._reads.forget(key)
+
+
+def _retrieve_exception(task: asyncio.Task[Any]) -> None:
+    """Keep asyncio from logging the exception of a read whose requests have all gone away."""
+    if not task.cancelled():
+        task.exception()

@@ -116,12 +116,12 @@ async def test_a_failed_read_is_not_kept():
 
 async def test_labels_are_read_again_for_a_new_node_after_a_pause():
     server = Server()
-    assert (await labels.node_labels(server.source)).of == {"a": {"k": "v"}}
+    assert (await labels.node_labels(server.source)).by_node == {"a": {"k": "v"}}
     server.nodes.append("b")
-    assert list((await labels.node_labels(server.source, ["b"])).of) == ["a"]
+    assert list((await labels.node_labels(server.source, ["b"])).by_node) == ["a"]
     server.now += 201
-    assert list((await labels.node_labels(server.source, ["a"])).of) == ["a"]
-    assert list((await labels.node_labels(server.source, ["b"])).of) == ["a", "b"]
+    assert list((await labels.node_labels(server.source, ["a"])).by_node) == ["a"]
+    assert list((await labels.node_labels(server.source, ["b"])).by_node) == ["a", "b"]
 
 
 @pytest.mark.parametrize(

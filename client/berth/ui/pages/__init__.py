@@ -5,6 +5,6 @@
 - `waiting`: what is Pending or not ready, by cause.
 - `item`: the explanation of one Pod or Run.
 - `groups`: the list of groups, and one tree of groups.
-- `what_if`: a simulation of pasted manifests.
+- `what_if`: a simulation of pasted manifests. `what_if_maps` draws its result.
 - `decisions`: the latest placement decisions.
 """

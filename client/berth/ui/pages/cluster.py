@@ -1,12 +1,12 @@
 """The cluster page: Nodes or Runtime Pods as a map."""
 
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
 from berth import listing
 from berth.cli import columns
 from berth.cli.failures import skip_if_unavailable
-from berth.ui.cluster_map import Inventory, map_of
+from berth.ui.cluster_map import Inventory, Map, map_of
 from berth.ui.labels import node_labels
 from berth.ui.pages.page import Page, Query, first
 from berth.ui.source import Reading, Source
@@ -30,48 +30,84 @@ async def show(source: Source, query: Query) -> Page:
     The query may have `kind` (Pod or Run), `resource`, `by` (the grouping), `search`, `page`, and `domain` to show a
     single domain. `name` selects a candidate, and `in` is the namespace of that candidate.
     """
-    kinds = _kinds(await source.info(), query.get("kind"))
-    kind = query["kind"] if query.get("kind") in kinds else next(iter(kinds), "Pod")
+    asked_kind = query.get("kind")
+    kinds = _kinds_with_tabs(await source.info(), asked_kind)
+    kind = _choose_kind(kinds, asked_kind)
     reading = await inventory_of(source, kind, query["namespace"])
     inventory = reading.value
-    layout = map_of(inventory, query.get("resource", ""), query.get("by", ""), search=query.get("search", ""))
-    if "domain" in query:
-        layout.domains = [domain for domain in layout.domains if (domain.value or "") == query["domain"]]
+
+    layout = _build_map(inventory, query)
     pages = layout.pages()
-    # The URL counts pages from 1. Any value that is no page shows the first.
-    page_index = next((index for index in range(len(pages)) if str(index + 1) == query.get("page")), 0)
-    named = query.get("in", ""), query.get("name")
-    chosen = next(
-        (candidate for candidate in inventory.candidates if (candidate.namespace, candidate.candidate.name) == named),
-        None,
-    )
-    reservations = [
-        (reservation, columns.enum_name(ReservationState, reservation.state))
-        for reservation in inventory.reservations
-        if chosen is not None and reservation.candidate.uid == chosen.candidate.uid
-    ]
-    values = {"inventory": inventory, "map": layout, "kinds": kinds, "pages": pages, "number": page_index}
-    values |= {"chosen": chosen, "reservations": reservations}
+    chosen = _find_candidate(inventory, query.get("in", ""), query.get("name"))
+    values: dict[str, Any] = {
+        "inventory": inventory,
+        "map": layout,
+        "kinds": kinds,
+        "pages": pages,
+        "number": _page_index(query.get("page"), len(pages)),
+        "chosen": chosen,
+        "reservations": [],
+    }
     if chosen is not None:
-        placed = await source.read(("placed", kind, *named), lambda: _read_placed(source, kind, chosen))
-        values["placed"] = placed.value
+        values["reservations"] = _reservations_on(chosen, inventory)
+        values["placed"] = await _items_placed_on(chosen, source, kind)
     return Page("cluster.html", "Cluster", values, reading)
 
 
-def _kinds(info: GetServerInfoResponse, asked: str | None) -> list[str]:
-    """Return the kinds of items whose candidates get a tab: `Pod` for Nodes, and `Run` for Runtime Pods.
-
-    If there is a tab for Nodes, an empty tab for Runtime Pods is hidden, unless the URL has `asked` for it.
-    """
+def _kinds_with_tabs(info: GetServerInfoResponse, asked_kind: str | None) -> list[str]:
+    """Return the kinds of items whose candidates get a tab: `Pod` for Nodes, and `Run` for Runtime Pods."""
     # The server has a view of each kind that it wants to watch. `absent` says why it cannot list that kind.
-    views = {view.kind: view for view in info.views if not view.absent}
-    if "pods" not in info.counts:  # only a server that watches Pods and Nodes counts Pods
-        return ["Run"] if "Run" in views else []
-    nodes = views["Node"].objects if "Node" in views else 0
-    # The count of candidates is that of the Nodes plus that of the Runtime Pods.
-    has_runtime_pods = info.counts.get("candidates", 0) != nodes
-    is_used = asked == "Run" or info.counts.get("runs") or has_runtime_pods
-    return ["Pod", "Run"] if "Run" in views and is_used else ["Pod"]
+    object_counts = {view.kind: view.objects for view in info.views if not view.absent}
+    watches_runs = "Run" in object_counts
+    watches_nodes = "pods" in info.counts  # only a server that watches Pods and Nodes counts Pods
+    if not watches_nodes:
+        return ["Run"] if watches_runs else []
+    if not watches_runs:
+        return ["Pod"]
+
+    # Beside the tab for Nodes, an empty tab for Runtime Pods is hidden, unless the URL asks for it.
+    runtime_pod_count = info.counts.get("candidates", 0) - object_counts.get("Node", 0)
+    if asked_kind == "Run" or info.counts.get("runs") or runtime_pod_count != 0:
+        return ["Pod", "Run"]
+    return ["Pod"]
+
+
+def _choose_kind(kinds: list[str], asked_kind: str | None) -> str:
+    if asked_kind is not None and asked_kind in kinds:
+        return asked_kind
+    return kinds[0] if kinds else "Pod"
+
+
+def _build_map(inventory: Inventory, query: Query) -> Map:
+    layout = map_of(inventory, query.get("resource", ""), query.get("by", ""), search=query.get("search", ""))
+    if "domain" in query:
+        # An empty `domain` selects the candidates without the label, whose value is None.
+        layout.domains = [domain for domain in layout.domains if (domain.value or "") == query["domain"]]
+    return layout
+
+
+def _page_index(asked_page: str | None, page_count: int) -> int:
+    """Return the index of the page to show. The URL counts from 1, and a value that is no page shows the first."""
+    for index in range(page_count):
+        if str(index + 1) == asked_page:
+            return index
+    return 0
+
+
+def _find_candidate(inventory: Inventory, namespace: str, name: str | None) -> CandidateSummary | None:
+    for summary in inventory.candidates:
+        if summary.namespace == namespace and summary.candidate.name == name:
+            return summary
+    return None
+
+
+def _reservations_on(summary: CandidateSummary, inventory: Inventory) -> list[tuple[Reservation, str]]:
+    """Return each reservation on a candidate, with the name of the reservation's state."""
+    return [
+        (reservation, columns.enum_name(ReservationState, reservation.state))
+        for reservation in inventory.reservations
+        if reservation.candidate.uid == summary.candidate.uid
+    ]
 
 
 @dataclass(slots=True)
@@ -80,6 +116,12 @@ class PlacedItems:
 
     items: list[PodSummary | RunSummary] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+
+
+async def _items_placed_on(summary: CandidateSummary, source: Source, kind: str) -> PlacedItems:
+    cache_key = ("placed", kind, summary.namespace, summary.candidate.name)
+    reading = await source.read(cache_key, lambda: _read_placed(source, kind, summary))
+    return reading.value
 
 
 async def _read_placed(source: Source, kind: str, candidate: CandidateSummary) -> PlacedItems:
@@ -102,20 +144,22 @@ async def _read_placed(source: Source, kind: str, candidate: CandidateSummary) -
 
 async def inventory_of(source: Source, kind: str, namespace: str) -> Reading[Inventory]:
     """Return the Nodes if `kind` is Pod, or else the Runtime Pods of a namespace ("" for all)."""
-    namespace = namespace if kind == "Run" else ""
+    scope = namespace if kind == "Run" else ""  # Nodes have no namespace
     # Read the labels first, so that their time does not count as the time of the list.
     await node_labels(source)
-    return await source.read(("cluster", kind, namespace), lambda: read_inventory(source, kind, namespace))
+    return await source.read(("cluster", kind, scope), lambda: read_inventory(source, kind, scope))
 
 
 async def read_inventory(source: Source, kind: str, namespace: str) -> Inventory:
     """Like `inventory_of`, without the cache."""
     candidates = [row async for row in listing.candidates(source.client, kind=kind, namespace=namespace)]
-    labels = await node_labels(source, [candidate.node for candidate in candidates if kind == "Pod"])
+    node_names = [candidate.node for candidate in candidates] if kind == "Pod" else []
+    labels = await node_labels(source, node_names)
     notes = [labels.problem] if labels.problem else []
+
     reservations: list[Reservation] = []
     with skip_if_unavailable(notes, "reservations"):
         reservations = await first(listing.reservations(source.client, namespace=namespace), _MAX_RESERVATIONS)
     if len(reservations) == _MAX_RESERVATIONS:
         notes.append(f"Only the oldest {_MAX_RESERVATIONS} reservations are marked.")
-    return Inventory(kind, candidates, reservations, labels.of, notes)
+    return Inventory(kind, candidates, reservations, labels.by_node, notes)

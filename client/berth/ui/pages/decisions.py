@@ -1,5 +1,6 @@
 """The decisions page: the latest placement decisions, newest first."""
 
+from collections import OrderedDict
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -8,7 +9,7 @@ from berth.ui.pages.page import Page, Query
 from berth.ui.source import Source
 from berth.v1 import history_pb2 as pb
 
-_SHOWN: Final = 200
+_MAX_ROWS: Final = 200
 _MAX_NAMESPACES: Final = 16
 
 
@@ -38,15 +39,21 @@ class _Feed:
 
     def add(self, decision: pb.Decision) -> None:
         """Add a decision. A repeat replaces the item's last row, so that retries do not bury other decisions."""
-        row = _Row(decision)
-        last = next((row for row in self.rows if row.decision.key == decision.key), None)
-        if last is not None and _result(last.decision) == _result(decision):
-            self.rows.remove(last)
-            row.count += last.count
-        self.rows = [row, *self.rows[: _SHOWN - 1]]
+        new_row = _Row(decision)
+        previous_row = self._latest_row_of_item(decision)
+        if previous_row is not None and _shown_result(previous_row.decision) == _shown_result(decision):
+            self.rows.remove(previous_row)
+            new_row.count += previous_row.count
+        self.rows = [new_row, *self.rows[: _MAX_ROWS - 1]]
+
+    def _latest_row_of_item(self, decision: pb.Decision) -> _Row | None:
+        for row in self.rows:
+            if row.decision.key == decision.key:
+                return row
+        return None
 
 
-def _result(decision: pb.Decision) -> tuple[str, ...]:
+def _shown_result(decision: pb.Decision) -> tuple[str, ...]:
     """Return what the page shows of a decision. Two decisions with equal results count as a repeat."""
     now = decision.decided_at.ToDatetime()
     return decision.kind, _CELLS["OUTCOME"](decision, now), _CELLS["DETAIL"](decision, now)
@@ -56,20 +63,16 @@ class Decisions:
     """Keeps the latest decisions of each namespace that was shown, so that a refresh transfers only the new ones."""
 
     def __init__(self) -> None:
-        self._feeds: dict[str, _Feed] = {}
+        self._feeds: OrderedDict[str, _Feed] = OrderedDict()
 
     async def show(self, source: Source, query: Query) -> Page:
         """Show the decisions of a `namespace`."""
         namespace = query["namespace"]
-        reading = await source.read(("decisions", namespace), lambda: self._read(source, namespace))
+        reading = await source.read(("decisions", namespace), lambda: self._update_feed(source, namespace))
         return Page("decisions.html", "Decisions", {"feed": reading.value, "cells": _CELLS}, reading)
 
-    async def _read(self, source: Source, namespace: str) -> _Feed:
-        # Inserting the feed again moves it to the end, so the first feed is the least recently shown.
-        feed = self._feeds.pop(namespace, _Feed())
-        self._feeds[namespace] = feed
-        if len(self._feeds) > _MAX_NAMESPACES:
-            del self._feeds[next(iter(self._feeds))]
+    async def _update_feed(self, source: Source, namespace: str) -> _Feed:
+        feed = self._feed_of(namespace)
         events = source.client.watch_decisions(since_id=feed.since, namespace=namespace, once=True)
         async for event in source.session.with_timeout(events):
             if event.type == pb.WATCH_EVENT_TYPE_GAP:
@@ -78,7 +81,16 @@ class Decisions:
             feed.since = event.resume_id
             for decision in event.decisions:
                 feed.add(decision)
+
         # Once the page is full, the missed decisions are too old to be shown anyway.
-        if len(feed.rows) >= _SHOWN:
+        if len(feed.rows) >= _MAX_ROWS:
             feed.has_gap = False
+        return feed
+
+    def _feed_of(self, namespace: str) -> _Feed:
+        """Return the namespace's feed. If there are too many feeds, drop the one that was shown least recently."""
+        feed = self._feeds.setdefault(namespace, _Feed())
+        self._feeds.move_to_end(namespace)
+        if len(self._feeds) > _MAX_NAMESPACES:
+            self._feeds.popitem(last=False)
         return feed

@@ -1,5 +1,6 @@
 """The list of groups, and the page of one tree of groups."""
 
+import math
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -10,7 +11,7 @@ from berth.cli import columns, group_text, groups
 from berth.cli.explanation import explained
 from berth.cli.failures import is_not_watched, skip_if_unavailable
 from berth.errors import InvalidArgumentError
-from berth.ui.cluster_map import Map, map_of
+from berth.ui.cluster_map import Inventory, Map, map_of
 from berth.ui.labels import node_labels
 from berth.ui.outline import outline
 from berth.ui.pages.cluster import read_inventory
@@ -21,9 +22,8 @@ from berth.v1.inspection_service_pb2 import GroupSummary
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 
 _MAX_GROUPS: Final = 1000
-# How many topology domains of a group are listed, and how many the map draws.
-_MAX_DOMAINS: Final = 12
-_MAP_DOMAINS: Final = 4
+_MAX_LISTED_DOMAINS: Final = 12
+_MAX_DRAWN_DOMAINS: Final = 4
 
 
 @dataclass(slots=True)
@@ -62,61 +62,86 @@ async def show(source: Source, query: Query) -> Page:
     """Show the tree that contains the group that the path names."""
     kind = "PodGroup" if query["kind"] == "podgroups" else "CompositePodGroup"
     name = query["name"]
-    named = (kind, name)
+    namespace = query["namespace"]
+    kind_and_name = (kind, name)
     # Fill the cache of labels first, so that their time does not count as the time of the read below.
     await node_labels(source)
-    reading = await source.read(("group", query["namespace"], named), lambda: _read(source, query["namespace"], named))
-    plan = reading.value.plan
-    blocks = outline(reading.value.lines or group_text.paragraph(plan, most=3))
+    cache_key = ("group", namespace, kind_and_name)
+    reading = await source.read(cache_key, lambda: _read_tree(source, namespace, kind_and_name))
+
+    tree = reading.value
+    blocks = outline(tree.lines or group_text.paragraph(tree.plan, most=3))
     values = {
-        "tree": reading.value,
-        "plan": plan,
+        "tree": tree,
+        "plan": tree.plan,
         "kind": kind,
         "blocks": [block for block in blocks if block.role != "preview"],  # the preview has a section of its own
+        # The template calls these.
+        "text": group_text,
+        "nearest": _most_promising_domains,
+        "outcome": _badge_of_outcome,
     }
-    helpers = {"text": group_text, "nearest": _nearest, "outcome": _outcome}
-    return Page("group.html", name, values | helpers, reading)
+    return Page("group.html", name, values, reading)
 
 
-async def _read(source: Source, namespace: str, named: groups.Named) -> Tree:
+async def _read_tree(source: Source, namespace: str, kind_and_name: groups.Named) -> Tree:
     session = source.session_in(namespace)
-    tree = Tree(await groups.plan_dry_run(source.client, session, named, profile=""))
-    if tree.plan.outcome != pb.GROUP_OUTCOME_FITS:
-        why = await explained(source.client, session, named)
-        tree.lines = why.lines
-        tree.preview = why.preview
-    root = tree.plan.root
-    member = next(group_text.members_of(tree.plan), None)
-    if member is None or not root.domains:
-        return tree
-    with skip_if_unavailable(tree.notes, "the map"):
-        inventory = await read_inventory(source, member.kind, namespace if member.kind == "Run" else "")
-        tree.notes += inventory.notes
-        # The map shows the first resource that a member lacks, or else the default resource.
-        lacking = [lack.resource for domain in root.domains for why in domain.diagnosis.reasons for lack in why.lacks]
-        layout = map_of(inventory, resource=next(iter(lacking), ""), by=root.topology_key)
-        by_value = {domain.value: domain for domain in layout.domains}
-        nearest = [by_value[domain.value] for domain in _nearest(root) if domain.value in by_value]
-        layout.domains = nearest[:_MAP_DOMAINS]
-        if tree.plan.outcome == pb.GROUP_OUTCOME_FITS:
-            members = group_text.members_of(tree.plan)
-            layout.mark(Counter(member.candidate.name for member in members if not member.scheduled))
-        tree.map = layout if layout.domains else None
+    plan = await groups.plan_dry_run(source.client, session, kind_and_name, profile="")
+    tree = Tree(plan)
+
+    if plan.outcome != pb.GROUP_OUTCOME_FITS:
+        explanation = await explained(source.client, session, kind_and_name)
+        tree.lines = explanation.lines
+        tree.preview = explanation.preview
+
+    first_member = next(group_text.members_of(plan), None)
+    if first_member is not None and plan.root.domains:
+        with skip_if_unavailable(tree.notes, "the map"):
+            scope = namespace if first_member.kind == "Run" else ""  # Nodes have no namespace
+            inventory = await read_inventory(source, first_member.kind, scope)
+            tree.notes += inventory.notes
+            tree.map = _build_map(inventory, plan)
     return tree
 
 
-def _nearest(group: pb.GroupResult) -> list[pb.DomainResult]:
+def _build_map(inventory: Inventory, plan: pb.PlanGroupResponse) -> Map | None:
+    """Return a map of the root group's most promising domains, or None if the inventory has none of them."""
+    layout = map_of(inventory, resource=_first_lacking_resource(plan.root), by=plan.root.topology_key)
+    domains_by_value = {domain.value: domain for domain in layout.domains}
+    promising_values = [result.value for result in _most_promising_domains(plan.root)]
+    promising_domains = [domains_by_value[value] for value in promising_values if value in domains_by_value]
+    if not promising_domains:
+        return None
+    layout.domains = promising_domains[:_MAX_DRAWN_DOMAINS]
+
+    if plan.outcome == pb.GROUP_OUTCOME_FITS:
+        new_members = [member for member in group_text.members_of(plan) if not member.scheduled]
+        layout.mark(Counter(member.candidate.name for member in new_members))
+    return layout
+
+
+def _first_lacking_resource(group: pb.GroupResult) -> str:
+    """Return the first resource that a member lacks, or "", which selects the map's default resource."""
+    for domain in group.domains:
+        for reason in domain.diagnosis.reasons:
+            if reason.lacks:
+                return reason.lacks[0].resource
+    return ""
+
+
+def _most_promising_domains(group: pb.GroupResult) -> list[pb.DomainResult]:
     """Return the chosen domain, then the others in which the group fits, then those that lack the fewest members."""
 
-    def rank(domain: pb.DomainResult) -> tuple[bool, bool, bool, int]:
-        lacks = domain.nearest_miss.members
-        # False sorts before True. A domain without a count of lacking members comes last.
-        return domain.value != group.domain, domain.outcome != pb.GROUP_OUTCOME_FITS, not lacks, lacks
+    def sort_key(domain: pb.DomainResult) -> tuple[bool, bool, float]:
+        is_chosen = domain.value == group.domain
+        fits = domain.outcome == pb.GROUP_OUTCOME_FITS
+        lacking_members = domain.nearest_miss.members or math.inf  # a domain without that count comes last
+        return not is_chosen, not fits, lacking_members
 
-    return sorted(group.domains, key=rank)[:_MAX_DOMAINS]
+    return sorted(group.domains, key=sort_key)[:_MAX_LISTED_DOMAINS]
 
 
-def _outcome(value: int) -> tuple[str, str]:
+def _badge_of_outcome(value: int) -> tuple[str, str]:
     """Return an outcome as words, and the CSS class of its badge."""
     words = columns.enum_name(pb.GroupOutcome, value).replace("_", " ").capitalize()
     if value in (pb.GROUP_OUTCOME_FITS, pb.GROUP_OUTCOME_SCHEDULED):

@@ -18,10 +18,12 @@ async def show(source: Source, query: Query) -> Page:
     name = query["name"]
     session = source.session_in(namespace)
     rows = _MORE_ROWS if query.get("rows") == "more" else _FEW_ROWS
-    cache_key = ("item", kind, namespace, name, rows)
-    reading = await source.read(
-        cache_key, lambda: item_answer.read(source.client, session, session.item_ref(kind, name), profile="", rows=rows)
-    )
+
+    async def explain() -> item_answer.ItemAnswer:
+        item = session.item_ref(kind, name)
+        return await item_answer.read(source.client, session, item, profile="", rows=rows)
+
+    reading = await source.read(("item", kind, namespace, name, rows), explain)
     plan = reading.value.answer.plan
     group = plan.unschedulable.group or plan.fits.group  # either result names the item's group, if it has one
     values = {"kind": kind, "found": reading.value, "group": group}

@@ -17,9 +17,10 @@ from berth.ui.pages.page import Page, Query, first
 from berth.ui.source import Reading, Source
 from berth.v1 import inspection_service_pb2 as pb
 
-_FEW = 5
-_MANY = 1000
-"""The number of items of a cause in the overview, and on the page of that cause."""
+_ITEMS_IN_OVERVIEW: Final = 5
+"""How many items of each cause the overview shows."""
+_MAX_ITEMS: Final = 1000
+"""How many items the page of a single cause shows."""
 _MAX_QUEUE: Final = 5000
 
 
@@ -35,7 +36,9 @@ class Row:
     @property
     def state(self) -> str:
         """The state of the queue entry."""
-        return columns.enum_name(pb.PendingState, self.entry.state).replace("_", " ").lower() if self.entry else ""
+        if self.entry is None:
+            return ""
+        return columns.enum_name(pb.PendingState, self.entry.state).replace("_", " ").lower()
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,52 +63,109 @@ class Waiting(NamedTuple):
 async def show(source: Source, query: Query) -> Page:
     """Show all causes, or one (`cause`), for a `namespace` and a label `selector`."""
     reading = await read(source, query["namespace"], query.get("selector", ""), query.get("cause", ""))
-    answer = reading.value.answer
-    # `stalled` has the workloads that lack Pods, and Pods that await a resize. The page of one cause omits them.
-    stalled = [] if query.get("cause") else outline(pending_text.stalled(answer, namespaces=not query["namespace"]))
-    values = reading.value._asdict() | {"total": pending_text.total(answer), "stalled": stalled}
+    waiting = reading.value
+
+    # These are the workloads that lack Pods, and Pods that await a resize. The page of one cause omits them.
+    stalled: list[Block] = []
+    if not query.get("cause"):
+        shows_all_namespaces = not query["namespace"]
+        stalled = outline(pending_text.stalled(waiting.answer, namespaces=shows_all_namespaces))
+
+    values = {
+        "answer": waiting.answer,
+        "causes": waiting.causes,
+        "notes": waiting.notes,
+        "total": pending_text.total(waiting.answer),
+        "stalled": stalled,
+    }
     return Page("waiting.html", "Waiting", values, reading)
 
 
 async def read(source: Source, namespace: str, selector: str = "", cause: str = "") -> Reading[Waiting]:
-    """Return what waits, through the source's cache."""
-    return await source.read(("waiting", namespace, selector, cause), lambda: _read(source, namespace, selector, cause))
+    """Return what waits, through the source's cache. `cause` is the key of a single cause, or empty for all causes."""
+    cache_key = ("waiting", namespace, selector, cause)
+    return await source.read(cache_key, lambda: _read_from_server(source, namespace, selector, cause))
 
 
-async def _read(source: Source, namespace: str, selector: str, only: str) -> Waiting:
-    """Read the causes with their items. `only` is the key of the single cause to show, or empty for all causes."""
-    client = source.client
-    answer = await client.explain_pending(
-        namespace=namespace, label_selector=selector, max_names=_MANY if only else _FEW
-    )
-    # The causes of items that do not fit come first. Within each section Pods come first, as in `berth why -A`.
-    pending = sorted(answer.causes, key=lambda cause: (not cause.unschedulable, cause.kind != "Pod"))
-    all_causes = (*pending, *answer.unready_causes, *answer.restarted_causes)
-    causes = [cause for cause in all_causes if only in ("", _key(cause))]
+async def _read_from_server(source: Source, namespace: str, selector: str, cause_key: str) -> Waiting:
+    max_names = _MAX_ITEMS if cause_key else _ITEMS_IN_OVERVIEW
+    answer = await source.client.explain_pending(namespace=namespace, label_selector=selector, max_names=max_names)
+    causes = _causes_in_page_order(answer)
+    if cause_key:
+        causes = [cause for cause in causes if _key_of(cause) == cause_key]
+
     notes = list(answer.notes)
-    ages = await _ages(source, namespace, causes)
-    queue: dict[str, pb.PendingItem] = {}
-    # A direct read of Kubernetes has no server, and so no real queue.
-    has_queue = source.session.kubernetes is None
-    if has_queue:
-        with skip_if_unavailable(notes, "queue positions"):
-            queue = {row.item.uid: row for row in await first(listing.pending(client, namespace=namespace), _MAX_QUEUE)}
+    ages = await _read_ages(source, namespace, causes)
+    queue = await _read_queue(source, namespace, notes)
+
+    shown_causes = []
+    for cause in causes:
+        advice = outline(pending_text.advice(cause, preemption=()))
+        rows = _rows_of(cause, ages, queue)
+        shown_causes.append(Cause(_key_of(cause), cause, advice, rows, _section_of(cause, answer)))
+    return Waiting(answer, shown_causes, notes)
+
+
+def _causes_in_page_order(answer: pb.ExplainPendingResponse) -> list[pb.PendingCause]:
+    # The causes of items that do not fit come first. Within each section Pods come first, as in `berth why -A`.
+    pending_causes = sorted(answer.causes, key=lambda cause: (not cause.unschedulable, cause.kind != "Pod"))
+    return [*pending_causes, *answer.unready_causes, *answer.restarted_causes]
+
+
+async def _read_ages(source: Source, namespace: str, causes: list[pb.PendingCause]) -> dict[str, str]:
+    """Return the age of each item that the causes name, by UID."""
+    ages = {}
+    now = await source.now()
+    for kind, list_items in (("Pod", listing.pods), ("Run", listing.runs)):
+        names = _item_names(causes, kind)
+        if not names:
+            continue
+        async for item in list_items(source.client, namespace=namespace, names=names):
+            ages[item.key.uid] = columns.age(item.created_at, now)
+    return ages
+
+
+def _item_names(causes: list[pb.PendingCause], kind: str) -> list[str]:
+    names: set[str] = set()
+    for cause in causes:
+        if cause.kind == kind:
+            names.update(item.name for item in cause.items)
+    return sorted(names)[:_MAX_ITEMS]
+
+
+async def _read_queue(source: Source, namespace: str, notes: list[str]) -> dict[str, pb.PendingItem] | None:
+    """Return the queue's entries by UID, or None if there is no queue. Add to `notes` what could not be read."""
+    if source.session.kubernetes is not None:  # a direct read of Kubernetes has no server, and so no real queue
+        return None
+
+    entries: list[pb.PendingItem] = []
+    with skip_if_unavailable(notes, "queue positions"):
+        entries = await first(listing.pending(source.client, namespace=namespace), _MAX_QUEUE)
+    queue = {entry.item.uid: entry for entry in entries}
     if len(queue) == _MAX_QUEUE:
         notes.append(
             f"Positions are shown for the first {_MAX_QUEUE} entries of the queue. An item's page has its own."
         )
-    shown = []
-    for cause in causes:
-        # The members of a group share one queue entry.
-        is_shared = has_queue and "MemberOfGroup" in cause.reasons and cause.example.HasField("queue")
-        shared = cause.example.queue.item if is_shared else None
-        items = [Row(key.namespace, key.name, ages.get(key.uid, ""), queue.get(key.uid, shared)) for key in cause.items]
-        section = _section(cause, answer)
-        shown.append(Cause(_key(cause), cause, outline(pending_text.advice(cause, preemption=())), items, section))
-    return Waiting(answer, shown, notes)
+    return queue
 
 
-def _section(cause: pb.PendingCause, answer: pb.ExplainPendingResponse) -> str:
+def _rows_of(cause: pb.PendingCause, ages: dict[str, str], queue: dict[str, pb.PendingItem] | None) -> list[Row]:
+    group_entry = _queue_entry_of_group(cause)
+    rows = []
+    for item in cause.items:
+        entry = None if queue is None else queue.get(item.uid, group_entry)
+        rows.append(Row(item.namespace, item.name, ages.get(item.uid, ""), entry))
+    return rows
+
+
+def _queue_entry_of_group(cause: pb.PendingCause) -> pb.PendingItem | None:
+    """Return the entry that the cause's items share, if they are members of a group. A group is queued as a whole."""
+    if "MemberOfGroup" in cause.reasons and cause.example.HasField("queue"):
+        return cause.example.queue.item
+    return None
+
+
+def _section_of(cause: pb.PendingCause, answer: pb.ExplainPendingResponse) -> str:
     if cause in answer.unready_causes:
         return "Not ready"
     if cause in answer.restarted_causes:
@@ -113,20 +173,11 @@ def _section(cause: pb.PendingCause, answer: pb.ExplainPendingResponse) -> str:
     return "Does not fit" if cause.unschedulable else "Waits for another reason"
 
 
-async def _ages(source: Source, namespace: str, causes: list[pb.PendingCause]) -> dict[str, str]:
-    """Return the age of each item that the causes name, by UID."""
-    ages = {}
-    now = await source.now()
-    for kind, list_rows in (("Pod", listing.pods), ("Run", listing.runs)):
-        of_kind = [cause for cause in causes if cause.kind == kind]
-        if names := sorted({key.name for cause in of_kind for key in cause.items})[:_MANY]:
-            async for row in list_rows(source.client, namespace=namespace, names=names):
-                ages[row.key.uid] = columns.age(row.created_at, now)
-    return ages
-
-
-def _key(cause: pb.PendingCause) -> str:
+def _key_of(cause: pb.PendingCause) -> str:
     """Return an id for links to a cause. The id ignores the items, so a link stays valid as they come and go."""
-    pool = cause.example.plan.pool
-    where = (pool.namespace, pool.runtime) if cause.unschedulable else ()
-    return f"{crc32(repr((cause.kind, cause.summary, *cause.reasons, *where)).encode()):08x}"
+    identity = [cause.kind, cause.summary, *cause.reasons]
+    if cause.unschedulable:
+        pool = cause.example.plan.pool
+        identity += [pool.namespace, pool.runtime]
+    checksum = crc32(repr(tuple(identity)).encode())
+    return f"{checksum:08x}"
