@@ -12,9 +12,9 @@ from berth.loop_thread import LoopThread
 from berth.sync import SyncClient
 
 Manifest = Mapping[str, Any]
-_EMPTY: Final = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default"}}
+_DEFAULT_NAMESPACE: Final = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default"}}
 """The only object of a cluster that is started without a `path`."""
-_NODE: Final = {"cpu": "4", "memory": "16Gi", "pods": "110"}
+_DEFAULT_NODE_CAPACITY: Final = {"cpu": "4", "memory": "16Gi", "pods": "110"}
 
 
 class Cluster:
@@ -45,23 +45,41 @@ class Cluster:
     def __enter__(self) -> Self:
         """Start the server. Raises `berth.embedded.EmbeddedError`."""
         with ExitStack() as stack, TemporaryDirectory(prefix="berth-") as folder:
-            empty = Path(folder) / "empty.json"
-            empty.write_text(json.dumps(_EMPTY), encoding="utf-8")
-            config = self._config
-            if isinstance(config, Mapping):
-                content = json.dumps(config, default=dict)  # `default` converts mappings that are no dicts
-                config = Path(folder) / "config.json"
-                config.write_text(content, encoding="utf-8")
-            self._loop = LoopThread("berth server")
-            stack.callback(self._loop.close)
-            serving = AsyncExitStack()
-            stack.callback(lambda: self._loop.run(serving.aclose()))
-            server = running(str(self._path or empty), driver=self._driver, config=str(config or ""))
-            self._server = self._loop.run(serving.enter_async_context(server))
+            cluster_path = self._cluster_path(Path(folder))
+            config_path = self._config_path(Path(folder))
+            self._start_server(cluster_path, config_path, stack)
+
             self.target = self._server.target
             self.client = stack.enter_context(SyncClient(self.target))
             self._stack = stack.pop_all()  # the start has succeeded, so the clean-up is left to `__exit__`
         return self
+
+    def _cluster_path(self, folder: Path) -> str:
+        """Return the path of the manifests. Without any, write an empty cluster to `folder`."""
+        if self._path:
+            return str(self._path)
+        path = folder / "empty.json"
+        path.write_text(json.dumps(_DEFAULT_NAMESPACE), encoding="utf-8")
+        return str(path)
+
+    def _config_path(self, folder: Path) -> str:
+        """Return the path of the configuration, or "" without one. Content that is no file is written to `folder`."""
+        if not isinstance(self._config, Mapping):
+            return str(self._config or "")
+        content = json.dumps(self._config, default=dict)  # `default` converts mappings that are no dicts
+        path = folder / "config.json"
+        path.write_text(content, encoding="utf-8")
+        return str(path)
+
+    def _start_server(self, cluster_path: str, config_path: str, stack: ExitStack) -> None:
+        """Start the server in a thread of its own. Closing `stack` stops the server, and then the thread."""
+        self._loop = LoopThread("berth server")
+        stack.callback(self._loop.close)
+
+        server_stack = AsyncExitStack()
+        stack.callback(lambda: self._loop.run(server_stack.aclose()))
+        server = running(cluster_path, driver=self._driver, config=config_path)
+        self._server = self._loop.run(server_stack.enter_async_context(server))
 
     def __exit__(self, *_: object) -> None:
         self._stack.close()
@@ -108,5 +126,6 @@ class Cluster:
         metadata = {"name": name, "labels": {"kubernetes.io/hostname": name, **(labels or {})}}
         if annotations:
             metadata["annotations"] = dict(annotations)
-        allocatable = {key: str(value) for key, value in {**_NODE, **(capacity or {})}.items()}
+        resources = {**_DEFAULT_NODE_CAPACITY, **(capacity or {})}
+        allocatable = {resource: str(amount) for resource, amount in resources.items()}
         return self.create({"kind": "Node", "metadata": metadata, "status": {"allocatable": allocatable}})

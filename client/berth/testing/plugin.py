@@ -21,5 +21,6 @@ def pytest_configure(config: pytest.Config) -> None:
 def berth_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """A running `berth.testing.Cluster` for one test. `@pytest.mark.berth(...)` sets its arguments."""
     marker = request.node.get_closest_marker("berth")
-    with Cluster() if marker is None else Cluster(*marker.args, **marker.kwargs) as cluster:
+    cluster = Cluster() if marker is None else Cluster(*marker.args, **marker.kwargs)
+    with cluster:
         yield cluster
