@@ -27,6 +27,7 @@ The models and their JSON:
 
 - `models`: the structs, which all versions share.
 - `codec`, `times`: convert JSON to models and back.
+- `type_checks`: finds values that have the wrong type for their field.
 - `versions`, `v1alpha2`: read and write each version of the API.
 
 What differs between clusters:
@@ -53,7 +54,6 @@ from msgspec.structs import replace
 
 from berth.workload.admission import COMPOSITE_FINALIZER, FINALIZER, PriorityClasses
 from berth.workload.answer import Answer
-from berth.workload.codec import DecodeError
 from berth.workload.errors import CauseType, FieldError
 from berth.workload.gates import Gate
 from berth.workload.models import (
@@ -102,6 +102,7 @@ from berth.workload.models import (
 from berth.workload.releases import ALL, NEWEST, RELEASES, Release
 from berth.workload.review import review
 from berth.workload.rules import DOCUMENTED, SERVER, Rules, rules_of
+from berth.workload.type_checks import DecodeError
 from berth.workload.v1alpha2 import NotExpressibleError
 from berth.workload.versions import UnknownFieldsError, normalise, read_part, stored_version, write, write_part
 

@@ -5,7 +5,7 @@ field errors are reported. It never resolves the PriorityClass of a Workload's t
 """
 
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -15,7 +15,7 @@ from berth.workload.releases import Release
 from berth.workload.validation.formats import MAX_LONG_NAME
 from berth.workload.validation.priority import PREEMPT_LOWER_PRIORITY
 
-ResolvedT = TypeVar("ResolvedT", PodGroup, CompositePodGroup)
+AnyGroupT = TypeVar("AnyGroupT", PodGroup, CompositePodGroup)
 
 FINALIZER = "scheduling.k8s.io/podgroup-protection"
 COMPOSITE_FINALIZER = "scheduling.k8s.io/compositepodgroup-protection"
@@ -25,15 +25,18 @@ class Forbidden(Exception):  # noqa: N818 - the name of the answer
     """Admission rejects the object with 403 Forbidden."""
 
 
-def _class(name: str, value: int) -> PriorityClass:
+def _built_in_class(name: str, value: int) -> PriorityClass:
     return PriorityClass(metadata=ObjectMeta(name=name), value=value, preemption_policy=PREEMPT_LOWER_PRIORITY)
 
 
 # Every cluster has these classes. In v1.37 only Pods can use them, because their values exceed a group's limit.
-SYSTEM_CLASSES = (_class("system-cluster-critical", 2_000_000_000), _class("system-node-critical", 2_000_001_000))
+SYSTEM_CLASSES = (
+    _built_in_class("system-cluster-critical", 2_000_000_000),
+    _built_in_class("system-node-critical", 2_000_001_000),
+)
 
 # Used when an object names no class and there is no default class.
-_NO_CLASS = _class("", 0)
+_NO_CLASS = _built_in_class("", 0)
 _SYSTEM_CLASSES_BY_NAME = {item.name: item for item in SYSTEM_CLASSES}
 
 
@@ -80,7 +83,7 @@ def admit(new: AnyObject, classes: PriorityClasses, release: Release, gates: fro
             resolved = resolve_priority(new, classes, gates)
             return _with_finalizer(resolved, COMPOSITE_FINALIZER) if release.protects_composites else resolved
         case Pod():
-            return _resolved_pod(new, classes)
+            return _resolve_pod_priority(new, classes)
     return new  # admission fills in nothing for a Workload or a PriorityClass
 
 
@@ -88,13 +91,15 @@ def admit_update(new: AnyObject, old: AnyObject) -> AnyObject:
     """Keep a Pod's stored priority and preemption policy if an update omits them. Other kinds are unchanged."""
     if not isinstance(new, Pod) or not isinstance(old, Pod):
         return new
-    kept: dict[str, Any] = {
-        name: getattr(old.spec, name) for name in ("priority", "preemption_policy") if getattr(new.spec, name) is None
-    }
-    return replace(new, spec=replace(new.spec, **kept))
+    spec = new.spec
+    if spec.priority is None:
+        spec = replace(spec, priority=old.spec.priority)
+    if spec.preemption_policy is None:
+        spec = replace(spec, preemption_policy=old.spec.preemption_policy)
+    return replace(new, spec=spec)
 
 
-def resolve_priority(group: ResolvedT, classes: PriorityClasses, gates: frozenset[Gate]) -> ResolvedT:
+def resolve_priority(group: AnyGroupT, classes: PriorityClasses, gates: frozenset[Gate]) -> AnyGroupT:
     """Fill in the group's class name, priority and preemption policy from its PriorityClass.
 
     In v1.37, defaulting has already set an omitted policy to PreemptLowerPriority. A group that omits the policy is
@@ -103,15 +108,12 @@ def resolve_priority(group: ResolvedT, classes: PriorityClasses, gates: frozense
     Raises:
         Forbidden: the class is unknown, or the group sets a priority (even 0) or policy that differs from the class's.
     """
-    spec = group.spec
-    priority = classes.resolve(spec.priority_class_name)
-    if spec.priority is not None and spec.priority != priority.value:
-        raise Forbidden(f"priority {spec.priority} must match {priority.value}, the value of the priority class")
-    policy = priority.preemption_policy or PREEMPT_LOWER_PRIORITY
-    if Gate.PREEMPTION_POLICY in gates and spec.preemption_policy not in (None, policy):
-        raise Forbidden(f"preemptionPolicy must match {policy}, the policy of the priority class")
-    spec = replace(spec, priority_class_name=priority.name, priority=priority.value)
+    priority_class = classes.resolve(group.spec.priority_class_name)
+    _check_priority(group.spec.priority, priority_class)
+    spec = replace(group.spec, priority_class_name=priority_class.name, priority=priority_class.value)
+
     if Gate.PREEMPTION_POLICY in gates:
+        policy = _resolve_policy(group.spec.preemption_policy, priority_class)
         spec = replace(spec, preemption_policy=policy)
     return replace(group, spec=spec)
 
@@ -127,7 +129,7 @@ def admit_class(new: PriorityClass, classes: PriorityClasses) -> None:
         raise Forbidden(f"PriorityClass {classes.default.name} is already marked as default")
 
 
-def _with_finalizer(group: ResolvedT, finalizer: str) -> ResolvedT:
+def _with_finalizer(group: AnyGroupT, finalizer: str) -> AnyGroupT:
     """Add the finalizer that every new group gets, even in a dry run."""
     meta: ObjectMeta = group.metadata
     if finalizer in meta.finalizers:
@@ -135,14 +137,26 @@ def _with_finalizer(group: ResolvedT, finalizer: str) -> ResolvedT:
     return replace(group, metadata=replace(meta, finalizers=(*meta.finalizers, finalizer)))
 
 
-def _resolved_pod(pod: Pod, classes: PriorityClasses) -> Pod:
+def _resolve_pod_priority(pod: Pod, classes: PriorityClasses) -> Pod:
     """Resolve a Pod's priority like a group's. A Pod has no default policy that could conflict with its class."""
-    spec = pod.spec
-    priority = classes.resolve(spec.priority_class_name)
-    if spec.priority is not None and spec.priority != priority.value:
-        raise Forbidden(f"priority {spec.priority} must match {priority.value}, the value of the priority class")
-    policy = priority.preemption_policy or PREEMPT_LOWER_PRIORITY
-    if spec.preemption_policy not in (None, policy):
-        raise Forbidden(f"preemptionPolicy must match {policy}, the policy of the priority class")
-    resolved = replace(spec, priority_class_name=priority.name, priority=priority.value, preemption_policy=policy)
-    return replace(pod, spec=resolved)
+    priority_class = classes.resolve(pod.spec.priority_class_name)
+    _check_priority(pod.spec.priority, priority_class)
+    policy = _resolve_policy(pod.spec.preemption_policy, priority_class)
+    spec = replace(
+        pod.spec, priority_class_name=priority_class.name, priority=priority_class.value, preemption_policy=policy
+    )
+    return replace(pod, spec=spec)
+
+
+def _check_priority(priority: int | None, priority_class: PriorityClass) -> None:
+    """Raise Forbidden if an object sets another priority than its class has."""
+    if priority is not None and priority != priority_class.value:
+        raise Forbidden(f"priority {priority} must match {priority_class.value}, the value of the priority class")
+
+
+def _resolve_policy(own_policy: str | None, priority_class: PriorityClass) -> str:
+    """Return the preemption policy of the class. Raises Forbidden if the object sets another one."""
+    class_policy = priority_class.preemption_policy or PREEMPT_LOWER_PRIORITY
+    if own_policy is not None and own_policy != class_policy:
+        raise Forbidden(f"preemptionPolicy must match {class_policy}, the policy of the priority class")
+    return class_policy

@@ -4,9 +4,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from berth.workload.codec import DecodeError, encode
+from berth.workload.codec import encode
 from berth.workload.errors import FieldError
 from berth.workload.models import AnyObject
+from berth.workload.type_checks import DecodeError
 from berth.workload.validation.formats import MAX_LONG_NAME
 
 # The metav1.StatusReason of each possible error code.

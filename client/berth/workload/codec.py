@@ -4,11 +4,10 @@ Field names are case-sensitive, a `null` field is absent, a `null` list item is 
 their type. Unknown fields are collected for the caller to handle. Values are not validated here. Both directions take
 linear time and bounded stack.
 
-A model's type annotations decide how each field is converted. `_reader` and `_writer` turn an annotation into a
-function once, and cache the function. In this module a `kind` is such an annotation, like `tuple[str, ...]`.
+A field's type annotation, such as `tuple[str, ...]`, decides how the field is converted. To keep that fast, each
+annotation is turned once into two functions: a reader for decoding, and a writer for encoding.
 """
 
-import types
 import typing
 from collections.abc import Callable, Mapping
 from datetime import datetime
@@ -19,25 +18,20 @@ import msgspec
 
 from berth.workload.models.model import Model
 from berth.workload.times import format_time, parse_time
+from berth.workload.type_checks import (
+    DecodeError,
+    child_path,
+    describe,
+    is_model_type,
+    item_type_of,
+    without_none,
+    wrong_type,
+)
 
 ModelT = TypeVar("ModelT", bound=Model)
 
 # Deeper documents are rejected. In a valid Workload, templates nest at most five levels deep.
 MAX_NESTING = 64
-
-
-class DecodeError(ValueError):
-    """A value has the wrong type for its field, in either decoding or encoding.
-
-    Attributes:
-        field: the path, as in `spec.podGroupTemplates[0].name`; empty for the object itself.
-        problem: the message without the path.
-    """
-
-    def __init__(self, field: str, problem: str) -> None:
-        self.field = field
-        self.problem = problem
-        super().__init__(f"{field}: {problem}" if field else problem)
 
 
 class Reading:
@@ -83,8 +77,16 @@ def decode(model: type[ModelT], data: object, reading: Reading, path: str = "") 
         raise DecodeError(path, f"expected an object, not {describe(data)}")
     if reading.depth >= MAX_NESTING:
         raise DecodeError(path, f"nests deeper than {MAX_NESTING} objects")
+
     reading.depth += 1
-    fields = _by_name(model)
+    values = _read_fields(model, data, reading, path)
+    reading.depth -= 1
+    return model(**values)
+
+
+def _read_fields(model: type[Model], data: dict[Any, Any], reading: Reading, path: str) -> dict[str, Any]:
+    """Return the arguments for the model's constructor. The argument `extra` has the undeclared fields to keep."""
+    fields = _fields_by_json_name(model)
     values: dict[str, Any] = {}
     extra: dict[str, Any] = {}
     for name, value in data.items():
@@ -92,17 +94,17 @@ def decode(model: type[ModelT], data: object, reading: Reading, path: str = "") 
         if field is None:
             # A partial model, such as Pod, declares only some fields. The others are kept, and are not unknown.
             if not model.partial:
-                reading.unknown.append(_child(path, name))
+                reading.unknown.append(child_path(path, name))
             if model.partial or reading.keep:
                 extra[name] = value
         elif type(value) is str and field.read is _read_string:  # fast path for the most common case
             values[field.attribute] = value
         elif value is not None:
-            values[field.attribute] = field.read(value, _child(path, name), reading)
+            values[field.attribute] = field.read(value, child_path(path, name), reading)
+
     if extra:
         values["extra"] = extra
-    reading.depth -= 1
-    return model(**values)
+    return values
 
 
 def encode(model: Model, *, served: bool = False) -> dict[str, Any]:
@@ -124,68 +126,43 @@ def encode(model: Model, *, served: bool = False) -> dict[str, Any]:
         raise wrong from None
 
 
-def wrong_type(value: object, kind: Any, path: str) -> DecodeError | None:
-    """Return an error for the first wrongly typed value in a model, or None. Model constructors check no types."""
-    kind = _without_none(kind)
-    origin = typing.get_origin(kind)
-    if origin is tuple:
-        if not isinstance(value, tuple | list):
-            return DecodeError(path, f"expected a tuple, not {describe(value)}")
-        inner = typing.get_args(kind)[0]  # `str` for `tuple[str, ...]`
-        elements = ((item, inner, f"{path}[{index}]") for index, item in enumerate(value))
-        return next(filter(None, (wrong_type(*arguments) for arguments in elements)), None)
-    if isinstance(kind, type) and issubclass(kind, Model):
-        if not isinstance(value, kind):
-            return DecodeError(path, f"expected {kind.__name__}, not {describe(value)}")
-        fields = msgspec.structs.fields(kind)
-        known = ((getattr(value, info.name), info) for info in fields if info.name != "extra")
-        # None is right for an optional field, and is checked like any other value for a required field.
-        to_check = (
-            (item, info.type, _child(path, info.encode_name))
-            for item, info in known
-            if item is not None or _without_none(info.type) == info.type
-        )
-        return next(filter(None, (wrong_type(*arguments) for arguments in to_check)), None)
-    expected: type = object  # strings, numbers and booleans are not checked
-    if origin is Mapping:
-        expected = Mapping
-    elif kind is datetime:
-        expected = datetime
-    if isinstance(value, expected):
-        return None
-    return DecodeError(path, f"expected {expected.__name__}, not {describe(value)}")
-
-
 def _encode(model: Model, *, served: bool) -> dict[str, Any]:
-    out: dict[str, Any] = {}
-    for field in _in_order(type(model)):
+    encoded: dict[str, Any] = {}
+    for field in _fields_of(type(model)):
         value = getattr(model, field.attribute)
-        if value is not field.default and value != field.default:
-            out[field.name] = field.write(value, served)
+        is_set = value is not field.default and value != field.default
+        if is_set:
+            encoded[field.name] = field.write(value, served)
         elif served and field.attribute in model.served:  # an API server writes this field even when it is unset
-            out[field.name] = None if value is None or value == () else field.write(value, served)
+            is_null = value is None or value == ()
+            encoded[field.name] = None if is_null else field.write(value, served)
+
     if model.extra:  # the unknown fields that `decode` kept
-        out.update(model.extra)
-    return out
+        encoded.update(model.extra)
+    return encoded
 
 
 def field_names(model: type[Model]) -> frozenset[str]:
     """Return the JSON names of a model's fields."""
-    return frozenset(_by_name(model))
+    return frozenset(_fields_by_json_name(model))
 
 
 @cache
-def _in_order(model: type[Model]) -> tuple[_Field, ...]:
-    return tuple(
-        _Field(info.name, info.encode_name, _default_of(info), _reader(info.type), _writer(info.type))
-        for info in msgspec.structs.fields(model)
-        if info.name != "extra"
-    )
+def _fields_of(model: type[Model]) -> tuple[_Field, ...]:
+    fields = []
+    for info in msgspec.structs.fields(model):
+        if info.name == "extra":
+            continue
+        annotation = without_none(info.type)
+        fields.append(
+            _Field(info.name, info.encode_name, _default_of(info), _reader_for(annotation), _writer_for(annotation))
+        )
+    return tuple(fields)
 
 
 @cache
-def _by_name(model: type[Model]) -> dict[str, _Field]:
-    return {field.name: field for field in _in_order(model)}
+def _fields_by_json_name(model: type[Model]) -> dict[str, _Field]:
+    return {field.name: field for field in _fields_of(model)}
 
 
 def _default_of(info: msgspec.structs.FieldInfo) -> Any:
@@ -195,56 +172,55 @@ def _default_of(info: msgspec.structs.FieldInfo) -> Any:
 
 
 @cache
-def _reader(kind: Any) -> _Reader:
-    kind = _without_none(kind)
-    origin = typing.get_origin(kind)
+def _reader_for(annotation: Any) -> _Reader:
+    origin = typing.get_origin(annotation)
     if origin is tuple:
-        return _list_reader(typing.get_args(kind)[0])
+        return _list_reader(item_type_of(annotation))
     if origin is Mapping:
         return _read_map
     if origin is typing.Annotated:  # Int32 or Int64
-        _, bounds = typing.get_args(kind)
+        _, bounds = typing.get_args(annotation)
         return _int_reader(bounds.ge, bounds.le)
-    if isinstance(kind, type) and issubclass(kind, Model):
-        return lambda value, path, reading: decode(kind, value, reading, path)
-    return _SCALARS[kind]
+    if is_model_type(annotation):
+        return lambda value, path, reading: decode(annotation, value, reading, path)
+    return _SCALAR_READERS[annotation]
 
 
 @cache
-def _writer(kind: Any) -> _Writer:
-    kind = _without_none(kind)
-    if typing.get_origin(kind) is tuple:
-        write = _writer(typing.get_args(kind)[0])
-        return lambda value, served: [write(item, served) for item in value]
-    if typing.get_origin(kind) is Mapping:
-        return lambda value, _: dict(value)
-    if kind is datetime:
-        return lambda value, _: format_time(value)
-    if isinstance(kind, type) and issubclass(kind, Model):
+def _writer_for(annotation: Any) -> _Writer:
+    origin = typing.get_origin(annotation)
+    if origin is tuple:
+        write_item = _writer_for(without_none(item_type_of(annotation)))
+        return lambda items, served: [write_item(item, served) for item in items]
+    if origin is Mapping:
+        return lambda value, _served: dict(value)
+    if annotation is datetime:
+        return lambda value, _served: format_time(value)
+    if is_model_type(annotation):
         return lambda value, served: _encode(value, served=served)
-    return lambda value, _: value
+    return lambda value, _served: value
 
 
-def _without_none(kind: Any) -> Any:
-    """Return `X` for the annotation `X | None`, and any other annotation unchanged."""
-    if typing.get_origin(kind) in (types.UnionType, typing.Union):
-        (kind,) = [part for part in typing.get_args(kind) if part is not type(None)]
-    return kind
-
-
-def _list_reader(item: Any) -> _Reader:
-    read = _reader(item)
-    # A `null` in a list becomes the empty value of the item's type, such as "" for `str`.
-    empty: Callable[[], Any] = item if item is not Any else lambda: None
+def _list_reader(item_type: Any) -> _Reader:
+    read_item = _reader_for(without_none(item_type))
 
     def read_list(value: Any, path: str, reading: Reading) -> tuple[Any, ...]:
         if not isinstance(value, list):
             raise DecodeError(path, f"expected a list, not {describe(value)}")
-        return tuple(
-            empty() if item is None else read(item, f"{path}[{index}]", reading) for index, item in enumerate(value)
-        )
+        items = []
+        for index, item in enumerate(value):
+            if item is None:
+                items.append(_empty_value_of(item_type))
+            else:
+                items.append(read_item(item, f"{path}[{index}]", reading))
+        return tuple(items)
 
     return read_list
+
+
+def _empty_value_of(item_type: Any) -> Any:
+    """Return what a `null` in a list becomes, such as "" for `str`."""
+    return None if item_type is Any else item_type()
 
 
 def _int_reader(low: int, high: int) -> _Reader:
@@ -261,12 +237,13 @@ def _int_reader(low: int, high: int) -> _Reader:
 def _read_map(value: Any, path: str, _: Reading) -> dict[str, str]:
     if not isinstance(value, dict):
         raise DecodeError(path, f"expected an object, not {describe(value)}")
-    out: dict[str, str] = {}
+    strings: dict[str, str] = {}
     for key, item in value.items():
-        if not isinstance(key, str) or not (item is None or isinstance(item, str)):
-            raise DecodeError(_child(path, key), f"expected strings, not {describe(item)}")
-        out[key] = item or ""
-    return out
+        is_string_or_null = item is None or isinstance(item, str)
+        if not isinstance(key, str) or not is_string_or_null:
+            raise DecodeError(child_path(path, key), f"expected strings, not {describe(item)}")
+        strings[key] = item or ""
+    return strings
 
 
 def _read_string(value: Any, path: str, _: Reading) -> str:
@@ -288,24 +265,8 @@ def _read_time(value: Any, path: str, reading: Reading) -> datetime:
     return time
 
 
-_WORDS = {
-    type(None): "null",
-    bool: "true or false",
-    str: "a string",
-    int: "a number",
-    float: "a number",
-    dict: "an object",
-    list: "a list",
-}
-_SCALARS: dict[Any, _Reader] = {str: _read_string, bool: _read_bool, datetime: _read_time, Any: lambda value, *_: value}
+def _read_any(value: Any, _path: str, _: Reading) -> Any:
+    return value
 
 
-def _child(path: str, name: object) -> str:
-    """Return the path of the field `name` in the object at `path`."""
-    shown = name if isinstance(name, str) else f"<{type(name).__name__}>"  # YAML keys need not be strings
-    return f"{path}.{shown}" if path else shown
-
-
-def describe(value: object) -> str:
-    """Return the name of a value's type for messages: the JSON name if there is one, else the Python name."""
-    return _WORDS.get(type(value), type(value).__name__)
+_SCALAR_READERS: dict[Any, _Reader] = {str: _read_string, bool: _read_bool, datetime: _read_time, Any: _read_any}

@@ -18,6 +18,7 @@ from berth.workload.models import (
     Pod,
     PodGroup,
     PodGroupTemplate,
+    PriorityClass,
     Workload,
     WorkloadSpec,
 )
@@ -26,8 +27,7 @@ ModelT = TypeVar("ModelT", bound=Model)
 ParentT = TypeVar("ParentT", WorkloadSpec, CompositePodGroupTemplate)
 Gates = frozenset[Gate]
 
-# The feature gate of each gated field, wherever the field occurs.
-_GATED = {
+_GATE_BY_FIELD = {
     "scheduling_constraints": Gate.TOPOLOGY,
     "resource_claims": Gate.RESOURCE_CLAIMS,
     "preemption_policy": Gate.PREEMPTION_POLICY,
@@ -36,25 +36,32 @@ _GATED = {
     "scheduling_group": Gate.GENERIC_WORKLOAD,
     "eviction_responders": Gate.EVICTION_REQUESTS,
 }
-# The gated fields of a leaf template, of a PodGroup and of a Pod.
-_LEAF = ("scheduling_constraints", "resource_claims", "preemption_policy")
-_GROUP = (*_LEAF, "parent_composite_pod_group_name")
-_POD = ("scheduling_group", "eviction_responders")
+# The gated fields of each type of template and spec.
+_LEAF_TEMPLATE_FIELDS = ("scheduling_constraints", "resource_claims", "preemption_policy")
+_COMPOSITE_TEMPLATE_FIELDS = ("preemption_policy", "composite_pod_group_templates")
+_WORKLOAD_FIELDS = ("composite_pod_group_templates",)
+_POD_GROUP_FIELDS = (*_LEAF_TEMPLATE_FIELDS, "parent_composite_pod_group_name")
+_COMPOSITE_GROUP_FIELDS = ("preemption_policy",)
+_POD_FIELDS = ("scheduling_group", "eviction_responders")
 
 
 def drop_hidden(new: AnyObject, old: AnyObject | None, gates: Gates) -> AnyObject:
     """Drop the fields of disabled gates, except those that the stored object uses."""
+    old_spec: Any = None
+    if isinstance(old, type(new)) and not isinstance(old, PriorityClass):
+        old_spec = old.spec
+
     match new:
         case Workload():
-            return replace(new, spec=_workload_spec(new.spec, old.spec if isinstance(old, Workload) else None, gates))
+            spec = _drop_fields(new.spec, old_spec, _WORKLOAD_FIELDS, gates)
+            return replace(new, spec=_drop_in_child_templates(spec, old_spec, gates))
         case PodGroup():
-            return replace(new, spec=_drop(new.spec, old.spec if isinstance(old, PodGroup) else None, _GROUP, gates))
+            return replace(new, spec=_drop_fields(new.spec, old_spec, _POD_GROUP_FIELDS, gates))
         case CompositePodGroup():
-            stored_spec = old.spec if isinstance(old, CompositePodGroup) else None
-            return replace(new, spec=_drop(new.spec, stored_spec, ("preemption_policy",), gates))
+            return replace(new, spec=_drop_fields(new.spec, old_spec, _COMPOSITE_GROUP_FIELDS, gates))
         case Pod():
-            return replace(new, spec=_drop(new.spec, old.spec if isinstance(old, Pod) else None, _POD, gates))
-    return new
+            return replace(new, spec=_drop_fields(new.spec, old_spec, _POD_FIELDS, gates))
+    return new  # a PriorityClass has no gated fields
 
 
 def drop_hidden_status(new: PodGroup, gates: Gates) -> PodGroup:
@@ -64,48 +71,45 @@ def drop_hidden_status(new: PodGroup, gates: Gates) -> PodGroup:
     return replace(new, status=replace(new.status, resource_claim_statuses=()))
 
 
-def _workload_spec(new: WorkloadSpec, old: WorkloadSpec | None, gates: Gates) -> WorkloadSpec:
-    return _children(_drop(new, old, ("composite_pod_group_templates",), gates), old, gates)
+def _drop_in_child_templates(new: ParentT, old: ParentT | None, gates: Gates) -> ParentT:
+    """Drop the disabled fields from all templates below a Workload's spec or a composite template."""
+    old_leaves = old.pod_group_templates if old else ()
+    old_composites = old.composite_pod_group_templates if old else ()
+    leaves = _drop_in_leaves(new.pod_group_templates, old_leaves, gates)
+    composites = _drop_in_composites(new.composite_pod_group_templates, old_composites, gates)
+    return replace(new, pod_group_templates=leaves, composite_pod_group_templates=composites)
 
 
-def _children(new: ParentT, old: ParentT | None, gates: Gates) -> ParentT:
-    """Drop the disabled fields from the child templates of a Workload's spec or of a composite template."""
-    return replace(
-        new,
-        pod_group_templates=_leaves(new.pod_group_templates, old.pod_group_templates if old else (), gates),
-        composite_pod_group_templates=_composites(
-            new.composite_pod_group_templates, old.composite_pod_group_templates if old else (), gates
-        ),
-    )
-
-
-def _leaves(
+def _drop_in_leaves(
     new: Sequence[PodGroupTemplate], old: Sequence[PodGroupTemplate], gates: Gates
 ) -> tuple[PodGroupTemplate, ...]:
-    return tuple(_drop(item, old[index] if index < len(old) else None, _LEAF, gates) for index, item in enumerate(new))
+    leaves = []
+    for index, template in enumerate(new):
+        stored = old[index] if index < len(old) else None
+        leaves.append(_drop_fields(template, stored, _LEAF_TEMPLATE_FIELDS, gates))
+    return tuple(leaves)
 
 
-def _composites(
+def _drop_in_composites(
     new: Sequence[CompositePodGroupTemplate], old: Sequence[CompositePodGroupTemplate], gates: Gates
 ) -> tuple[CompositePodGroupTemplate, ...]:
-    stored = {item.name: item for item in old}
-    return tuple(_composite(item, stored.get(item.name), gates) for item in new)
+    stored_by_name = {template.name: template for template in old}
+    composites = []
+    for template in new:
+        stored = stored_by_name.get(template.name)
+        trimmed = _drop_fields(template, stored, _COMPOSITE_TEMPLATE_FIELDS, gates)
+        composites.append(_drop_in_child_templates(trimmed, stored, gates))
+    return tuple(composites)
 
 
-def _composite(
-    new: CompositePodGroupTemplate, old: CompositePodGroupTemplate | None, gates: Gates
-) -> CompositePodGroupTemplate:
-    return _children(_drop(new, old, ("preemption_policy", "composite_pod_group_templates"), gates), old, gates)
-
-
-def _drop(new: ModelT, old: ModelT | None, names: Sequence[str], gates: Gates) -> ModelT:
+def _drop_fields(new: ModelT, old: ModelT | None, names: Sequence[str], gates: Gates) -> ModelT:
     """Unset each field in `names` whose gate is disabled, unless the stored object `old` uses the field."""
     cleared: dict[str, Any] = {}
     for name in names:
-        unset = () if isinstance(getattr(new, name), tuple) else None
-        if _GATED[name] in gates:
+        if _GATE_BY_FIELD[name] in gates:
             continue
-        is_used_by_stored = old is not None and getattr(old, name) != unset
+        unset_value = () if isinstance(getattr(new, name), tuple) else None
+        is_used_by_stored = old is not None and getattr(old, name) != unset_value
         if not is_used_by_stored:
-            cleared[name] = unset
+            cleared[name] = unset_value
     return replace(new, **cleared) if cleared else new

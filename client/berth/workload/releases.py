@@ -98,8 +98,10 @@ def release_of(kubernetes: str | Release) -> Release:
 def successor(release: Release) -> Release | None:
     """Return the next supported release, or None for the newest."""
     names = list(RELEASES)
-    following = names[names.index(release.name) + 1 :]
-    return RELEASES[following[0]] if following else None
+    next_index = names.index(release.name) + 1
+    if next_index == len(names):
+        return None
+    return RELEASES[names[next_index]]
 
 
 def open_gates(names: Collection[str] | None, release: Release = NEWEST) -> frozenset[Gate]:
@@ -125,7 +127,7 @@ def rules_in(rules: Rules, release: Release) -> Rules:
 
 @lru_cache(maxsize=64)
 def _enabled_gates(names: frozenset[str] | None, release: Release) -> frozenset[Gate]:
-    gates = release.all_gates if names is None else frozenset(_known(name, release) for name in sorted(names))
+    gates = release.all_gates if names is None else _gates_named(names, release)
     for gate in sorted(gates):
         for needed in NEEDS.get(gate, ()):
             if needed not in gates:
@@ -133,7 +135,11 @@ def _enabled_gates(names: frozenset[str] | None, release: Release) -> frozenset[
     return gates | release.graduated
 
 
-def _known(name: str, release: Release) -> Gate:
+def _gates_named(names: frozenset[str], release: Release) -> frozenset[Gate]:
+    return frozenset(_gate_named(name, release) for name in sorted(names))
+
+
+def _gate_named(name: str, release: Release) -> Gate:
     if name in release.graduated:
         raise ValueError(
             f"Kubernetes {release.name} has no feature gate {name} any more: the feature is always enabled"

@@ -4,14 +4,13 @@ A malformed request raises `Refusal`. Values are not validated here.
 """
 
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Any, Literal, TypeAlias
 
 from msgspec import Struct
 
 from berth.workload.admission import Forbidden, PriorityClasses, admit
 from berth.workload.answer import Refusal
-from berth.workload.codec import DecodeError, Reading, decode, encode
+from berth.workload.codec import Reading, decode, encode
 from berth.workload.defaulting import default
 from berth.workload.gates import Gate
 from berth.workload.gating import drop_hidden
@@ -19,10 +18,11 @@ from berth.workload.models import AnyObject, CompositePodGroup, PodGroup, Priori
 from berth.workload.releases import Release
 from berth.workload.resources import RESOURCES, Resource
 from berth.workload.rules import Rules
+from berth.workload.type_checks import DecodeError
 
 FieldValidation: TypeAlias = Literal["Ignore", "Warn", "Strict"]
 # A message quotes at most this many characters of a kind.
-_SHOWN = 63
+_MAX_KIND_LENGTH = 63
 
 
 class Request(Struct, frozen=True):
@@ -44,12 +44,12 @@ class Request(Struct, frozen=True):
 class StoredUnder(Struct, frozen=True):
     """The release and gates of the API server that stored the old object.
 
-    If `hides` is set, the fields of its disabled gates are dropped from an old object that is given as a manifest.
+    With `drops_gated_fields`, an old object that is given as a manifest loses the fields of the disabled gates.
     """
 
     release: Release
     gates: frozenset[Gate]
-    hides: bool
+    drops_gated_fields: bool
 
 
 def read_new(
@@ -60,18 +60,22 @@ def read_new(
     Raises:
         Refusal: 400 if the object cannot be decoded or has unknown fields under "Strict"; 404 if it is not served.
     """
-    kind, body = _kind_of(_as_json(sent))
-    resource = _served(kind, request)
+    kind, body = _split_off_kind(_as_json(sent))
+    resource = _find_resource(kind, request)
     expected = resource.api_version_in(request.version)
-    if body.pop("apiVersion", None) not in (None, expected):
+    sent_version = body.pop("apiVersion", None)
+    if sent_version is not None and sent_version != expected:
         raise Refusal(400, f"the API version in the data does not match the expected API version ({expected})")
+
     reading = Reading()  # collects the paths of unknown fields
     try:
         new = decode(resource.model, body, reading)
     except DecodeError as error:
         raise Refusal(400, f"cannot decode: {error}", undecodable=error) from None
+
     if reading.unknown and field_validation == "Strict":
-        raise Refusal(400, f"strict decoding error: {', '.join(map(unknown_field, reading.unknown))}")
+        problems = ", ".join(unknown_field(path) for path in reading.unknown)
+        raise Refusal(400, f"strict decoding error: {problems}")
     if field_validation == "Warn":
         unknown.extend(reading.unknown)
     return resource, default(new, request.release, request.gates)
@@ -94,23 +98,34 @@ def read_stored(stored: object, resource: Resource, request: Request, under: Sto
     """
     if stored is None:
         return None
-    kind, body = _kind_of(_as_json(stored))
+    old = _decode_stored(stored, resource)
+    is_manifest = not old.metadata.resource_version
+    if is_manifest and under.drops_gated_fields:
+        old = drop_hidden(old, old=None, gates=under.gates)
+    # Admission gives every stored group a priority, so a group without one has never passed admission.
+    if isinstance(old, PodGroup | CompositePodGroup) and old.spec.priority is None:
+        old = _complete_as_on_create(old, request.classes, under)
+    return default(old, request.release, request.gates)
+
+
+def _decode_stored(stored: object, resource: Resource) -> AnyObject:
+    kind, body = _split_off_kind(_as_json(stored))
     if kind != resource.kind:
-        raise Refusal(400, f"the stored object is a {kind[:_SHOWN]}, not a {resource.kind}")
+        raise Refusal(400, f"the stored object is a {kind[:_MAX_KIND_LENGTH]}, not a {resource.kind}")
     body.pop("apiVersion", None)
     try:
-        old = decode(resource.model, body, Reading())
+        return decode(resource.model, body, Reading())
     except DecodeError as error:
         raise Refusal(400, f"cannot decode the stored object: {error}") from None
-    is_manifest = not old.metadata.resource_version
-    if under.hides and is_manifest:
-        old = drop_hidden(old, None, under.gates)  # None: as on a create, which has no stored object
-    # Admission gives every stored group a priority. This group has none, so it gets what a create would have added.
-    if isinstance(old, PodGroup | CompositePodGroup) and old.spec.priority is None:
-        old = default(old, under.release, under.gates)
-        with suppress(Forbidden):
-            old = admit(old, request.classes, under.release, under.gates)
-    return default(old, request.release, request.gates)
+
+
+def _complete_as_on_create(group: AnyObject, classes: PriorityClasses, under: StoredUnder) -> AnyObject:
+    """Add what defaulting and admission would have added. If admission would refuse, add only the defaults."""
+    defaulted = default(group, under.release, under.gates)
+    try:
+        return admit(defaulted, classes, under.release, under.gates)
+    except Forbidden:
+        return defaulted
 
 
 def read_class(item: PriorityClass | Mapping[str, Any]) -> PriorityClass:
@@ -134,7 +149,7 @@ def _as_json(sent: object) -> object:
         raise Refusal(400, f"cannot decode: {error}", undecodable=error) from None
 
 
-def _kind_of(sent: object) -> tuple[str, dict[Any, Any]]:
+def _split_off_kind(sent: object) -> tuple[str, dict[Any, Any]]:
     """Return the object's `kind`, and a copy of its other fields. Raises Refusal (400)."""
     if not isinstance(sent, dict):
         raise Refusal(400, "the object provided is unrecognized: it must be a JSON object")
@@ -144,10 +159,12 @@ def _kind_of(sent: object) -> tuple[str, dict[Any, Any]]:
     return kind, {name: value for name, value in sent.items() if name != "kind"}
 
 
-def _served(kind: str, request: Request) -> Resource:
+def _find_resource(kind: str, request: Request) -> Resource:
+    """Return the resource of a kind. Raises Refusal (404 or 405) if the API server does not serve the request."""
     resource = RESOURCES.get(kind)
     if resource is None or not resource.served(request.version, request.release, request.gates):
-        raise Refusal(404, f"the server could not find the requested resource: {_where(kind, resource, request)}")
+        missing = _describe_missing_resource(kind, resource, request)
+        raise Refusal(404, f"the server could not find the requested resource: {missing}")
     if request.status and not resource.has_status:
         raise Refusal(404, f"the server could not find the requested resource: the status of a {kind}")
     if request.status and not request.update:
@@ -155,8 +172,10 @@ def _served(kind: str, request: Request) -> Resource:
     return resource
 
 
-def _where(kind: str, resource: Resource | None, request: Request) -> str:
+def _describe_missing_resource(kind: str, resource: Resource | None, request: Request) -> str:
     """Name the requested kind and version for a 404, and the versions that do serve the kind, if any."""
-    asked = f"{kind[:_SHOWN]} in {request.version}"
+    asked = f"{kind[:_MAX_KIND_LENGTH]} in {request.version}"
     served_in = resource.versions(request.release, request.gates) if resource else ()
-    return f"{asked}; Kubernetes {request.release.name} serves it in {' and '.join(served_in)}" if served_in else asked
+    if not served_in:
+        return asked
+    return f"{asked}; Kubernetes {request.release.name} serves it in {' and '.join(served_in)}"

@@ -44,7 +44,9 @@ class Resource:
 
     def versions(self, release: Release, gates: frozenset[Gate]) -> tuple[str, ...]:
         """Return the versions of scheduling.k8s.io that serve the kind, storage version first. Empty for v1 kinds."""
-        return release.versions.get(self.kind, ()) if set(self.gates) <= gates else ()
+        if not gates.issuperset(self.gates):
+            return ()
+        return release.versions.get(self.kind, ())
 
     def served(self, version: str, release: Release, gates: frozenset[Gate]) -> bool:
         """Return whether an API server with these gates serves the kind in this version."""
@@ -113,19 +115,27 @@ def with_stored_rest(new: AnyObject, old: AnyObject, gates: frozenset[Gate]) -> 
 
 def with_stored_metadata(new: AnyObject, old: AnyObject) -> AnyObject:
     """Copy the metadata that an update inherits from the stored object (apiserver's BeforeUpdate)."""
-    was = old.metadata
-    meta = replace(
-        new.metadata,
-        namespace=new.metadata.namespace or was.namespace,
-        uid=new.metadata.uid or was.uid,
-        generation=was.generation,
-        creation_timestamp=was.creation_timestamp,
-        deletion_timestamp=was.deletion_timestamp or new.metadata.deletion_timestamp,
+    sent = new.metadata
+    stored = old.metadata
+
+    # An update can neither stop nor postpone a deletion that has begun.
+    deletion_timestamp = stored.deletion_timestamp or sent.deletion_timestamp
+    grace_period = sent.deletion_grace_period_seconds
+    if grace_period is None:
+        grace_period = stored.deletion_grace_period_seconds
+
+    metadata = replace(
+        sent,
+        namespace=sent.namespace or stored.namespace,
+        uid=sent.uid or stored.uid,
+        resource_version=sent.resource_version or stored.resource_version,
+        generation=stored.generation,
+        creation_timestamp=stored.creation_timestamp,
+        deletion_timestamp=deletion_timestamp,
+        deletion_grace_period_seconds=grace_period,
         self_link="",
     )
-    if meta.deletion_grace_period_seconds is None:
-        meta = replace(meta, deletion_grace_period_seconds=was.deletion_grace_period_seconds)
-    return replace(new, metadata=replace(meta, resource_version=meta.resource_version or was.resource_version))
+    return replace(new, metadata=metadata)
 
 
 def validation_errors(new: AnyObject, old: AnyObject | None, case: Case, *, status: bool) -> Errors:

@@ -89,6 +89,7 @@ def review(
         raise ValueError(f"no operation {operation!r}; there are create, update and status")
     if field_validation not in ("Ignore", "Warn", "Strict"):
         raise ValueError(f"no field validation {field_validation!r}; there are Ignore, Warn and Strict")
+
     release = release_of(kubernetes)
     request = Request(
         version=version,
@@ -99,63 +100,109 @@ def review(
         rules=rules_in(rules_of(rules), release),
         release=release,
     )
-    stored_by = release if old_kubernetes is None else release_of(old_kubernetes)
-    under = StoredUnder(
-        release=stored_by,
-        gates=open_gates(gates if old_gates is None else old_gates, stored_by),
-        hides=old_gates is not None,  # whether `old` loses the fields of the gates that were disabled then
+    old_release = release if old_kubernetes is None else release_of(old_kubernetes)
+    stored_under = StoredUnder(
+        release=old_release,
+        gates=open_gates(gates if old_gates is None else old_gates, old_release),
+        drops_gated_fields=old_gates is not None,
     )
+
     if subresource not in (None, "", "status"):
         return Refusal(404, f"the server could not find the requested resource: {subresource}").answer(warnings=())
+    return _answer_request(object, old, request, stored_under, field_validation)
+
+
+def _answer_request(
+    sent: object, stored: object, request: Request, stored_under: StoredUnder, field_validation: FieldValidation
+) -> Answer:
+    """Run all steps. If a step raises Refusal, the answer still has the warnings of the steps before it."""
     warnings: list[str] = []
-    unknown: list[str] = []
+    unknown_paths: list[str] = []
     try:
-        resource, new = read_new(object, request, field_validation, unknown)
-        warnings += map(unknown_field, unknown)
-        answer = _answer(resource, new, read_stored(old, resource, request, under), request, warnings)
+        resource, new = read_new(sent, request, field_validation, unknown_paths)
+        warnings.extend(unknown_field(path) for path in unknown_paths)
+        old = read_stored(stored, resource, request, stored_under)
+        answer = _accept(resource, new, old, request, warnings)
     except Refusal as refusal:
         answer = refusal.answer(tuple(warnings))
-    return replace(answer, unknown_fields=tuple(unknown)) if unknown else answer
+
+    if unknown_paths:
+        return replace(answer, unknown_fields=tuple(unknown_paths))
+    return answer
 
 
-def _answer(resource: Resource, new: AnyObject, old: AnyObject | None, request: Request, warnings: list[str]) -> Answer:
+def _accept(resource: Resource, new: AnyObject, old: AnyObject | None, request: Request, warnings: list[str]) -> Answer:
     """Return the answer to an accepted request, or raise Refusal. Adds to `warnings`, which a refusal shows too."""
     if isinstance(new, Workload) and request.rules.warn_unknown_class:
         warnings.extend(unknown_classes(new.spec, request.classes))
-    new = _update(new, old, resource, request) if request.update else _create(new, old, resource.kind, request)
-    warnings.extend(_upgrade(new, request.release))
+
+    if request.update:
+        code = 200
+        accepted = _update(new, old, resource, request)
+    else:
+        code = 201
+        accepted = _create(new, old, resource.kind, request)
+
+    warnings.extend(_upgrade_warnings(accepted, request.release))
     head = {"apiVersion": resource.api_version_in(request.version), "kind": resource.kind}
-    return Answer(code=200 if request.update else 201, warnings=tuple(warnings), stored=Stored(head, new))
+    return Answer(code=code, warnings=tuple(warnings), stored=Stored(head, accepted))
 
 
-def _upgrade(new: AnyObject, release: Release) -> Iterator[str]:
+def _upgrade_warnings(new: AnyObject, release: Release) -> Iterator[str]:
     """Yield a warning if the next release would reject every update of this Workload, even of its labels."""
-    following = successor(release)
-    if isinstance(new, Workload) and following is not None:
-        case = Case(update=True, gates=following.all_gates, rules=following.rules, release=following)
-        # `stuck` returns the first error that even an unchanged spec would get.
-        if reason := stuck(new.spec, case):
-            yield f"Kubernetes {following.name} will refuse every update of this Workload, even of its labels: {reason}"
+    next_release = successor(release)
+    if not isinstance(new, Workload) or next_release is None:
+        return
+
+    case = Case(update=True, gates=next_release.all_gates, rules=next_release.rules, release=next_release)
+    error = stuck(new.spec, case)  # the first error that even an unchanged spec would get
+    if error:
+        yield f"Kubernetes {next_release.name} will refuse every update of this Workload, even of its labels: {error}"
 
 
 def _create(new: AnyObject, old: AnyObject | None, kind: str, request: Request) -> AnyObject:
+    """Return the object as a create would store it, or raise Refusal."""
     try:
-        new = admit(new, request.classes, request.release, request.gates)
+        admitted = admit(new, request.classes, request.release, request.gates)
     except Forbidden as refused:
         raise Refusal(403, f"{kind} is forbidden: {refused}") from None
-    # `drop_hidden` drops the fields of disabled feature gates. None: there is no stored object.
-    new = drop_hidden(without_status(without_system_fields(new)), None, request.gates)
-    _validate(new, None, kind, request)
-    if new.metadata.resource_version not in ("", "0"):
+
+    created = without_status(without_system_fields(admitted))
+    created = drop_hidden(created, old=None, gates=request.gates)
+    _validate(created, None, kind, request)
+
+    name = created.metadata.name
+    if created.metadata.resource_version not in ("", "0"):
         raise Refusal(500, "resourceVersion should not be set on objects to be created")
-    if old is not None and new.metadata.name and new.metadata.name == old.metadata.name:
-        raise Refusal(409, f'{kind} "{new.metadata.name}" already exists', reason="AlreadyExists")
-    return new
+    if old is not None and name and name == old.metadata.name:
+        raise Refusal(409, f'{kind} "{name}" already exists', reason="AlreadyExists")
+    return created
 
 
 def _update(new: AnyObject, old: AnyObject | None, resource: Resource, request: Request) -> AnyObject:
+    """Return the object as an update would store it, or raise Refusal."""
     if old is None:
         raise Refusal(404, f'{resource.kind} "{new.metadata.name[:MAX_LONG_NAME]}" not found')
+    _check_same_object(new, old)
+    _check_resource_version(new, old, resource)
+
+    updated = _merge_with_stored(new, old, request)
+    _validate(updated, old, resource.kind, request)
+    return updated
+
+
+def _merge_with_stored(new: AnyObject, old: AnyObject, request: Request) -> AnyObject:
+    """Take from the stored object what the update cannot change, and drop the fields of disabled gates."""
+    if request.status:
+        return with_stored_rest(new, old, request.gates)  # all but the status stays as it is stored
+
+    merged = admit_update(new, old)
+    merged = with_stored_status(merged, old)
+    merged = drop_hidden(merged, old, request.gates)
+    return with_stored_metadata(merged, old)
+
+
+def _check_same_object(new: AnyObject, old: AnyObject) -> None:
     if new.metadata.name != old.metadata.name:
         raise Refusal(400, "the name of the object does not match the name of the stored object")
     # The namespace and the UID are compared only if both objects have them. `old` may be a manifest without either.
@@ -163,14 +210,6 @@ def _update(new: AnyObject, old: AnyObject | None, resource: Resource, request: 
         raise Refusal(400, "the namespace of the object does not match the namespace of the stored object")
     if _both_set_and_different(new.metadata.uid, old.metadata.uid):
         raise Refusal(409, "the object has another uid than the stored object")
-    _check_resource_version(new, old, resource)
-    if request.status:
-        new = with_stored_rest(new, old, request.gates)  # all but the status stays as it is stored
-    else:
-        new = drop_hidden(with_stored_status(admit_update(new, old), old), old, request.gates)
-        new = with_stored_metadata(new, old)
-    _validate(new, old, resource.kind, request)
-    return new
 
 
 def _both_set_and_different(sent: str, stored: str) -> bool:

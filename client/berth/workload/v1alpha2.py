@@ -4,14 +4,12 @@ No API server since v1.37 serves this version, so the conversion is based on doc
 loses data: a field that the other version cannot express raises an error that names it.
 """
 
-from collections.abc import Mapping
 from typing import Any, ClassVar, TypeVar
 
-import msgspec
+from msgspec.structs import replace
 
-from berth.workload.codec import DecodeError, field_names
+from berth.workload.codec import field_names
 from berth.workload.models import (
-    Condition,
     DisruptionMode,
     Empty,
     Int32,
@@ -29,9 +27,12 @@ from berth.workload.models import (
     WorkloadReference,
     WorkloadSpec,
 )
+from berth.workload.type_checks import DecodeError
 
 ModelT = TypeVar("ModelT", bound=Model)
 
+# The field path of a whole object, for errors.
+_ROOT_PATH = ""
 # The type of a PodGroup's condition in v1alpha2, and in later versions.
 _SCHEDULED = "PodGroupScheduled"
 _INITIALLY_SCHEDULED = "PodGroupInitiallyScheduled"
@@ -121,12 +122,14 @@ def workload_from_v1alpha2(old: WorkloadV1alpha2) -> Workload:
     Raises:
         DecodeError: an unknown disruption mode, or a field that only a later version has.
     """
-    templates = tuple(
-        _like(PodGroupTemplate, item, f"spec.podGroupTemplates[{index}]", disruption_mode=_mode_from(item, index))
-        for index, item in enumerate(old.spec.pod_group_templates)
-    )
-    spec = _like(WorkloadSpec, old.spec, "spec", pod_group_templates=templates)
-    return _like(Workload, old, "", spec=spec)
+    templates = []
+    for index, template in enumerate(old.spec.pod_group_templates):
+        path = f"spec.podGroupTemplates[{index}]"
+        mode = _mode_from_v1alpha2(template.disruption_mode, f"{path}.disruptionMode")
+        templates.append(_copy_as(PodGroupTemplate, template, path, disruption_mode=mode))
+
+    spec = _copy_as(WorkloadSpec, old.spec, "spec", pod_group_templates=tuple(templates))
+    return _copy_as(Workload, old, _ROOT_PATH, spec=spec)
 
 
 def pod_group_from_v1alpha2(old: PodGroupV1alpha2) -> PodGroup:
@@ -135,17 +138,12 @@ def pod_group_from_v1alpha2(old: PodGroupV1alpha2) -> PodGroup:
     Raises:
         DecodeError: an unknown disruption mode, a template reference without `workload`, or a field of later versions.
     """
-    ref = None
-    if old.spec.pod_group_template_ref is not None:
-        workload = old.spec.pod_group_template_ref.workload
-        # `extra` has the unknown fields. Later versions have no place for those of this wrapper.
-        if workload is None or old.spec.pod_group_template_ref.extra:
-            raise DecodeError("spec.podGroupTemplateRef", "must have `workload` and nothing else")
-        where = "spec.podGroupTemplateRef.workload"
-        ref = _like(WorkloadReference, workload, where, template_name=workload.pod_group_template_name)
-    spec = _like(PodGroupSpec, old.spec, "spec", workload_ref=ref, disruption_mode=_mode_from(old.spec))
-    conditions = tuple(_renamed(item, _SCHEDULED, _INITIALLY_SCHEDULED) for item in old.status.conditions)
-    return _like(PodGroup, old, "", spec=spec, status=msgspec.structs.replace(old.status, conditions=conditions))
+    reference = _reference_from_v1alpha2(old.spec.pod_group_template_ref)
+    mode = _mode_from_v1alpha2(old.spec.disruption_mode, "spec.disruptionMode")
+    spec = _copy_as(PodGroupSpec, old.spec, "spec", workload_ref=reference, disruption_mode=mode)
+
+    status = _rename_condition(old.status, _SCHEDULED, _INITIALLY_SCHEDULED)
+    return _copy_as(PodGroup, old, _ROOT_PATH, spec=spec, status=status)
 
 
 def workload_to_v1alpha2(new: Workload) -> WorkloadV1alpha2:
@@ -159,11 +157,11 @@ def workload_to_v1alpha2(new: Workload) -> WorkloadV1alpha2:
     templates = []
     for index, item in enumerate(new.spec.pod_group_templates):
         path = f"spec.podGroupTemplates[{index}]"
-        _refuse_set(item.preemption_policy, f"{path}.preemptionPolicy")
-        mode = _mode_to(item.disruption_mode, f"{path}.disruptionMode")
-        templates.append(_like(TemplateV1alpha2, item, path, disruption_mode=mode))
-    spec = _like(WorkloadSpecV1alpha2, new.spec, "spec", pod_group_templates=tuple(templates))
-    return _like(WorkloadV1alpha2, new, "", spec=spec)
+        _refuse_if_set(item.preemption_policy, f"{path}.preemptionPolicy")
+        mode = _mode_to_v1alpha2(item.disruption_mode, f"{path}.disruptionMode")
+        templates.append(_copy_as(TemplateV1alpha2, item, path, disruption_mode=mode))
+    spec = _copy_as(WorkloadSpecV1alpha2, new.spec, "spec", pod_group_templates=tuple(templates))
+    return _copy_as(WorkloadV1alpha2, new, _ROOT_PATH, spec=spec)
 
 
 def pod_group_to_v1alpha2(new: PodGroup) -> PodGroupV1alpha2:
@@ -173,56 +171,67 @@ def pod_group_to_v1alpha2(new: PodGroup) -> PodGroupV1alpha2:
         NotExpressibleError: a parent, a preemption policy, a disruption mode without exactly one member, or a condition
             of type PodGroupScheduled, which would be read back as another type.
     """
-    _refuse_set(new.spec.parent_composite_pod_group_name, "spec.parentCompositePodGroupName")
-    _refuse_set(new.spec.preemption_policy, "spec.preemptionPolicy")
-    ref = None
-    if (source := new.spec.workload_ref) is not None:
-        target = _like(TemplateOfWorkload, source, "spec.workloadRef", pod_group_template_name=source.template_name)
-        ref = TemplateRef(workload=target)
-    mode = _mode_to(new.spec.disruption_mode, "spec.disruptionMode")
-    spec = _like(PodGroupSpecV1alpha2, new.spec, "spec", pod_group_template_ref=ref, disruption_mode=mode)
+    _refuse_if_set(new.spec.parent_composite_pod_group_name, "spec.parentCompositePodGroupName")
+    _refuse_if_set(new.spec.preemption_policy, "spec.preemptionPolicy")
+    reference = _reference_to_v1alpha2(new.spec.workload_ref)
+    mode = _mode_to_v1alpha2(new.spec.disruption_mode, "spec.disruptionMode")
+    spec = _copy_as(PodGroupSpecV1alpha2, new.spec, "spec", pod_group_template_ref=reference, disruption_mode=mode)
+
     for index, condition in enumerate(new.status.conditions):
         if condition.type == _SCHEDULED:
             raise NotExpressibleError("v1alpha2", f"status.conditions[{index}].type {_SCHEDULED}")
-    conditions = tuple(_renamed(item, _INITIALLY_SCHEDULED, _SCHEDULED) for item in new.status.conditions)
-    return _like(
-        PodGroupV1alpha2, new, "", spec=spec, status=msgspec.structs.replace(new.status, conditions=conditions)
-    )
+    status = _rename_condition(new.status, _INITIALLY_SCHEDULED, _SCHEDULED)
+    return _copy_as(PodGroupV1alpha2, new, _ROOT_PATH, spec=spec, status=status)
 
 
-def _like(model: type[ModelT], source: Model, path: str, **changed: Any) -> ModelT:
-    """Build a `model` from `changed` and the fields that it shares with `source`. Unknown fields are kept.
+def _copy_as(model: type[ModelT], source: Model, path: str, **changed: Any) -> ModelT:
+    """Build a `model` from `changed` and the fields that it shares with `source`, whose field path is `path`.
 
-    `path` is the field path of `source` for errors, and is "" for a whole object.
+    The unknown fields of `source`, which are in its `extra`, are kept. Raises DecodeError if `model` knows one of them.
     """
-    _refuse_known(source.extra, model, path)
-    shared = {name for name in model.__struct_fields__ if name in source.__struct_fields__ and name not in changed}
-    return model(**{name: getattr(source, name) for name in shared}, **changed)
-
-
-def _refuse_known(extra: Mapping[str, Any] | None, model: type[Model], path: str) -> None:
-    for name in extra or ():
-        if name in field_names(model):  # an unknown field of the source must not become a known one
+    for name in source.extra or ():
+        if name in field_names(model):
             raise DecodeError(f"{path}.{name}" if path else name, "is a field of another version")
 
+    shared = {name: getattr(source, name) for name in model.__struct_fields__ if name in source.__struct_fields__}
+    return model(**(shared | changed))
 
-def _refuse_set(value: object, field: str) -> None:
+
+def _reference_from_v1alpha2(reference: TemplateRef | None) -> WorkloadReference | None:
+    if reference is None:
+        return None
+    workload = reference.workload
+    # Later versions have no wrapper around `workload`, and so no place for the wrapper's unknown fields.
+    if workload is None or reference.extra:
+        raise DecodeError("spec.podGroupTemplateRef", "must have `workload` and nothing else")
+    path = "spec.podGroupTemplateRef.workload"
+    return _copy_as(WorkloadReference, workload, path, template_name=workload.pod_group_template_name)
+
+
+def _reference_to_v1alpha2(reference: WorkloadReference | None) -> TemplateRef | None:
+    if reference is None:
+        return None
+    workload = _copy_as(
+        TemplateOfWorkload, reference, "spec.workloadRef", pod_group_template_name=reference.template_name
+    )
+    return TemplateRef(workload=workload)
+
+
+def _refuse_if_set(value: object, field: str) -> None:
     """Raise NotExpressibleError if a field that v1alpha2 lacks has a value."""
     if value is not None:
         raise NotExpressibleError("v1alpha2", field)
 
 
-def _mode_from(item: TemplateV1alpha2 | PodGroupSpecV1alpha2, index: int | None = None) -> DisruptionMode | None:
-    """Convert a v1alpha2 disruption mode. `index` is the template's position, or None for a PodGroup's spec."""
-    if item.disruption_mode is None:
+def _mode_from_v1alpha2(mode: str | None, field: str) -> DisruptionMode | None:
+    if mode is None:
         return None
-    if item.disruption_mode not in _MODES:
-        path = "spec" if index is None else f"spec.podGroupTemplates[{index}]"
-        raise DecodeError(f"{path}.disruptionMode", "must be Pod or PodGroup")
-    return _MODES[item.disruption_mode]
+    if mode not in _MODES:
+        raise DecodeError(field, "must be Pod or PodGroup")
+    return _MODES[mode]
 
 
-def _mode_to(mode: DisruptionMode | None, field: str) -> str | None:
+def _mode_to_v1alpha2(mode: DisruptionMode | None, field: str) -> str | None:
     if mode is None:
         return None
     for word, equivalent in _MODES.items():
@@ -231,5 +240,9 @@ def _mode_to(mode: DisruptionMode | None, field: str) -> str | None:
     raise NotExpressibleError("v1alpha2", field)
 
 
-def _renamed(condition: Condition, old: str, new: str) -> Condition:
-    return msgspec.structs.replace(condition, type=new) if condition.type == old else condition
+def _rename_condition(status: PodGroupStatus, old_type: str, new_type: str) -> PodGroupStatus:
+    conditions = tuple(
+        replace(condition, type=new_type) if condition.type == old_type else condition
+        for condition in status.conditions
+    )
+    return replace(status, conditions=conditions)

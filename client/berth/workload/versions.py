@@ -6,9 +6,10 @@ v1.36) needs conversion. No current API server serves it, so it is tested only w
 
 from typing import Any, Literal, TypeAlias, TypeVar
 
-from berth.workload.codec import DecodeError, Reading, decode, describe, encode
+from berth.workload.codec import Reading, decode, encode
 from berth.workload.models import CompositePodGroup, Model, PodGroup, Workload
 from berth.workload.releases import NEWEST, Release, release_of
+from berth.workload.type_checks import DecodeError, describe
 from berth.workload.v1alpha2 import (
     NotExpressibleError,
     PodGroupV1alpha2,
@@ -39,9 +40,10 @@ class UnknownFieldsError(DecodeError):
 
     def __init__(self, fields: tuple[str, ...]) -> None:
         self.fields = fields
-        super().__init__(
-            fields[0], "unknown field" if len(fields) == 1 else f"unknown field, and there are {len(fields) - 1} more"
-        )
+        first_field = fields[0]
+        other_count = len(fields) - 1
+        problem = f"unknown field, and there are {other_count} more" if other_count else "unknown field"
+        super().__init__(first_field, problem)
 
 
 def normalise(data: object, *, unknown: Unknown = "refuse") -> GroupObject:
@@ -61,11 +63,10 @@ def normalise(data: object, *, unknown: Unknown = "refuse") -> GroupObject:
     """
     if not isinstance(data, dict):
         raise DecodeError("", "expected an object")
-    group, _, version = str(data.get("apiVersion")).rpartition("/")
-    model = VERSIONS.get(version, {}).get(str(data.get("kind")))
-    if group != GROUP or model is None:
-        raise DecodeError("apiVersion", f"no group object: {data.get('apiVersion')} {data.get('kind')}")
-    body = _read(model, {key: value for key, value in data.items() if key not in ("apiVersion", "kind")}, unknown)
+    model = _model_of(data)
+    fields = {key: value for key, value in data.items() if key not in ("apiVersion", "kind")}
+    body = read_part(model, fields, unknown=unknown)
+
     match body:
         case WorkloadV1alpha2():
             return workload_from_v1alpha2(body)
@@ -74,6 +75,17 @@ def normalise(data: object, *, unknown: Unknown = "refuse") -> GroupObject:
         case Workload() | PodGroup() | CompositePodGroup():
             return body
     raise AssertionError(model)
+
+
+def _model_of(data: dict[Any, Any]) -> type[Model]:
+    """Return the model for an object's `apiVersion` and `kind`. Raises DecodeError if there is none."""
+    api_version = str(data.get("apiVersion"))
+    kind = str(data.get("kind"))
+    group, _, version = api_version.rpartition("/")
+    models_by_kind = VERSIONS.get(version, {})
+    if group != GROUP or kind not in models_by_kind:
+        raise DecodeError("apiVersion", f"no group object: {api_version} {kind}")
+    return models_by_kind[kind]
 
 
 def write(obj: GroupObject, version: str | None = None) -> dict[str, Any]:
@@ -97,10 +109,16 @@ def write(obj: GroupObject, version: str | None = None) -> dict[str, Any]:
         raise ValueError(f"no version {version!r}; there are {', '.join(VERSIONS)}")
     if kind not in VERSIONS[version]:
         raise NotExpressibleError(version, kind)
-    body: Model = obj
-    if version == "v1alpha2" and not isinstance(obj, CompositePodGroup):
-        body = workload_to_v1alpha2(obj) if isinstance(obj, Workload) else pod_group_to_v1alpha2(obj)
+
+    body = _to_v1alpha2(obj) if version == "v1alpha2" else obj
     return {"apiVersion": f"{GROUP}/{version}", "kind": kind, **encode(body)}
+
+
+def _to_v1alpha2(obj: GroupObject) -> Model:
+    if isinstance(obj, Workload):
+        return workload_to_v1alpha2(obj)
+    assert isinstance(obj, PodGroup)  # v1alpha2 has no CompositePodGroup
+    return pod_group_to_v1alpha2(obj)
 
 
 def stored_version(kind: str, kubernetes: str | Release = NEWEST) -> str:
@@ -125,7 +143,11 @@ def read_part(model: type[ModelT], data: object, *, unknown: Unknown = "refuse")
         DecodeError: a value has the wrong type.
         UnknownFieldsError: with "refuse", if there are unknown fields. It lists all of them.
     """
-    return _read(model, data, unknown)
+    reading = Reading(keep=unknown == "keep")
+    part = decode(model, data, reading)
+    if reading.unknown and unknown == "refuse":
+        raise UnknownFieldsError(tuple(reading.unknown))
+    return part
 
 
 def write_part(part: Model) -> dict[str, Any]:
@@ -135,11 +157,3 @@ def write_part(part: Model) -> dict[str, Any]:
         DecodeError: a value has the wrong type.
     """
     return encode(part)
-
-
-def _read(model: type[ModelT], data: object, unknown: Unknown) -> ModelT:
-    reading = Reading(keep=unknown == "keep")
-    out = decode(model, data, reading)
-    if reading.unknown and unknown == "refuse":
-        raise UnknownFieldsError(tuple(reading.unknown))
-    return out

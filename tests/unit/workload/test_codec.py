@@ -5,9 +5,10 @@ from typing import Any
 
 import pytest
 
-from berth.workload.codec import DecodeError, Reading, decode, encode
+from berth.workload.codec import Reading, decode, encode
 from berth.workload.models import Condition, Model, ObjectMeta, Pod, PodGroupSpec, Workload, WorkloadSpec
 from berth.workload.times import format_time, parse_time
+from berth.workload.type_checks import DecodeError
 
 
 @pytest.mark.parametrize(

@@ -80,7 +80,7 @@ class Builder:
         if self._root is None:
             raise BuilderError("there is no tree: a builder from an existing Workload builds groups only")
         if self._workload is None:
-            self._workload = self._build(self._root)
+            self._workload = self._compile_workload(self._root)
         return self._workload
 
     def new_pod_group(self, name: str, template_name: str, *, parent: str | None = None) -> PodGroup:
@@ -96,36 +96,42 @@ class Builder:
         """
         workload = self._built_workload()
         template = find_template(workload, PodGroupTemplate, template_name)
-        return pod_group(workload, template, self._metadata(name), parent, self._options.priority_classes)
+        return pod_group(workload, template, self._group_metadata(name), parent, self._options.priority_classes)
 
     def new_composite_pod_group(self, name: str, template_name: str, *, parent: str | None = None) -> CompositePodGroup:
         """Return a CompositePodGroup from a composite template at any level. See `new_pod_group`."""
         workload = self._built_workload()
         template = find_template(workload, CompositePodGroupTemplate, template_name)
-        return composite_pod_group(workload, template, self._metadata(name), parent, self._options.priority_classes)
+        return composite_pod_group(
+            workload, template, self._group_metadata(name), parent, self._options.priority_classes
+        )
 
     def _built_workload(self) -> Workload:
         if self._workload is None:
             raise BuilderError("there is no Workload yet: call build_workload, or use from_existing_workload")
         return self._workload
 
-    def _metadata(self, name: str) -> ObjectMeta:
+    def _group_metadata(self, name: str) -> ObjectMeta:
         owners = () if self._options.owner is None else (self._options.owner,)
         return ObjectMeta(name=name, namespace=self._built_workload().metadata.namespace, owner_references=owners)
 
-    def _build(self, root: WorkloadItem) -> Workload:
+    def _compile_workload(self, root: WorkloadItem) -> Workload:
         check_tree(root)
-        for item, _, level in walk_items(root):
-            # `limits` yields the API server's limits that the item exceeds. The first such error ends the build.
-            for error in limits(item, level, resolve(item)):
-                raise BuilderError(error.message, error.field)
+        _check_limits(root)
         spec = compile_tree(root, self._options.priority_classes)
-        if self._options.owner is None:
+
+        owner = self._options.owner
+        if owner is None:
             raise BuilderError("a Workload needs an owner, so that it is deleted with its owner")
-        metadata = ObjectMeta(
-            name=self._options.name, namespace=self._options.namespace, owner_references=(self._options.owner,)
-        )
-        return Workload(metadata=metadata, spec=_with_controller(spec, self._options.owner))
+        metadata = ObjectMeta(name=self._options.name, namespace=self._options.namespace, owner_references=(owner,))
+        return Workload(metadata=metadata, spec=_with_controller(spec, owner))
+
+
+def _check_limits(root: WorkloadItem) -> None:
+    """Raise BuilderError for the first of the API server's limits that an item exceeds."""
+    for item, _, level in walk_items(root):
+        for error in limits(item, level, resolve(item)):
+            raise BuilderError(error.message, error.field)
 
 
 def _with_controller(spec: WorkloadSpec, owner: OwnerReference) -> WorkloadSpec:

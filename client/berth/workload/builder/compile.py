@@ -33,36 +33,36 @@ def compile_tree(root: WorkloadItem, classes: PriorityClasses | None) -> Workloa
         BuilderError: see `build_workload`.
     """
     if root.is_composite:
-        return WorkloadSpec(composite_pod_group_templates=(_composite(root, classes),))
-    return WorkloadSpec(pod_group_templates=(_leaf(root, classes),))
+        return WorkloadSpec(composite_pod_group_templates=(_compile_composite(root, classes),))
+    return WorkloadSpec(pod_group_templates=(_compile_leaf(root, classes),))
 
 
-def _leaf(item: WorkloadItem, classes: PriorityClasses | None) -> PodGroupTemplate:
+def _compile_leaf(item: WorkloadItem, classes: PriorityClasses | None) -> PodGroupTemplate:
     config = resolve(item)
     return PodGroupTemplate(
         name=item.name,
         scheduling_policy=_leaf_policy(item, config.policy),
-        scheduling_constraints=_constraints(config.constraints),
+        scheduling_constraints=_normalize_constraints(config.constraints),
         resource_claims=config.resource_claims,
-        disruption_mode=_mode(config.disruption_mode),
+        disruption_mode=_normalize_disruption_mode(config.disruption_mode),
         priority_class_name=config.priority_class_name,
         preemption_policy=preemption_policy_of(item, config, classes),
     )
 
 
-def _composite(item: WorkloadItem, classes: PriorityClasses | None) -> CompositePodGroupTemplate:
+def _compile_composite(item: WorkloadItem, classes: PriorityClasses | None) -> CompositePodGroupTemplate:
     config = resolve(item)
+    leaf_children = [child for child in item.children if not child.is_composite]
+    composite_children = [child for child in item.children if child.is_composite]
     return CompositePodGroupTemplate(
         name=item.name,
         scheduling_policy=_composite_policy(item, config.policy),
-        scheduling_constraints=_constraints(config.constraints),
-        disruption_mode=_mode(config.disruption_mode),
+        scheduling_constraints=_normalize_constraints(config.constraints),
+        disruption_mode=_normalize_disruption_mode(config.disruption_mode),
         priority_class_name=config.priority_class_name,
         preemption_policy=preemption_policy_of(item, config, classes),
-        pod_group_templates=tuple(_leaf(child, classes) for child in item.children if not child.is_composite),
-        composite_pod_group_templates=tuple(
-            _composite(child, classes) for child in item.children if child.is_composite
-        ),
+        pod_group_templates=tuple(_compile_leaf(child, classes) for child in leaf_children),
+        composite_pod_group_templates=tuple(_compile_composite(child, classes) for child in composite_children),
     )
 
 
@@ -97,13 +97,17 @@ def _composite_policy(item: WorkloadItem, policy: PodGroupSchedulingPolicy | Non
     return composite_gang(policy.gang.min_count)
 
 
-def _constraints(constraints: SchedulingConstraints | None) -> SchedulingConstraints | None:
+def _normalize_constraints(constraints: SchedulingConstraints | None) -> SchedulingConstraints | None:
     """Return the constraints, or None if they have no topology, so that the template omits the field."""
     return constraints if constraints is not None and constraints.topology else None
 
 
-def _mode(mode: DisruptionMode | None) -> DisruptionMode | None:
+def _normalize_disruption_mode(mode: DisruptionMode | None) -> DisruptionMode | None:
     """Return a mode with exactly one member, or None for an empty mode. If both members are set, `all` wins."""
-    if mode is None or (mode.single is None and mode.all is None):
+    if mode is None:
         return None
-    return single() if mode.all is None else whole()  # `whole()` is the mode `all`
+    if mode.all is not None:
+        return whole()  # the mode `all`
+    if mode.single is not None:
+        return single()
+    return None

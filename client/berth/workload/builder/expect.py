@@ -6,8 +6,8 @@ Without them, a raw dict or a value not wrapped in a Block would cause an Attrib
 from collections.abc import Sequence
 
 from berth.workload.builder.errors import BuilderError
-from berth.workload.codec import DecodeError, describe, wrong_type
 from berth.workload.models import Model, PodGroupResourceClaim
+from berth.workload.type_checks import DecodeError, describe, wrong_type
 
 
 def expect(name: str, value: object, kinds: type | tuple[type, ...], path: str = "") -> None:
@@ -19,7 +19,8 @@ def expect(name: str, value: object, kinds: type | tuple[type, ...], path: str =
     if value is None:
         return
     if not isinstance(value, kinds):
-        names = " or ".join(kind.__name__ for kind in (kinds if isinstance(kinds, tuple) else (kinds,)))
+        allowed_types = kinds if isinstance(kinds, tuple) else (kinds,)
+        names = " or ".join(allowed.__name__ for allowed in allowed_types)
         hint = "; read it with read_part" if isinstance(value, dict) else ""
         raise BuilderError(f"{name}: expected {names}, not {describe(value)}{hint}", path)
     if isinstance(value, Model):

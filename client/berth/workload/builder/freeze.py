@@ -13,11 +13,13 @@ from berth.workload.models import PodGroupSchedulingPolicy
 
 def changed(new: WorkloadItem, old: WorkloadItem) -> frozenset[Frozen]:
     """Return the parts that differ between two versions of an item. An empty block equals an omitted one."""
-    return frozenset(_changed(user_config(new.input), user_config(old.input), composite=new.is_composite))
+    new_config = user_config(new.input)
+    old_config = user_config(old.input)
+    return frozenset(_changed_parts(new_config, old_config, composite=new.is_composite))
 
 
-def _changed(new: SchedulingConfig, old: SchedulingConfig, *, composite: bool) -> Iterator[Frozen]:
-    if _variant(new.policy) != _variant(old.policy):
+def _changed_parts(new: SchedulingConfig, old: SchedulingConfig, *, composite: bool) -> Iterator[Frozen]:
+    if _policy_variant(new.policy) != _policy_variant(old.policy):
         yield Frozen.POLICY_VARIANT
     elif composite and new.policy != old.policy:  # only the count differs; a leaf's count may always change
         yield Frozen.MIN_GROUP_COUNT
@@ -29,7 +31,7 @@ def _changed(new: SchedulingConfig, old: SchedulingConfig, *, composite: bool) -
         yield Frozen.RESOURCE_CLAIMS
 
 
-def _variant(policy: PodGroupSchedulingPolicy | None) -> str | None:
+def _policy_variant(policy: PodGroupSchedulingPolicy | None) -> str | None:
     """Return "basic" or "gang", or None for an omitted policy. A change of the count keeps the variant."""
     if policy is None:
         return None

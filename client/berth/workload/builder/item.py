@@ -13,7 +13,6 @@ from typing import Generic, TypeAlias, TypeVar
 
 from berth.workload.builder.errors import BuilderError
 from berth.workload.builder.expect import expect, expect_claims
-from berth.workload.codec import describe
 from berth.workload.models import (
     CompositePodGroupSchedulingPolicy,
     DisruptionMode,
@@ -22,6 +21,7 @@ from berth.workload.models import (
     PodGroupSchedulingPolicy,
     SchedulingConstraints,
 )
+from berth.workload.type_checks import describe
 
 DataT_co = TypeVar("DataT_co", covariant=True)
 
