@@ -29,8 +29,8 @@ from benchmarks.worlds import Json, runs
 from berth_server.api.ports import Listing, WatchEvent
 from berth_server.framework.kinds import Kinds
 from berth_server.kube.client.exchange import Response
-from berth_server.kube.informer.informer import PAGE, listings_of
-from berth_server.kube.informer.pages import page_of
+from berth_server.kube.informer.endpoint import PAGE
+from berth_server.kube.informer.pages import listings_of, page_of
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.observability.collector import PERIOD_SECONDS, Collector, reading_much

@@ -14,7 +14,7 @@ from berth_server.config.file import Config
 from berth_server.kube.client import sessions
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
-from berth_server.kube.informer import informer
+from berth_server.kube.informer import endpoint
 from berth_server.objects.decode import version_of
 from berth_server.objects.resources import BaseNode
 from testkit.cluster.api import JSON, WritableKubernetesStore, admin
@@ -117,7 +117,7 @@ async def test_a_required_kind_that_is_not_there_yet(bare_cluster: Cluster) -> N
 
 async def test_lists_come_in_pages(shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """A paginated list is a consistent snapshot, even if objects change between pages."""
-    monkeypatch.setattr(informer, "PAGE", 3)
+    monkeypatch.setattr(endpoint, "PAGE", 3)
     async with admin(shared_cluster) as api, proxying(shared_cluster) as proxy:
         namespace = await api.new_namespace()
         await in_parallel(api.create(run_manifest(namespace, f"r{index}")) for index in range(10))

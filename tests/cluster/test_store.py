@@ -45,7 +45,7 @@ async def test_a_short_watch_shows_that_other_writes_changed_no_run(shared_clust
 
 @pytest.mark.parametrize("page", [500, 1], ids=["one-page", "a-large-namespace"])
 async def test_the_version_to_reach_is_that_of_the_last_write(shared_cluster, monkeypatch, page):
-    monkeypatch.setattr("berth_server.kube.informer.informer.PAGE", page)
+    monkeypatch.setattr("berth_server.kube.informer.endpoint.PAGE", page)
     async with admin(shared_cluster) as api:
         store, namespace = WritableKubernetesStore(api.connection), await api.new_namespace()
         before = await store.newest("Run")

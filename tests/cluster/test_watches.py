@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from berth_server.kube.cluster import KubernetesStore
-from berth_server.kube.informer.informer import SHORT_SECONDS
+from berth_server.kube.informer.backoff import SHORT_SECONDS
 from testkit.cluster.api import JSON, path_of
 from testkit.cluster.berth import Berth, serving, until
 from testkit.cluster.faults import answering, breaking_objects, passing_broken_objects
@@ -69,7 +69,7 @@ async def test_a_watch_that_goes_silent(shared_cluster: Cluster) -> None:
         store = berth.service.store
         assert isinstance(store, KubernetesStore)
         # An open watch keeps its original timeout, so reopen it before silencing it.
-        store._informers["Run"]._silence = 3.0
+        store._informers["Run"]._endpoint._silence = 3.0
         old = runs_watch(here.proxy)
         old.reset()
         await until(lambda: old not in (found := runs_watches(here.proxy)) and bool(found), "the watch is opened anew")

@@ -17,8 +17,8 @@ from berth_server.api.ports import KubeError, Listing, NotFoundError, RefusedErr
 from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, Connection
 from berth_server.kube.client.discovery import older_api, serves
-from berth_server.kube.informer.informer import PAGE, listings_of
-from berth_server.kube.informer.pages import ListPage, page_of, pages_of
+from berth_server.kube.informer.endpoint import PAGE
+from berth_server.kube.informer.pages import ListPage, listings_of, page_of, pages_of
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.followed import Absence, Followed, OlderApi, Role
 from berth_server.objects.frozen import Frozen

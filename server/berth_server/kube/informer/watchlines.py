@@ -10,7 +10,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from berth_server.api.ports import EventType, GoneError, WatchEvent
+from berth_server.api.ports import EventType, GoneError, KubeError, WatchEvent
 from berth_server.kube.client.api_errors import UnavailableError, status_of
 from berth_server.objects.decode import TOO_DEEP, DecodeError, Decoder, version_of
 from berth_server.objects.nesting import MAX_DEPTH, containers, is_too_deep, without
@@ -46,8 +46,9 @@ class LineSplitter:
     """Splits chunks into lines, and buffers the incomplete last line."""
 
     def __init__(self) -> None:
-        self._parts: list[bytes] = []
-        self._size = 0
+        self._unfinished_line: list[bytes] = []
+        """The pieces of the line that the next chunk continues."""
+        self._unfinished_bytes = 0
 
     def feed(self, chunk: bytes) -> Iterator[bytes]:
         """Yield the complete, non-empty lines without their line ends.
@@ -59,16 +60,17 @@ class LineSplitter:
         while (end := chunk.find(b"\n", start)) >= 0:
             line = chunk[start:end]
             start = end + 1
-            if self._parts:
-                line = b"".join((*self._parts, line))
-                self._parts = []
-                self._size = 0
+            if self._unfinished_line:
+                line = b"".join((*self._unfinished_line, line))
+                self._unfinished_line = []
+                self._unfinished_bytes = 0
             if line:
                 yield line
+
         if rest := chunk[start:]:
-            self._parts.append(rest)
-            self._size += len(rest)
-        if self._size > MAX_LINE_BYTES:
+            self._unfinished_line.append(rest)
+            self._unfinished_bytes += len(rest)
+        if self._unfinished_bytes > MAX_LINE_BYTES:
             raise UnavailableError(f"a line of the watch is longer than {MAX_LINE_BYTES} bytes")
 
 
@@ -77,42 +79,57 @@ def event_of(kind: str, line: bytes, decoder: Decoder) -> WatchEvent:
 
     Raises GoneError for an ERROR event with code 410, and UnavailableError for other errors and invalid lines.
     """
-    # The usual event is decoded in one pass. The rest of this function handles bookmarks, errors and bad objects.
-    if (change := decoder.decode_change(kind, line)) is not None:
-        return WatchEvent(_TYPES[change.type], kind, version_of(change.object), change.object)
-    try:
-        parsed = _line_of(with_valid_text(line))
-    except msgspec.DecodeError as error:
-        raise UnavailableError(f"not a watch event: {error}") from None
+    change = decoder.decode_change(kind, line)
+    if change is None:
+        return _unusual_event(kind, line, decoder)
+    return WatchEvent(_TYPES[change.type], kind, version_of(change.object), change.object)
+
+
+def _unusual_event(kind: str, line: bytes, decoder: Decoder) -> WatchEvent:
+    """Parse a line that cannot be decoded in one pass: an error, a bookmark, or a change with a bad object."""
+    parsed = _parse_line(with_valid_text(line))
     if parsed.type == "ERROR":
-        status = status_of(parsed.object)
-        if status.code == _GONE:
-            raise GoneError(status.message or "the version to watch from is too old")
-        text = f"the watch ended with an error: {status.message or 'no message'} ({status.code or 'no code'})"
-        raise UnavailableError(text, retry_after=status.retry_after)
+        raise _error_of_status(parsed.object)
     if parsed.type == "BOOKMARK":
         return WatchEvent(EventType.BOOKMARK, kind, bare_version(parsed.object))
+
+    event_type = _TYPES[parsed.type]
     try:
         resource = decoder.decode_served(kind, parsed.object)
     except DecodeError as error:
-        undecodable = error.undecodable
-        version = bare_version(parsed.object) if undecodable.metadata is None else undecodable.metadata.version
-        return WatchEvent(_TYPES[parsed.type], kind, version, undecodable=undecodable)
-    return WatchEvent(_TYPES[parsed.type], kind, version_of(resource), resource)
+        metadata = error.undecodable.metadata
+        version = bare_version(parsed.object) if metadata is None else metadata.version
+        return WatchEvent(event_type, kind, version, undecodable=error.undecodable)
+    return WatchEvent(event_type, kind, version_of(resource), resource)
 
 
-def _line_of(line: bytes) -> _Line:
-    # The event adds one level of nesting around the object.
-    return _deep_line(line) if is_too_deep(line, MAX_DEPTH + 1) else _lines.decode(line)
+def _error_of_status(data: msgspec.Raw) -> KubeError:
+    """Return the exception for the Status object of an ERROR event."""
+    status = status_of(data)
+    if status.code == _GONE:
+        return GoneError(status.message or "the version to watch from is too old")
+    message = status.message or "no message"
+    code = status.code or "no code"
+    return UnavailableError(f"the watch ended with an error: {message} ({code})", retry_after=status.retry_after)
 
 
-def _deep_line(line: bytes) -> _Line:
+def _parse_line(line: bytes) -> _Line:
+    """Parse the type of an event, and keep its object raw. Raises UnavailableError."""
+    try:
+        if is_too_deep(line, MAX_DEPTH + 1):  # the event adds one level of nesting around the object
+            return _parse_deep_line(line)
+        return _lines.decode(line)
+    except msgspec.DecodeError as error:
+        raise UnavailableError(f"not a watch event: {error}") from None
+
+
+def _parse_deep_line(line: bytes) -> _Line:
     """Parse an event whose object is nested too deeply for msgspec, by cutting the object out and keeping it raw."""
     spans = containers(line, _OBJECT_LEVEL)  # the start and end of each JSON object or array at that level
     if len(spans) != 1:
         raise msgspec.DecodeError(TOO_DEEP)
     without_object = _lines.decode(without(line, spans))
-    ((start, end),) = spans
+    start, end = spans[0]
     return _Line(without_object.type, msgspec.Raw(line[start:end]))
 
 

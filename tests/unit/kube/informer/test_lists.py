@@ -9,8 +9,8 @@ import pytest
 
 from berth_server.api.ports import Listing
 from berth_server.kube.client.exchange import Response
-from berth_server.kube.informer.informer import PART, Informer, listings_of
-from berth_server.kube.informer.pages import MAX_EMPTY_PAGES, page_of, pages_of
+from berth_server.kube.informer.informer import Informer
+from berth_server.kube.informer.pages import MAX_EMPTY_PAGES, PART, listings_of, page_of, pages_of
 from testkit.builders import SCHEME, run
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog

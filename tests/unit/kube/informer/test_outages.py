@@ -70,11 +70,11 @@ def test_the_log(history, want):
             case ["write"]:
                 log.warning("write")
             case [kind, "ok"]:
-                informers[kind]._succeed()
+                informers[kind]._health.record_success()
             case [kind, "gone"]:
-                informers[kind]._ended("gone", ERRORS["410"], now)
+                informers[kind]._record_watch_end("gone", ERRORS["410"], now)
             case [kind, error]:
-                informers[kind]._fail(ERRORS[error])
+                informers[kind]._record_failure(ERRORS[error])
     assert lines == want
 
 

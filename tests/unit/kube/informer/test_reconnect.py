@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth_server.kube.informer.informer import CAP_SECONDS, HEALTHY_SECONDS, Reconnect
+from berth_server.kube.informer.backoff import CAP_SECONDS, HEALTHY_SECONDS, Reconnect
 
 NOW = 500.0
 
