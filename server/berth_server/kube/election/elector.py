@@ -22,6 +22,8 @@ from berth_server.observability.outage_log import OutageLog
 RELEASED_SECONDS: Final = 1.0
 """The duration of a released Lease. The API server requires at least one second."""
 _RELEASE_TRIES: Final = 3
+_AT_ONCE: Final = 0.0
+"""The delay before a step that must not wait."""
 _MICROSECOND: Final = timedelta(microseconds=1)
 T = TypeVar("T")
 Sleep = Callable[[float], Awaitable[None]]
@@ -37,6 +39,40 @@ class Lease(Protocol):
     async def write(self, record: LeaseRecord, version: str, seconds: float) -> LeaseRecord:
         """Update the Lease at `version`, or create it if `version` is empty. Return the stored Lease."""
         ...
+
+
+class _ElectionLog:
+    """Logs the errors and the leaders that the election meets, each once until it changes."""
+
+    def __init__(self, log: Log, lease: Lease) -> None:
+        # All parts of the server share the OutageLog, so that an outage of the API server is logged only once.
+        self._log = OutageLog.of(log)
+        self._lease = lease
+        self._last_error = ""
+        self._last_holder = ""
+
+    def record_success(self) -> None:
+        self._last_error = ""
+        self._log.answered("Lease")
+
+    def record_error(self, error: KubeError) -> None:
+        reason = str(error)
+        if is_outage(error):
+            self._log.unanswered("Lease", reason)
+            return
+        self._log.answered("Lease")
+        if reason != self._last_error and not self._log.in_outage:
+            self._last_error = reason
+            self._log.warning("cannot read or write the lease", lease=str(self._lease), reason=reason)
+
+    def record_leader(self, other_leader: LeaseRecord | None, own_state: LeaderState) -> None:
+        holder = "" if other_leader is None else other_leader.holder
+        if holder and holder != self._last_holder and own_state is LeaderState.WAITING:
+            self._log.info("another replica leads", lease=str(self._lease), holder=holder)
+        self._last_holder = holder
+
+    def record_failed_release(self, error: KubeError) -> None:
+        self._log.warning("cannot release the lease: it will expire", lease=str(self._lease), reason=str(error))
 
 
 class Elector:
@@ -61,16 +97,13 @@ class Elector:
         """The sleep between two steps. Cancelling it starts the next step at once."""
         self._lease = lease
         self._clock = clock
-        self._log = OutageLog.of(log)
-        """Logs an outage of the API server once for the whole process. Each answer must go to `answered`."""
+        self._log = _ElectionLog(log, lease)
         self._sleep = sleep
         self._has_current_lease = False
         """False after a failure, so that even a leader reads the Lease before its next renewal."""
         self._had_conflict = False
         """Whether a step has ended with a conflict or a missing Lease since the last successful step."""
         self._last_stamp = datetime.min.replace(tzinfo=UTC)
-        self._logged_error = ""
-        self._logged_leader = ""
         self._was_free = False
         """Whether `look` found the Lease missing or released."""
         self._lease_at_look: LeaseRecord | None = None
@@ -78,7 +111,8 @@ class Elector:
     async def look(self) -> None:
         """Read the Lease before `run`, for `is_first`. A failure is left to `run` to report."""
         with suppress(KubeError):
-            self._lease_at_look = record = await self._in_time(self._lease.read)
+            record = await self._read()
+            self._lease_at_look = record
             self._was_free = record is None or not record.holder
 
     @property
@@ -94,18 +128,22 @@ class Elector:
         """Call `changed` after each step, until leadership is lost. On a standby replica, this never returns."""
         election = self.election
         while True:
-            pause = await self._step()
+            delay = await self._step()
             # `passes` tells the state machine the time, so that a leader gives up at its renew deadline.
             election.passes(self._clock.monotonic())
-            self._log_leader()
+            self._log.record_leader(election.leader(self._clock.monotonic()), election.state)
             changed()
             if election.state is LeaderState.LOST:
                 return
-            self._pause = asyncio.ensure_future(self._sleep(pause))
-            try:
-                await asyncio.wait([self._pause])
-            finally:
-                self._pause.cancel()
+            await self._pause_for(delay)
+
+    async def _pause_for(self, seconds: float) -> None:
+        """Sleep until the time is over, or until `renew_now` is called."""
+        self._pause = asyncio.ensure_future(self._sleep(seconds))
+        try:
+            await asyncio.wait([self._pause])
+        finally:
+            self._pause.cancel()
 
     def leads(self) -> bool:
         """Whether this replica holds the Lease at this moment.
@@ -127,108 +165,107 @@ class Elector:
 
         Failures are logged, not raised.
         """
-        election = self.election
         for _ in range(_RELEASE_TRIES):
             try:
-                record = await self._in_time(self._lease.read)
-                if record is None or record.holder != election.identity:
-                    break
-                released = replace(
-                    record,
-                    holder="",
-                    duration=RELEASED_SECONDS,
-                    renewed=self._stamp(),
-                    address="",
-                    extender="",
-                    tls_name="",
-                )
-                await self._write(released, record.version)
-                break
+                await self._clear_holder()
             except ConflictError:
-                # Our own last renewal was applied after we stopped waiting for it.
-                continue
+                continue  # our own last renewal was applied after we stopped waiting for it
             except KubeError as error:
-                self._log.warning("cannot release the lease: it will expire", lease=str(self._lease), reason=str(error))
-                break
-        election.state = LeaderState.LOST
+                self._log.record_failed_release(error)
+            break
+        self.election.state = LeaderState.LOST
+
+    async def _clear_holder(self) -> None:
+        """Remove this replica from the Lease, if it is still the holder."""
+        record = await self._read()
+        if record is None or record.holder != self.election.identity:
+            return
+        released = replace(
+            record,
+            holder="",
+            duration=RELEASED_SECONDS,
+            renewed=self._next_renew_time(),
+            address="",
+            extender="",
+            tls_name="",
+        )
+        await self._write(released, record.version)
 
     async def _step(self) -> float:
         """Read or write the Lease as needed, and return the seconds until the next step."""
-        election = self.election
-        if election.state is LeaderState.LOST:
-            return 0.0
+        if self.election.state is LeaderState.LOST:
+            return _AT_ONCE
         try:
-            if election.state is LeaderState.WAITING or not self._has_current_lease:
-                election.sees(await self._in_time(self._lease.read), self._clock.monotonic())
-                self._has_current_lease = True
-            election.passes(self._clock.monotonic())
-            stamp = self._stamp()
-            proposal = election.proposal(self._clock.monotonic(), stamp, self.address, self._wanted_extra())
-            if proposal is not None:
-                # Without a version, the write creates the Lease.
-                version = "" if election.absent or election.record is None else election.record.version
-                election.sends(proposal, self._clock.monotonic())
-                published = replace(proposal, extender=self.extender, tls_name=self.tls_name)
-                election.sees(await self._write(published, version), self._clock.monotonic())
+            await self._read_if_needed()
+            await self._acquire_or_renew()
         except (ConflictError, NotFoundError) as error:
-            # Another replica changed the Lease, or one of our renewals was applied late, so read the Lease again at
-            # once. A second failure in a row is logged and retried after a delay, because its cause may be permanent,
-            # such as a missing namespace or a webhook.
-            is_repeated = self._had_conflict
-            self._had_conflict = True
-            return self._failed(error) if is_repeated else self._look_again()
+            return self._handle_conflict(error)
         except KubeError as error:
-            return self._failed(error)
-        self._logged_error = ""
+            return self._handle_failure(error)
+
         self._had_conflict = False
-        self._log.answered("Lease")
-        return election.wait(self._clock.monotonic())
+        self._log.record_success()
+        return self.election.wait(self._clock.monotonic())
 
-    def _look_again(self) -> float:
-        """Make the next step read the Lease first. Return 0, the delay for doing that at once."""
-        self._has_current_lease = False
-        return 0.0
+    async def _read_if_needed(self) -> None:
+        """A standby reads the Lease in every step. A leader knows the Lease from its own last renewal."""
+        if self.election.state is LeaderState.WAITING or not self._has_current_lease:
+            record = await self._read()
+            self.election.sees(record, self._clock.monotonic())
+            self._has_current_lease = True
 
-    def _failed(self, error: KubeError) -> float:
-        """Log the error unless it repeats, and return the retry delay, which never passes the renew deadline."""
-        self._look_again()
-        self._log_error(error)
+    async def _acquire_or_renew(self) -> None:
+        """Write the Lease, if the state machine allows that now."""
         election = self.election
-        retry_delay = election.timing.again
-        seconds_left = election.left(self._clock.monotonic())
+        election.passes(self._clock.monotonic())
+        renew_time = self._next_renew_time()
+        proposal = election.proposal(self._clock.monotonic(), renew_time, self.address, self._wanted_extra())
+        if proposal is None:
+            return
+
+        # Without a version, the write creates the Lease.
+        version = "" if election.absent or election.record is None else election.record.version
+        election.sends(proposal, self._clock.monotonic())
+        published = replace(proposal, extender=self.extender, tls_name=self.tls_name)
+        stored = await self._write(published, version)
+        election.sees(stored, self._clock.monotonic())
+
+    def _handle_conflict(self, error: KubeError) -> float:
+        """Return the delay after a step that found the Lease changed or missing."""
+        if self._had_conflict:
+            # The cause of a repeated conflict may be permanent, such as a missing namespace or a webhook.
+            return self._handle_failure(error)
+
+        # Another replica changed the Lease, or one of our renewals was applied late. So read the Lease again.
+        self._had_conflict = True
+        self._has_current_lease = False
+        return _AT_ONCE
+
+    def _handle_failure(self, error: KubeError) -> float:
+        """Log the error unless it repeats, and return the retry delay, which never passes the renew deadline."""
+        self._has_current_lease = False
+        self._log.record_error(error)
+        retry_delay = self.election.timing.again
+        seconds_left = self.election.left(self._clock.monotonic())
         return min(retry_delay, seconds_left)
 
-    async def _write(self, record: LeaseRecord, version: str) -> LeaseRecord:
-        return await self._in_time(lambda seconds: self._lease.write(record, version, seconds))
+    async def _read(self) -> LeaseRecord | None:
+        return await self._with_timeout(self._lease.read)
 
-    async def _in_time(self, ask: Callable[[float], Awaitable[T]]) -> T:
+    async def _write(self, record: LeaseRecord, version: str) -> LeaseRecord:
+        return await self._with_timeout(lambda seconds: self._lease.write(record, version, seconds))
+
+    async def _with_timeout(self, request: Callable[[float], Awaitable[T]]) -> T:
         """Run a request with an outer timeout. Its own timeout does not cover a hang before the request is sent."""
         seconds = self.election.left(self._clock.monotonic())
         try:
             async with asyncio.timeout(seconds):
-                return await ask(seconds)
+                return await request(seconds)
         except TimeoutError:
             raise UnavailableError("no answer from the API server in time") from None
 
-    def _stamp(self) -> str:
+    def _next_renew_time(self) -> str:
         """Return a strictly increasing wall time, which identifies each renewal of this process."""
         now = max(instant(self._clock.wall()), self._last_stamp + _MICROSECOND)
         self._last_stamp = now
         return now.strftime("%Y-%m-%dT%H:%M:%S.%fZ")
-
-    def _log_error(self, error: KubeError) -> None:
-        reason = str(error)
-        if is_outage(error):
-            self._log.unanswered("Lease", reason)
-            return
-        self._log.answered("Lease")
-        if reason != self._logged_error and not self._log.in_outage:
-            self._logged_error = reason
-            self._log.warning("cannot read or write the lease", lease=str(self._lease), reason=reason)
-
-    def _log_leader(self) -> None:
-        leader = self.election.leader(self._clock.monotonic())
-        holder = "" if leader is None else leader.holder
-        if holder and holder != self._logged_leader and self.election.state is LeaderState.WAITING:
-            self._log.info("another replica leads", lease=str(self._lease), holder=holder)
-        self._logged_leader = holder

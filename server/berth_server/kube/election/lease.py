@@ -57,7 +57,7 @@ class LeaseClient:
         self._namespace = namespace
         self._name = name
         self._path = LEASES.path(namespace, name)
-        self._seen = b"{}"
+        self._last_json = b"{}"
         """The JSON of the Lease as it was last read or written. A PUT starts from it, and so keeps others' fields."""
         self._methods = ["PUT", "PATCH"]
         """The methods for an update, in the order in which they are tried."""
@@ -70,7 +70,7 @@ class LeaseClient:
         # `reserved` selects the Lease's own pool of connections, so the request never waits behind others.
         answer = await self._connection.request("GET", self._path, seconds=seconds, reserved=True)
         if answer.code in _SUCCESS:
-            return self._remember(answer)
+            return self._parse_and_remember(answer)
         failure = read_failure(answer.code, answer.body, answer.retry_after)
         if isinstance(failure, NotFoundError):
             return None
@@ -78,31 +78,37 @@ class LeaseClient:
 
     async def write(self, record: LeaseRecord, version: str, seconds: float) -> LeaseRecord:
         """Update the Lease at `version`, or create it if `version` is empty. Return the stored Lease."""
-        body = _body(record)
+        body = _json_of_record(record)
         if version:
-            body["metadata"]["resourceVersion"] = version
-            answer = await self._update(body, seconds)
+            answer = await self._update(body, version, seconds)
         else:
-            body |= {"apiVersion": f"{LEASES.group}/{LEASES.version}", "kind": LEASES.name}
-            body["metadata"] |= {"namespace": self._namespace, "name": self._name}
-            answer = await self._send("POST", LEASES.path(self._namespace), body, seconds)
+            answer = await self._create(body, seconds)
         if answer.code not in _SUCCESS:
             raise write_failure(answer.code, answer.body, answer.retry_after)
-        return self._remember(answer)
+        return self._parse_and_remember(answer)
 
-    async def _update(self, changes: dict[str, Any], seconds: float) -> Response:
+    async def _create(self, body: dict[str, Any], seconds: float) -> Response:
+        body |= {"apiVersion": f"{LEASES.group}/{LEASES.version}", "kind": LEASES.name}
+        body["metadata"] |= {"namespace": self._namespace, "name": self._name}
+        return await self._send("POST", LEASES.path(self._namespace), body, seconds)
+
+    async def _update(self, changes: dict[str, Any], version: str, seconds: float) -> Response:
         """Send the changes by PUT or PATCH, whichever was last allowed. If it is forbidden, try the other method."""
-        # The PUT body includes the UID, so if the Lease was deleted, the PUT conflicts instead of recreating it.
-        bodies = {"PUT": merge_patch(decode_served(_any_json, self._seen), changes), "PATCH": changes}
-        first, second = self._methods
-        answer = await self._send(first, self._path, bodies[first], seconds)
+        changes["metadata"]["resourceVersion"] = version
+        # The whole Lease includes the UID, so if the Lease was deleted, the PUT conflicts instead of recreating it.
+        whole_lease = merge_patch(decode_served(_any_json, self._last_json), changes)
+        bodies = {"PUT": whole_lease, "PATCH": changes}
+
+        preferred, fallback = self._methods
+        answer = await self._send(preferred, self._path, bodies[preferred], seconds)
         if answer.code != _FORBIDDEN:
             return answer
-        second_answer = await self._send(second, self._path, bodies[second], seconds)
-        if second_answer.code == _FORBIDDEN:
+
+        fallback_answer = await self._send(fallback, self._path, bodies[fallback], seconds)
+        if fallback_answer.code == _FORBIDDEN:
             return answer
-        self._methods = [second, first]
-        return second_answer
+        self._methods = [fallback, preferred]
+        return fallback_answer
 
     async def _send(self, method: str, path: str, body: dict[str, Any], seconds: float) -> Response:
         return await self._connection.request(
@@ -115,13 +121,13 @@ class LeaseClient:
             reserved=True,
         )
 
-    def _remember(self, answer: Response) -> LeaseRecord:
-        record = _record(answer)
-        self._seen = answer.body
+    def _parse_and_remember(self, answer: Response) -> LeaseRecord:
+        record = _record_of_response(answer)
+        self._last_json = answer.body
         return record
 
 
-def _record(answer: Response) -> LeaseRecord:
+def _record_of_response(answer: Response) -> LeaseRecord:
     try:
         lease = decode_served(_leases, answer.body)
     except (msgspec.DecodeError, RecursionError) as error:
@@ -143,7 +149,7 @@ def _record(answer: Response) -> LeaseRecord:
     )
 
 
-def _body(record: LeaseRecord) -> dict[str, Any]:
+def _json_of_record(record: LeaseRecord) -> dict[str, Any]:
     spec = {
         "holderIdentity": record.holder,
         "leaseDurationSeconds": round(record.duration),
