@@ -3,17 +3,22 @@
 The store:
 
 - `store`: keeps the objects, with the versions, conflicts and watches of Kubernetes.
-- `history`: the recent changes that the watches read.
-- `mergepatch`: applies patches.
+- `edits`: what an update, a status patch or a binding makes of an object. `mergepatch` applies patches.
+- `watch`: one watch. `history` has the recent changes that the watches read.
 - `lookup`: finds the objects that Berth does not watch, such as Events.
 
 Loading files:
 
-- `manifests`: the entry point. It merges the files, chooses the cluster's time, and fills in missing fields.
+- `manifests`: the entry point.
 - `bundles`: finds the documents in files, folders and support bundles, and decides what may be skipped.
 - `split`: the fast path that cuts a file into the JSON of its objects.
-- `unpack`: turns documents into validated objects.
-- `verbatim`: an object that stays as the bytes of its file.
+- `cluster_info`, `implied_kinds`: cope with the logs and the missing kinds in dumps and support bundles.
+- `damage`: guesses whether Berth needs a document that does not parse.
+- `unpack`: turns documents into objects. `validation` checks an object, and `misspellings` its type.
+- `manifest_object`: an object as it was read. `verbatim` keeps it as the bytes of its file.
+- `merging`: keeps one copy of each object.
+- `cluster_time`: chooses the cluster's current time.
+- `completion`: fills in priorities, UIDs and creation times.
 - `stamps`: shifts all timestamps to the present, for `--play`.
 - `errors`: the errors of loading.
 """

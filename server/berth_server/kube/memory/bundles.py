@@ -1,20 +1,15 @@
 """Finds the objects in the files that people have: `kubectl get` and `cluster-info dump` output, and support bundles.
 
-A file that the user named must consist of objects. A file in a folder or an archive may be something else, and is then
-skipped. A damaged document is skipped only if it cannot have had an object that Berth needs.
-
-For example, a syntax error in a ConfigMap usually gives only a note. In a Pod it fails the load, because the Pod's
-Node would seem emptier than it is. `manifests.load_cluster` is the caller. `file.is_member` is true for a file that was
-found in a folder or an archive.
+A file that the user named must consist of objects. A *member*, which is a file in a folder or an archive, may be
+something else, and is then skipped. A damaged document is skipped only if it cannot have had an object that Berth
+needs. The user gets a note about whatever was skipped.
 """
 
 import codecs
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
-from functools import cached_property
-from itertools import product
-from pathlib import PurePath, PurePosixPath
+from pathlib import PurePath
 from typing import Any, BinaryIO, Final
 
 from berth.manifests.documents import decoded, documents
@@ -22,92 +17,21 @@ from berth.manifests.faults import Fault, shown
 from berth.manifests.limits import OUT_OF_MEMORY
 from berth.manifests.sources import File, files
 from berth.manifests.yaml_values import Aliases
+from berth_server.kube.memory.cluster_info import is_partial_cluster_info, without_logs
+from berth_server.kube.memory.damage import Damage, LostContent
 from berth_server.kube.memory.errors import IsDumpError, ManifestError
+from berth_server.kube.memory.implied_kinds import type_implied_by_path, with_list_kind
+from berth_server.kube.memory.manifest_object import JSON, ManifestObject
 from berth_server.kube.memory.split import split
-from berth_server.kube.memory.unpack import JSON, ManifestObject, Unpacker
+from berth_server.kube.memory.unpack import Unpacker
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.reports import CORE_EVENTS
 
 _DUMP: Final = re.compile(rb'\s*\{\s*"berthDump"')
-_LOG_START: Final = b"\n==== START logs for "
-_LOGS: Final = re.compile(
-    # Logs without an end match the rest of the file. Otherwise each further start would search it again.
-    rb"^==== START logs for (.*) ====\r?$(?:(?s:.*?)(?P<end>==== END logs for \1 ====\r?$)|(?s:.*))",
-    re.MULTILINE,
-)
-_CLOSING_LINE: Final = re.compile(rb"^Cluster info dumped to .*\s*\Z", re.MULTILINE)
-"""The line with which `kubectl cluster-info dump` ends its output."""
-_BUNDLE_FOLDER: Final = "cluster-resources"
-_SHORT_NAMES: Final = {"pvs": "persistentvolumes", "pvcs": "persistentvolumeclaims", "resourcequota": "resourcequotas"}
-"""Names of files and folders in a support bundle that differ from the resource's plural."""
-_SHOWN: Final = 3
+"""The start of a file from `berth dump`."""
+_MAX_NAMES_IN_NOTE: Final = 3
 _PROGRESS_EVERY: Final = 1000
-_TYPE_FIELD: Final = re.compile(r"""\b(apiVersion|kind)["']?\s*:[ \t"']*([^\s"',}]+)""")
-_TYPE_LINE: Final = re.compile(r"""^\ufeff?([ \t-]*)([{\[].*|["']?(?:apiVersion|kind)\b.*)""", re.MULTILINE)
-"""A line that starts with `apiVersion` or `kind`, or with a bracket, inside which indentation tells nothing.
-
-Group 1 is the indentation, and group 2 the rest of the line.
-"""
-
-
-class Damage:
-    """Guesses from the text of a document that does not parse whether Berth needs its objects.
-
-    An instance serves one file. In doubt, the objects count as needed.
-    """
-
-    def __init__(self, file: File, unpacker: Unpacker) -> None:
-        self._file = file
-        self._unpacker = unpacker
-
-    def may_be_needed(self, fault: Fault) -> bool | None:
-        """Return whether the fault may hide an object that Berth needs, or None if there is no sign of any object."""
-        if fault.text:  # the text of the damaged document, if the parser could tell where it is
-            # If the last document is damaged, the file may be truncated, and may have lost objects of any type in it.
-            is_last = self._file.data.endswith(fault.text.encode())
-            types = _own_types(fault.text)
-            if types:
-                return self._needs(types) or (is_last and self._has_needed_types)
-        return True if self._mentions_a_kind else None
-
-    def _needs(self, types: set[tuple[str, str]]) -> bool:
-        return any(self._unpacker.may_need(api_version, kind) for api_version, kind in types)
-
-    @cached_property
-    def _has_needed_types(self) -> bool:
-        return self._needs(_own_types(self._file.data.decode(errors="replace")))
-
-    @cached_property
-    def _mentions_a_kind(self) -> bool:
-        """Whether the file's text anywhere looks like a list of objects, or names a kind that Berth watches."""
-        kinds = "|".join(map(re.escape, self._unpacker.scheme.followed))
-        pattern = rf"(?i)kind\W+(?:List|(?:{kinds})(?:List)?)\b|apiVersion\W+[\w./]+\W+items\b"
-        # Without its zero bytes, ASCII text in UTF-16 matches too.
-        return re.search(pattern.encode(), self._file.data.replace(b"\0", b"")) is not None
-
-
-def _own_types(text: str) -> set[tuple[str, str]]:
-    """Return each (apiVersion, kind) that the outermost objects may have. Deeper fields are references."""
-    # The values of `apiVersion` and of `kind` that appear at each indentation.
-    levels: dict[int, dict[str, list[str]]] = {}
-    for line in _TYPE_LINE.finditer(text):
-        indentation, rest = line.groups()
-        for field, value in _TYPE_FIELD.findall(rest):
-            levels.setdefault(len(indentation), {"apiVersion": [], "kind": []})[field].append(value)
-    if not levels:
-        return set()
-    outer, *inner = (levels[depth] for depth in sorted(levels))
-    # kubectl prints the kind of a list after its items. If it is there, no item is cut off, so the types of the
-    # items are what counts.
-    if outer["kind"] == ["List"] and inner and text.rfind("List") > text.rfind("apiVersion"):
-        outer = inner[0]
-    versions = outer["apiVersion"]
-    kinds = outer["kind"]
-    # Some object has no apiVersion.
-    if len(versions) < len(kinds):
-        versions.append("")
-    return set(product(set(versions), set(kinds)))
+"""The number of objects between two lines of progress."""
 
 
 class LoadReporter(Frozen):
@@ -117,130 +41,162 @@ class LoadReporter(Frozen):
     note: Callable[[str], None] = lambda _line: None
 
 
+class _Skipped:
+    """What has been skipped in the current source."""
+
+    def __init__(self) -> None:
+        self.file_names: list[str] = []
+        """The files with something other than Kubernetes objects. A name may repeat."""
+        self.problems: list[str] = []
+        """The problem of each damaged object that Berth does not need."""
+
+    def report_and_clear(self, note: Callable[[str], None]) -> None:
+        if self.file_names:
+            note(self._describe_files())
+        if self.problems:
+            note(self._describe_damaged_objects())
+        self.file_names.clear()
+        self.problems.clear()
+
+    def _describe_files(self) -> str:
+        names = list(dict.fromkeys(self.file_names))
+        what = "1 file that is" if len(names) == 1 else f"{len(names):,} files that are"
+        examples = ", ".join(names[:_MAX_NAMES_IN_NOTE])
+        if len(names) > _MAX_NAMES_IN_NOTE:
+            examples += f" and {len(names) - _MAX_NAMES_IN_NOTE:,} more"
+        return shown(f"skipped {what} not Kubernetes objects: {examples}")
+
+    def _describe_damaged_objects(self) -> str:
+        count = len(self.problems)
+        what = "1 damaged object" if count == 1 else f"{count:,} damaged objects"
+        return f"skipped {what} that Berth does not need: {self.problems[0]}"
+
+
 class BundleReader:
     """Reads the sources of one cluster. A source is one value of `--cluster`: a file, a folder, an archive or `-`."""
 
     def __init__(self, scheme: Scheme, reporter: LoadReporter) -> None:
-        self.scheme = scheme
-        self.reporter = reporter
-        self._damaged: list[str] = []
-        """The problems of the damaged objects that were skipped in the current source."""
-        self.unpacker = Unpacker(scheme, self._damaged.append)
-        self._count = 0
+        self._scheme = scheme
+        self._reporter = reporter
+        self._skipped = _Skipped()
+        self._unpacker = Unpacker(scheme, skip=self._skipped.problems.append)
+        self._object_count = 0
         self._aliases = Aliases()
+
+    @property
+    def listed_kinds(self) -> set[str]:
+        """The kinds for which the files have a typed list, such as a PodList, even if it is empty."""
+        return self._unpacker.listed_kinds
 
     def read(self, source: str, stdin: BinaryIO | None, *, alone: bool) -> Iterator[list[ManifestObject]]:
         """Yield a list of objects for each file of a source. Raises ManifestError.
 
         `alone` means that there is no other source. Only then is a file from `berth dump` reported as IsDumpError.
         """
-        skipped: list[str] = []
-        names = []
-        for file in files(source, stdin, skip=skipped.append):
+        paths = []
+        for file in files(source, stdin, skip=self._skipped.file_names.append):
             if isinstance(file, Fault):
                 raise ManifestError(str(file))
-            if not file.is_member and _DUMP.match(file.data):
-                cannot_merge = ManifestError(f"{shown(file.name)}: only manifests can be merged; give --cluster once")
-                raise IsDumpError(file) if alone else cannot_merge
-            names.append(PurePath(file.name))
+            _reject_dump(file, alone=alone)
+            paths.append(PurePath(file.name))
             try:
-                yield list(self._counted(file, self._objects(_without_logs(_as_utf8(file)), skipped)))
+                yield self._read_file(without_logs(_as_utf8(file)))
             except MemoryError:
                 raise ManifestError(f"{shown(file.name)}: {OUT_OF_MEMORY}") from None
-        if skipped:
-            self.reporter.note(_skipped_note(list(dict.fromkeys(skipped))))
-        if self._damaged:
-            what = "1 damaged object" if len(self._damaged) == 1 else f"{len(self._damaged):,} damaged objects"
-            self.reporter.note(f"skipped {what} that Berth does not need: {self._damaged[0]}")
-            self._damaged.clear()
-        if _is_partial_cluster_info(names):
-            self.reporter.note(
+
+        self._skipped.report_and_clear(self._reporter.note)
+        if is_partial_cluster_info(paths):
+            self._reporter.note(
                 f"{shown(source)} has the Pods of at most two namespaces, so Nodes may seem emptier than they are; "
                 "run `kubectl cluster-info dump` with --all-namespaces"
             )
 
-    def _counted(self, file: File, objects: Iterable[ManifestObject]) -> Iterator[ManifestObject]:
-        for listed in objects:
-            self._count += 1
-            if not self._count % _PROGRESS_EVERY:
-                self.reporter.progress(f"reading {PurePath(file.name).name}: {self._count:,} objects")
-            yield listed
+    def _read_file(self, file: File) -> list[ManifestObject]:
+        """Return the objects of one file, and report the progress."""
+        objects = []
+        for manifest in self._find_objects(file):
+            self._object_count += 1
+            if self._object_count % _PROGRESS_EVERY == 0:
+                self._reporter.progress(f"reading {PurePath(file.name).name}: {self._object_count:,} objects")
+            objects.append(manifest)
+        return objects
 
-    def _objects(self, file: File, skipped: list[str]) -> Iterator[ManifestObject]:
-        """Yield the objects of one file. Add the file's name to `skipped` if a document is not a Kubernetes object."""
-        implied = self._implied(file) if file.is_member else {}
-        if values := split(file, self._aliases, self.reporter.progress):
-            for number, value in enumerate(values, 1):
-                yield from self.unpacker.unpack(f"{shown(file.name)}: document {number}", value, implied)
-            return
-        # The fast path does not know this file's layout, so use the full parser.
+    def _find_objects(self, file: File) -> Iterator[ManifestObject]:
+        implied_type = type_implied_by_path(file, self._scheme) if file.is_member else {}
+        # `split` is fast, but knows only the layouts that programs write.
+        if split_documents := split(file, self._aliases, self._reporter.progress):
+            return self._unpack_documents(file, split_documents, implied_type)
+        return self._parse_and_unpack(file, implied_type)
+
+    def _unpack_documents(self, file: File, values: list[Any], implied_type: JSON) -> Iterator[ManifestObject]:
+        for number, value in enumerate(values, 1):
+            yield from self._unpacker.unpack(f"{shown(file.name)}: document {number}", value, implied_type)
+
+    def _parse_and_unpack(self, file: File, implied_type: JSON) -> Iterator[ManifestObject]:
+        """Read a file with the full parser, which copes with any layout and with damage."""
+        damage = Damage(file, self._scheme)
+        parsed = documents(file.name, file.data, json_only=file.is_json, unique_keys=False, aliases=self._aliases)
         is_empty = True
-        damage = Damage(file, self.unpacker)
-        for document in documents(
-            file.name, file.data, json_only=file.is_json, unique_keys=False, aliases=self._aliases
-        ):
+        for document in parsed:
             is_empty = False
-            if not isinstance(document, Fault):
-                value = self._with_kind(document.value, file)
-                if file.is_member and not self._has_objects(value, implied):
-                    skipped.append(file.name)
-                else:
-                    yield from self.unpacker.unpack(document.where, value, implied)
+            if isinstance(document, Fault):
+                self._skip_or_raise(document, file, damage, implied_type)
                 continue
-            # The document is damaged. `is_needed` is None if nothing suggests that it has Kubernetes objects at all.
-            is_needed = self.scheme.is_needed(implied.get("kind", "")) or damage.may_be_needed(document)
-            if is_needed is None and file.is_member:
-                skipped.append(file.name)
-            elif is_needed is False:
-                self._damaged.append(str(document))
-            else:
-                raise ManifestError(str(document))
+            value = with_list_kind(document.value, file, self._scheme)
+            if file.is_member and not self._looks_like_kubernetes(value, implied_type):
+                self._skipped.file_names.append(file.name)
+                continue
+            yield from self._unpacker.unpack(document.where, value, implied_type)
+
         if is_empty and file.is_member:
-            skipped.append(file.name)
+            self._skipped.file_names.append(file.name)
 
-    def _implied(self, file: File) -> JSON:
-        """Return the kind that a file's path in a support bundle implies. Older bundles omit it from the objects."""
-        _, in_bundle, below = f"/{file.name}".rpartition(f"/{_BUNDLE_FOLDER}/")
-        # The path is `cluster-resources/nodes.json` or `cluster-resources/pods/NAMESPACE.json`.
-        kind = self._kind_named(re.split(r"[/.]", below)[0]) if in_bundle and below.count("/") <= 1 else ""
-        return {"kind": kind} if kind else {}
+    def _skip_or_raise(self, fault: Fault, file: File, damage: Damage, implied_type: JSON) -> None:
+        """Skip a damaged document if that is harmless. Otherwise raise ManifestError."""
+        if self._scheme.is_needed(implied_type.get("kind", "")):
+            raise ManifestError(str(fault))
+        lost = damage.assess(fault)
+        if lost is LostContent.NO_OBJECTS and file.is_member:
+            self._skipped.file_names.append(file.name)
+        elif lost is LostContent.UNNEEDED_OBJECTS:
+            self._skipped.problems.append(str(fault))
+        else:
+            raise ManifestError(str(fault))
 
-    def _kind_named(self, plural: str) -> str:
-        """Return the kind for a name such as `pods` or `pvcs`, or "" if Berth reads no such resource."""
-        plural = plural.replace("-", "")
-        plural = _SHORT_NAMES.get(plural, plural)
-        apis = (CORE_EVENTS, *(followed.api for followed in self.scheme.followed.values()))
-        return next((api.name for api in apis if api.plural == plural), "")
-
-    def _with_kind(self, value: Any, file: File) -> Any:
-        """Complete a list of an old `kubectl cluster-info dump`, in which only a link or the file names the kind."""
-        match value:
-            case {"kind": _}:
-                return value
-            case {"items": _, "metadata": {"selfLink": str(link)}}:
-                path = PurePosixPath(link)
-                kind = self._kind_named(path.name)
-                # The link is /apis/GROUP/VERSION/PLURAL, or /api/v1/PLURAL for the core group.
-                group = path.parts[2] if path.parts[1:2] == ("apis",) and path.parts[2:] else ""
-                # Old clusters served some workloads in the group `extensions`.
-                is_needed = kind and group in (self.scheme.api(kind).group, "extensions")
-                return {**value, "kind": f"{kind}List"} if is_needed else {"kind": "List", "items": []}
-            case {"items": _} if kind := self._kind_named(PurePath(file.name).name.partition(".")[0]):
-                return {**value, "kind": f"{kind}List"}
-        return value
-
-    def _has_objects(self, value: Any, implied: JSON) -> bool:
+    def _looks_like_kubernetes(self, document: Any, implied_type: JSON) -> bool:
         """Whether a document looks like a Kubernetes object or a list of objects, and not like other YAML or JSON."""
-        if isinstance(value, list):
-            if not value:
-                return bool(implied)
-            objects = (entry for entry in value if isinstance(entry, dict) and "metadata" in entry)
-            return any(implied or entry.get("kind") for entry in objects)
-        if not isinstance(value, dict) or not isinstance(kind := value.get("kind") or implied.get("kind"), str):
+        if isinstance(document, list):
+            return _is_array_of_objects(document, implied_type)
+        if not isinstance(document, dict):
             return False
-        metadata = value.get("metadata")
-        is_named = isinstance(metadata, dict) and "name" in metadata
-        return is_named or "items" in value or value.get("kind") in self.scheme.followed or kind == "List"
+
+        kind = document.get("kind") or implied_type.get("kind")
+        if not isinstance(kind, str):
+            return False
+        metadata = document.get("metadata")
+        has_name = isinstance(metadata, dict) and "name" in metadata
+        is_list = "items" in document or kind == "List"
+        return has_name or is_list or document.get("kind") in self._scheme.followed
+
+
+def _is_array_of_objects(array: list[Any], implied_type: JSON) -> bool:
+    """Whether some entry has metadata and a kind. An empty array counts if its path implies a kind."""
+    if not array:
+        return bool(implied_type)
+    for entry in array:
+        has_metadata = isinstance(entry, dict) and "metadata" in entry
+        if has_metadata and (implied_type or entry.get("kind")):
+            return True
+    return False
+
+
+def _reject_dump(file: File, *, alone: bool) -> None:
+    """Raise an error if the user has named a file from `berth dump`, which has no manifests."""
+    if file.is_member or not _DUMP.match(file.data):
+        return
+    if alone:
+        raise IsDumpError(file)
+    raise ManifestError(f"{shown(file.name)}: only manifests can be merged; give --cluster once")
 
 
 def _as_utf8(file: File) -> File:
@@ -251,30 +207,3 @@ def _as_utf8(file: File) -> File:
         return replace(file, data=decoded(file.data).encode())
     except UnicodeDecodeError:
         return file
-
-
-def _without_logs(file: File) -> File:
-    """Remove the container logs that `kubectl cluster-info dump` prints between its lists, and its closing line.
-
-    The logs become empty lines, so that errors have the line numbers of the original file.
-    """
-    data = file.data
-    # Search only the last kilobyte.
-    if closing_line := _CLOSING_LINE.search(data, max(len(data) - 1024, 0)):
-        data = data[: closing_line.start()]
-    if _LOG_START in data:
-        data = _LOGS.sub(lambda logs: b"\n" * logs[0].count(b"\n") if logs["end"] else logs[0], data)
-    return replace(file, data=data)
-
-
-def _is_partial_cluster_info(paths: list[PurePath]) -> bool:
-    """Whether the files are from `kubectl cluster-info dump` for its default namespaces."""
-    # The command writes this file for each namespace, by default only for kube-system and the current one.
-    namespaces = {path.parent.name for path in paths if path.stem == "replication-controllers"}
-    return "kube-system" in namespaces and len(namespaces) <= 2
-
-
-def _skipped_note(names: list[str]) -> str:
-    more = f" and {len(names) - _SHOWN:,} more" if len(names) > _SHOWN else ""
-    what = "1 file that is" if len(names) == 1 else f"{len(names):,} files that are"
-    return shown(f"skipped {what} not Kubernetes objects: {', '.join(names[:_SHOWN])}{more}")

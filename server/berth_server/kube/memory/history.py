@@ -29,26 +29,26 @@ class History:
 
     def __init__(self, limit: int) -> None:
         self._changes: deque[StoredChange] = deque(maxlen=limit)
-        self._appended = 0
+        self._next_position = 0
         """The position of the next change. Positions count all changes so far, including the dropped ones."""
-        self._floor = 0
+        self._oldest_watchable_version = 0
         """The oldest version after which no change was dropped. A watch cannot start before this version."""
         self._waiting: set[asyncio.Future[None]] = set()
 
     def append(self, change: StoredChange) -> None:
         """Append the newest change and wake the waiting watches."""
         if len(self._changes) == self._changes.maxlen:
-            self._floor = self._changes[0].version
+            self._oldest_watchable_version = self._changes[0].version
         self._changes.append(change)
-        self._appended += 1
+        self._next_position += 1
         self.wake()
 
     def skip_to(self, version: int) -> None:
         """Forget all changes up to `version`. A watch that has not seen them gets GoneError."""
         self._changes.clear()
         # Count a change that is not kept, so that even a watch that was up to date has fallen behind.
-        self._appended += 1
-        self._floor = version
+        self._next_position += 1
+        self._oldest_watchable_version = version
         self.wake()
 
     def wake(self) -> None:
@@ -60,15 +60,17 @@ class History:
 
     def place_after(self, version: int) -> int:
         """Return the position of the first change after `version`. Raises GoneError if that change was dropped."""
-        if version < self._floor:
-            raise GoneError(f"version {version} is too old: changes are kept from {self._floor} on")
-        return self._appended - len(self._changes) + bisect_right(self._changes, version, key=_version_of)
+        if version < self._oldest_watchable_version:
+            raise GoneError(f"version {version} is too old: changes are kept from {self._oldest_watchable_version} on")
+        dropped_count = self._next_position - len(self._changes)
+        index = bisect_right(self._changes, version, key=_version_of)
+        return dropped_count + index
 
     def at(self, position: int) -> StoredChange | None:
         """Return the change at a position, or None if it has not happened yet. Raises GoneError if it was dropped."""
-        if position == self._appended:
+        if position == self._next_position:
             return None
-        behind = self._appended - position
+        behind = self._next_position - position
         if behind > len(self._changes):
             raise GoneError(f"fell {behind} changes behind, and {len(self._changes)} are kept")
         return self._changes[-behind]

@@ -20,12 +20,14 @@ class FileLookup(Lookup):
     @override
     async def serves(self, api: Api) -> bool:
         """Whether the files have any object of this resource."""
-        return any(map(self._store.has_any, _store_names(api)))
+        return any(self._store.has_any(kind) for kind in _store_names(api))
 
     @override
     async def find(self, api: Api, namespace: str, selectors: Mapping[str, str]) -> Found:
-        # `sources` yields the JSON of each object.
-        return Found([raw for kind in _store_names(api) for raw in self._store.sources(kind, namespace)])
+        json_objects = []
+        for kind in _store_names(api):
+            json_objects += list(self._store.sources(kind, namespace))
+        return Found(json_objects)
 
 
 def _store_names(api: Api) -> tuple[str, ...]:

@@ -7,7 +7,7 @@ the file or reports the error.
 
 import codecs
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import pairwise
 from pathlib import PurePath
 from typing import Any, Final
@@ -21,14 +21,14 @@ from berth.manifests.limits import is_dense
 from berth.manifests.sources import File
 from berth.manifests.yaml_values import Aliases, yaml_value
 
-_PIECE: Final = 2**20
+_PIECE_BYTES: Final = 2**20
 """The bytes that are checked for UTF-8 at a time, so that a large file is never decoded whole."""
 _SEPARATOR: Final = re.compile(rb"^---\n", re.MULTILINE)
-_ITEMS: Final = re.compile(rb"^items:\n(?=- )", re.MULTILINE)
+_ITEMS_LINE: Final = re.compile(rb"^items:\n(?=- )", re.MULTILINE)
 _OTHER_BREAKS: Final = (b"\r", b"\n...", b"\n--- ", b"\n---\t", *(char.encode() for char in "\x85\u2028\u2029\ufeff"))
 """These may start a line or a document in ways that only the full parser knows."""
-_UNINDENTED: Final = re.compile(rb"\n(?=[^ \n])")
-_BETWEEN: Final = re.compile(rb"\n(?=\{)")
+_BEFORE_UNINDENTED_LINE: Final = re.compile(rb"\n(?=[^ \n])")
+_BEFORE_JSON_OBJECT: Final = re.compile(rb"\n(?=\{)")
 """The line break between two top-level JSON objects."""
 
 
@@ -39,11 +39,23 @@ class _Head(msgspec.Struct, rename="camel", gc=False):
     kind: str | None = None
     items: list[msgspec.Raw] | msgspec.UnsetType | None = msgspec.UNSET
 
-    def as_list(self) -> dict[str, Any] | None:
-        """Return the document as a mapping if it is a list of objects, such as a PodList; otherwise None."""
-        if self.items is msgspec.UNSET or not (self.kind or "").endswith("List"):
-            return None
-        return {"apiVersion": self.api_version, "kind": self.kind, "items": self.items}
+    @property
+    def has_list_kind(self) -> bool:
+        return (self.kind or "").endswith("List")
+
+
+class _Document(msgspec.Struct, gc=False):
+    """One document of a file. `source` is its JSON. That of a YAML list is empty, because `head` has the items."""
+
+    head: _Head
+    source: msgspec.Raw
+
+    def as_result(self) -> dict[str, Any] | msgspec.Raw:
+        """Return a list of objects, such as a PodList, as a mapping, and any other document as raw JSON."""
+        head = self.head
+        if head.items is msgspec.UNSET or not head.has_list_kind:
+            return self.source
+        return {"apiVersion": head.api_version, "kind": head.kind, "items": head.items}
 
 
 _heads: Final = msgspec.json.Decoder(_Head)
@@ -58,93 +70,127 @@ def split(file: File, aliases: Aliases, progress: Callable[[str], None]) -> list
         return None  # it has more values in a row than any Kubernetes object, which the full parser reports
     if not _is_utf8(file.data):
         return None
-    values = _json_values(file.data)
-    if values is None and not file.is_json:
-        values = _yaml_values(file, aliases, progress)
-    if not values or not all(head.kind for head, _ in values):
+
+    documents = _split_json(file.data)
+    if documents is None and not file.is_json:
+        documents = _YamlSplitter(file, aliases, progress).split()
+
+    if not documents or not all(document.head.kind for document in documents):
         return None
-    if file.is_member and any(head.items is msgspec.UNSET for head, _ in values):
+    if file.is_member and any(document.head.items is msgspec.UNSET for document in documents):
         return None  # in a folder or an archive, a document that is not a list may be no Kubernetes object
-    return [head.as_list() or source for head, source in values]
+    return [document.as_result() for document in documents]
 
 
 def _is_utf8(data: bytes) -> bool:
     if data.isascii():
         return True
+    pieces = (data[start : start + _PIECE_BYTES] for start in range(0, len(data), _PIECE_BYTES))
     try:
-        for _ in codecs.iterdecode((data[at : at + _PIECE] for at in range(0, len(data), _PIECE)), "utf-8"):
+        for _ in codecs.iterdecode(pieces, "utf-8"):
             pass
     except UnicodeDecodeError:
         return False
     return True
 
 
-def _json_values(data: bytes) -> list[tuple[_Head, msgspec.Raw]] | None:
-    """Split JSON into its top-level objects, without copying. Each of several objects must start a line."""
+def _split_json(data: bytes) -> list[_Document] | None:
+    """Split JSON into its top-level objects, without copying. Return None if that fails."""
     bom_length = len(codecs.BOM_UTF8) if data.startswith(codecs.BOM_UTF8) else 0
     view = memoryview(data)[bom_length:]
     try:
-        try:
-            return [(_heads.decode(view), msgspec.Raw(view))]
-        except msgspec.DecodeError as error:
-            if "trailing characters" not in str(error):
-                raise
-        # More follows the first object, so the file has several.
-        ends = [*(match.start() for match in _BETWEEN.finditer(view)), len(view)]
-        parts = (view[start:end] for start, end in zip([0, *ends], ends, strict=False))
-        return [(_heads.decode(part), msgspec.Raw(part)) for part in parts]
+        return [_Document(_heads.decode(view), msgspec.Raw(view))]
+    except msgspec.DecodeError as error:
+        has_several_objects = "trailing characters" in str(error)
+        return _split_json_sequence(view) if has_several_objects else None
+    except RecursionError:
+        return None
+
+
+def _split_json_sequence(view: memoryview) -> list[_Document] | None:
+    """Split several JSON objects, each of which must start a line. Return None if that fails."""
+    line_breaks = [match.start() for match in _BEFORE_JSON_OBJECT.finditer(view)]
+    parts = (view[start:end] for start, end in pairwise([0, *line_breaks, len(view)]))
+    try:
+        return [_Document(_heads.decode(part), msgspec.Raw(part)) for part in parts]
     except (msgspec.DecodeError, RecursionError):
         return None
 
 
-def _yaml_values(
-    file: File, aliases: Aliases, progress: Callable[[str], None]
-) -> list[tuple[_Head, msgspec.Raw]] | None:
-    """Convert YAML in kubectl's layout to JSON, one object at a time. Return None for any other layout."""
-    data = file.data.replace(b"\r\n", b"\n") if b"\r" in file.data else file.data
-    if any(line_break in data for line_break in _OTHER_BREAKS):
-        return None
+class _YamlSplitter:
+    """Converts one YAML file in kubectl's layout to JSON, one object at a time. `start` and `end` are byte offsets."""
 
-    def encoded(start: int, end: int, *, is_item: bool = False) -> msgspec.Raw:
-        progress(f"parsing {PurePath(file.name).name}: {100 * start // len(data)}%")
-        value = _yaml(data[start:end].decode(), aliases)
-        # The text of an item starts with "- ", so it parses as a list of one object.
-        return msgspec.Raw(msgspec.json.encode(value[0] if is_item else value))
+    def __init__(self, file: File, aliases: Aliases, progress: Callable[[str], None]) -> None:
+        self._file_name = PurePath(file.name).name
+        self._data = file.data.replace(b"\r\n", b"\n") if b"\r" in file.data else file.data
+        self._aliases = aliases
+        self._progress = progress
 
-    values = []
-    # The start and the end of each document, in turn.
-    bounds = [0, *(at for match in _SEPARATOR.finditer(data) for at in match.span()), len(data)]
-    try:
-        for start, end in zip(bounds[::2], bounds[1::2], strict=True):
-            if (items := _ITEMS.search(data, start, end)) is None:
-                if start < end:
-                    source = encoded(start, end)
-                    values.append((_heads.decode(source), source))
-                continue
-            starts = _starts_of_items(data, items.end(), end)
-            # Parse the list without its items first, and then each item alone.
-            rest = _yaml((data[start : items.start()] + b"items: []\n" + data[starts[-1] : end]).decode(), aliases)
-            head = _heads.decode(msgspec.json.encode(rest))
-            if not (head.kind or "").endswith("List") or head.items != []:
-                return None
-            head.items = [encoded(*span, is_item=True) for span in pairwise(starts)]
-            values.append((head, msgspec.Raw()))  # a list needs no source, because its head has the items
-    except (UnreadableError, msgspec.MsgspecError, UnicodeError, OverflowError):
-        return None  # for example, an alias of an anchor in another item
-    return values
+    def split(self) -> list[_Document] | None:
+        """Return the documents, or None if the file has another layout."""
+        if any(line_break in self._data for line_break in _OTHER_BREAKS):
+            return None
+        documents = []
+        try:
+            for start, end in self._document_spans():
+                if start == end:
+                    continue
+                document = self._convert_document(start, end)
+                if document is None:
+                    return None
+                documents.append(document)
+        except (UnreadableError, msgspec.MsgspecError, UnicodeError, OverflowError):
+            return None  # for example, an alias of an anchor in another item
+        return documents
+
+    def _document_spans(self) -> Iterator[tuple[int, int]]:
+        """Yield the start and the end of each text between the `---` lines."""
+        start = 0
+        for separator in _SEPARATOR.finditer(self._data):
+            yield start, separator.start()
+            start = separator.end()
+        yield start, len(self._data)
+
+    def _convert_document(self, start: int, end: int) -> _Document | None:
+        if items_line := _ITEMS_LINE.search(self._data, start, end):
+            return self._convert_list(start, end, items_line)
+        source = msgspec.Raw(msgspec.json.encode(self._parse(start, end)))
+        return _Document(_heads.decode(source), source)
+
+    def _convert_list(self, start: int, end: int, items_line: re.Match[bytes]) -> _Document | None:
+        """Parse a list without its items first, and then each item alone. Return None if it is no list of objects."""
+        item_bounds = self._item_bounds(items_line.end(), end)
+        before_items = self._data[start : items_line.start()]
+        after_items = self._data[item_bounds[-1] : end]
+        text_without_items = (before_items + b"items: []\n" + after_items).decode()
+        head = _heads.decode(msgspec.json.encode(_parse_yaml(text_without_items, self._aliases)))
+        if not head.has_list_kind or head.items != []:
+            return None
+
+        head.items = []
+        for item_start, item_end in pairwise(item_bounds):
+            # The text of an item starts with "- ", so it parses as a list of one object.
+            item = self._parse(item_start, item_end)[0]
+            head.items.append(msgspec.Raw(msgspec.json.encode(item)))
+        return _Document(head, msgspec.Raw())
+
+    def _item_bounds(self, first_item: int, end: int) -> list[int]:
+        """Return the offset of each item of a list, and then the offset at which the last item ends."""
+        bounds = [first_item]
+        for line_break in _BEFORE_UNINDENTED_LINE.finditer(self._data, first_item, end):
+            line_start = line_break.end()
+            bounds.append(line_start)
+            if not self._data.startswith(b"- ", line_start):
+                return bounds  # this line is the next field of the list
+        return [*bounds, end]
+
+    def _parse(self, start: int, end: int) -> Any:
+        percent = 100 * start // len(self._data)
+        self._progress(f"parsing {self._file_name}: {percent}%")
+        return _parse_yaml(self._data[start:end].decode(), self._aliases)
 
 
-def _starts_of_items(data: bytes, first: int, end: int) -> list[int]:
-    """Return the offset of each entry of the list that starts at `first`, and then the offset at which it ends."""
-    starts = [first]
-    for match in _UNINDENTED.finditer(data, first, end):
-        starts.append(match.end())
-        if not data.startswith(b"- ", match.end()):
-            return starts
-    return [*starts, end]
-
-
-def _yaml(text: str, aliases: Aliases) -> Any:
+def _parse_yaml(text: str, aliases: Aliases) -> Any:
     """Parse YAML with the fast parser for plain block style, or with the full parser if the text needs it."""
     try:
         return block_value(text, aliases)

@@ -18,34 +18,33 @@ from berth_server.objects.timestamps import format_time, parse_time
 
 def brought_to(cluster: LoadedCluster, now: datetime) -> LoadedCluster:
     """Return the cluster with its timestamps shifted so that its time is `now`, and with a running clock."""
-    by = now - cluster.as_of
+    offset = now - cluster.as_of
     origin = f"its timestamps were moved from {format_time(cluster.as_of)} to the present"
-    return replace(
-        cluster, objects=[_moved(raw, by) for raw in cluster.objects], as_of=now, as_of_origin=origin, live=True
-    )
+    objects = [_shift_timestamps(raw, offset) for raw in cluster.objects]
+    return replace(cluster, objects=objects, as_of=now, as_of_origin=origin, live=True)
 
 
-def _moved(value: Any, by: timedelta, field: str = "") -> Any:
+def _shift_timestamps(value: Any, offset: timedelta, field: str = "") -> Any:
     """Return a copy of a JSON value with its timestamps shifted. `field` is the key under which the value stands."""
     match value:
         # An object that is still the bytes of its file is decoded first.
         case Verbatim():
-            return _moved(value.whole(), by)
+            return _shift_timestamps(value.whole(), offset)
         case dict():
-            return {key: _moved(member, by, key) for key, member in value.items()}
+            return {key: _shift_timestamps(member, offset, key) for key, member in value.items()}
         case list():
-            return [_moved(member, by) for member in value]
+            return [_shift_timestamps(member, offset) for member in value]
         case str() if field.endswith(("Time", "Timestamp")):
-            return _moved_stamp(value, by)
+            return _shift_timestamp(value, offset)
     return value
 
 
-def _moved_stamp(text: str, by: timedelta) -> str:
+def _shift_timestamp(text: str, offset: timedelta) -> str:
     instant = parse_time(text)
     if instant is None:
         return text
     try:
-        return format_time(instant + by)
+        return format_time(instant + offset)
     except OverflowError:
         # A timestamp at the end of the calendar means "never", so keep it.
         return text

@@ -10,7 +10,7 @@ import uuid
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Any, Final, Self
+from typing import Any, Final
 
 import msgspec
 from typing_extensions import override
@@ -18,19 +18,19 @@ from typing_extensions import override
 from berth_server.api.ports import (
     ConflictError,
     EventType,
-    GoneError,
     Listing,
     NotFoundError,
     ObjectRef,
     RefusedError,
     Store,
-    WatchEvent,
 )
+from berth_server.kube.memory.edits import is_bindable, is_same_json, with_binding, with_status_patch, with_update
 from berth_server.kube.memory.history import History, StoredChange
-from berth_server.kube.memory.mergepatch import merge_by_type, merge_patch
+from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.kube.memory.verbatim import Verbatim
+from berth_server.kube.memory.watch import Watch
 from berth_server.kube.scheme import Scheme
-from berth_server.objects.decode import DecodeError, Decoder
+from berth_server.objects.decode import DecodeError
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.timestamps import format_time
@@ -44,70 +44,6 @@ DEFAULT_HISTORY: Final = 8192
 
 MINOR: Final = 38
 """The minor version of Kubernetes that this store reports."""
-_TURN: Final = 64
-"""After this many events, a watch yields to the other tasks of the event loop."""
-
-
-class Watch(AsyncIterator[WatchEvent]):
-    """Iterates over the events of one kind after a version, in order, until it is closed or cancelled.
-
-    It raises GoneError and ends if unread changes were dropped from the history. It supports one consumer, but any task
-    may call `aclose`.
-    """
-
-    def __init__(self, kind: str, history: History, since: int, *, newest: int, decoder: Decoder) -> None:
-        self._kind = kind
-        self._decoder = decoder
-        self._history = history
-        self._since = since
-        self._newest = newest
-        self._place: int | None = None
-        """The position of the next change in the history, or None before the first read."""
-        self._closed = False
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> WatchEvent:
-        if self._place is not None and self._place % _TURN == 0:
-            await asyncio.sleep(0)
-        while not self._closed:
-            change = self._take()
-            if change is not None:
-                return self._event(change)
-            await self._history.changed()
-        raise StopAsyncIteration
-
-    async def aclose(self) -> None:
-        """End the iteration, even if it is waiting for an event."""
-        self._closed = True
-        self._history.wake()
-
-    def _take(self) -> StoredChange | None:
-        """Return the next change, or None if there is none yet.
-
-        The caller must return the change without awaiting, so that a cancellation cannot lose it.
-        """
-        try:
-            place = self._start() if self._place is None else self._place
-            change = self._history.at(place)
-        except GoneError:
-            self._closed = True
-            raise
-        self._place = place if change is None else place + 1
-        return change
-
-    def _start(self) -> int:
-        if self._since > self._newest:
-            raise GoneError(f"version {self._since} is newer than the latest version of this store")
-        return self._history.place_after(self._since)
-
-    def _event(self, change: StoredChange) -> WatchEvent:
-        kind = self._kind
-        try:
-            return WatchEvent(change.type, kind, change.version, self._decoder.decode_served(kind, change.json))
-        except DecodeError as error:
-            return WatchEvent(change.type, kind, change.version, undecodable=error.undecodable)
 
 
 class _Encoded(Frozen):
@@ -141,7 +77,7 @@ class EmbeddedStore(Store):
         """The objects by kind, and then by namespace and name."""
         self._histories: dict[str, History] = {}
         self._version = 0
-        self._limit = history
+        self._history_limit = history
         self._now = now
         self._new_uid = new_uid
 
@@ -157,14 +93,14 @@ class EmbeddedStore(Store):
         """Objects are sorted by namespace and name."""
         version = self._version
         objects = [stored for _, stored in sorted(self._objects.get(kind, {}).items())]
-        for start in range(0, len(objects) or 1, PAGE):  # an empty list still has one page
-            is_last = start + PAGE >= len(objects)
-            page = objects[start : start + PAGE]
-            decoder = self._scheme.decoder
-            resources, undecodable = decoder.decode_all(
-                kind, (stored.resource(decoder) if isinstance(stored, Verbatim) else stored.json for stored in page)
-            )
-            yield Listing(kind, version, resources, undecodable, first=start == 0, last=is_last)
+        decoder = self._scheme.decoder
+        for start in range(0, max(len(objects), 1), PAGE):  # an empty list still has one page
+            end = start + PAGE
+            page = objects[start:end]
+            # A `Verbatim` may still have the struct from its validation, which saves decoding it again.
+            contents = (stored.resource(decoder) if isinstance(stored, Verbatim) else stored.json for stored in page)
+            resources, undecodable = decoder.decode_all(kind, contents)
+            yield Listing(kind, version, resources, undecodable, first=start == 0, last=end >= len(objects))
 
     @override
     def watch(self, kind: str, since: int) -> Watch:
@@ -178,8 +114,7 @@ class EmbeddedStore(Store):
 
     @override
     async def read(self, ref: ObjectRef) -> Resource:
-        # As on an API server, a read goes by name, whatever the UID.
-        return self._decoded(ref.kind, self._find(replace(ref, uid="")))
+        return self._decode_resource(ref.kind, self._find_by_name(ref))
 
     @override
     async def minor(self) -> int:
@@ -191,46 +126,34 @@ class EmbeddedStore(Store):
 
         Also raises RefusedError if the patched object cannot be decoded.
         """
-        if not self._scheme.api(ref.kind).has_status:
+        api = self._scheme.api(ref.kind)
+        if not api.has_status:
             raise NotFoundError(f"{ref.kind} has no status subresource")
         stored = self._find(ref)
         _check_version(ref, stored, str(version))
-        old = _json(stored)
-        # A round trip through JSON copies the caller's values and turns msgspec.Raw into plain data.
-        patch = msgspec.json.decode(msgspec.json.encode(status))
-        if self._scheme.api(ref.kind).merges_conditions and patch.get("conditions"):
-            old_conditions = (old.get("status") or {}).get("conditions") or ()
-            patch["conditions"] = merge_by_type(old_conditions, patch["conditions"])
-        new = {**old, "status": merge_patch(old.get("status"), patch)}
-        if _canonical(new) == _canonical(old):
-            return self._decoded(ref.kind, stored)
+
+        old = _decode_json(stored)
+        new = with_status_patch(old, _plain_copy(status), merges_conditions=api.merges_conditions)
+        if is_same_json(new, old):
+            return self._decode_resource(ref.kind, stored)
+
         successor = self._successor(stored, new)
-        resource = self._decoded(ref.kind, successor)
+        resource = self._decode_resource(ref.kind, successor)  # if this raises, nothing has been stored
         await self._commit(ref, EventType.MODIFIED, successor)
         return resource
 
     @override
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
         """Like an API server, it sets PodScheduled, clears the nomination and keeps the generation."""
-        stored = self._find(replace(ref, uid=""))
+        stored = self._find_by_name(ref)
         if ref.uid and ref.uid != stored.uid:
-            raise ConflictError(f"{_named(ref)} has the uid {stored.uid}, not {ref.uid}")
+            raise ConflictError(f"{_title_of(ref)} has the uid {stored.uid}, not {ref.uid}")
         _check_version(ref, stored, str(version))
-        old = _json(stored)
-        spec = old.get("spec") or {}
-        metadata = old["metadata"]
-        if spec.get("nodeName") or spec.get("schedulingGates") or metadata.get("deletionTimestamp"):
-            raise ConflictError(f"{_named(ref)} is already assigned, gated or terminating")
-        status = {key: value for key, value in (old.get("status") or {}).items() if key != "nominatedNodeName"}
-        bound = {"type": "PodScheduled", "status": "True", "lastTransitionTime": format_time(self._now())}
-        other_conditions = [
-            condition for condition in status.get("conditions") or () if condition.get("type") != bound["type"]
-        ]
-        new = {
-            **old,
-            "spec": {**spec, "nodeName": target},
-            "status": {**status, "conditions": [*other_conditions, bound]},
-        }
+
+        old = _decode_json(stored)
+        if not is_bindable(old):
+            raise ConflictError(f"{_title_of(ref)} is already assigned, gated or terminating")
+        new = with_binding(old, target, self._now())
         await self._commit(ref, EventType.MODIFIED, self._successor(stored, new))
 
     @override
@@ -240,21 +163,27 @@ class EmbeddedStore(Store):
     @override
     async def apply(self, write: ObjectWrite) -> Identity:
         if isinstance(write, CreateObject):
-            return msgspec.convert(
-                (await self.create(write.manifest(self._scheme.api(write.kind))))["metadata"], Identity
-            )
+            manifest = write.manifest(self._scheme.api(write.kind))
+            return _identity_of(await self.create(manifest))
+
         ref = ObjectRef(write.kind, write.namespace, write.name, write.uid)
         stored = self._find(ref)
-        _check_version(ref, stored, str(write.version or ""))  # version 0 means any version
+        if write.version:  # version 0 means any version
+            _check_version(ref, stored, str(write.version))
+
         if isinstance(write, DeleteObject):
             await self.delete(ref)
             return Identity(write.name, write.namespace, write.uid)
         assert isinstance(write, PatchObject)
-        # As on an API server, a patch of the status subresource may change the metadata instead.
+        return await self._apply_patch(write, ref, stored)
+
+    async def _apply_patch(self, write: PatchObject, ref: ObjectRef, stored: _Stored) -> Identity:
         if write.subresource and "status" in write.body:
-            return (await self.patch_status(ref, write.body["status"], version=stored.version)).metadata
-        patch = msgspec.json.decode(msgspec.json.encode(write.body))
-        return msgspec.convert((await self.update(merge_patch(_json(stored), patch)))["metadata"], Identity)
+            resource = await self.patch_status(ref, write.body["status"], version=stored.version)
+            return resource.metadata
+        # As on an API server, a patch of the status subresource may change the metadata instead.
+        patched = merge_patch(_decode_json(stored), _plain_copy(write.body))
+        return _identity_of(await self.update(patched))
 
     # --- writes of other clients -------------------------------------------------------------------------------
 
@@ -267,7 +196,7 @@ class EmbeddedStore(Store):
             if isinstance(raw, Verbatim):
                 self._add_verbatim(raw)
             else:
-                ref, stored = self._new(raw, raw["metadata"])
+                ref, stored = self._encode_new_object(raw, raw["metadata"])
                 self._record(ref, EventType.ADDED, stored)
 
     async def create(self, raw: JSON) -> JSON:
@@ -275,11 +204,14 @@ class EmbeddedStore(Store):
 
         Returns the stored object. Raises ConflictError if the name is taken.
         """
+        accepted = dict(raw)
         if self._scheme.api(self._scheme.store_name(raw)).has_status:
-            raw = {key: value for key, value in raw.items() if key != "status"}
-        ref, stored = self._new(raw, {**raw["metadata"], "uid": "", "creationTimestamp": "", "generation": 1})
+            accepted.pop("status", None)
+        # The empty UID and creation time are replaced by generated ones.
+        metadata = {**raw["metadata"], "uid": "", "creationTimestamp": "", "generation": 1}
+        ref, stored = self._encode_new_object(accepted, metadata)
         await self._commit(ref, EventType.ADDED, stored)
-        return _json(stored)
+        return _decode_json(stored)
 
     async def update(self, raw: JSON) -> JSON:
         """Replace an object as PUT does, keeping its UID, its creation time and its status subresource.
@@ -292,22 +224,24 @@ class EmbeddedStore(Store):
         stored = self._find(ref)
         _check_version(ref, stored, metadata.get("resourceVersion"))
         if metadata.get("uid", stored.uid) != stored.uid:
-            raise ConflictError(f"{_named(ref)} has the uid {stored.uid}, not {metadata['uid']}")
-        old = _json(stored)
-        new = _updated(old, raw, status_apart=self._scheme.api(ref.kind).has_status)
-        if _canonical(new) != _canonical(old):
-            stored = self._successor(stored, new)
-            await self._commit(ref, EventType.MODIFIED, stored)
-        return _json(stored)
+            raise ConflictError(f"{_title_of(ref)} has the uid {stored.uid}, not {metadata['uid']}")
+
+        old = _decode_json(stored)
+        new = with_update(old, raw, keeps_status=self._scheme.api(ref.kind).has_status)
+        if is_same_json(new, old):
+            return old
+        successor = self._successor(stored, new)
+        await self._commit(ref, EventType.MODIFIED, successor)
+        return _decode_json(successor)
 
     async def delete(self, ref: ObjectRef) -> None:
         """Delete an object immediately, ignoring its finalizers. Raises NotFoundError."""
         stored = self._find(ref)
-        await self._commit(ref, EventType.DELETED, self._successor(stored, _json(stored)))
+        await self._commit(ref, EventType.DELETED, self._successor(stored, _decode_json(stored)))
 
     def get(self, ref: ObjectRef) -> JSON:
         """Return a copy of the object. Raises NotFoundError."""
-        return _json(self._find(ref))
+        return _decode_json(self._find(ref))
 
     def has_any(self, kind: str) -> bool:
         """Whether there is an object of this kind."""
@@ -323,13 +257,15 @@ class EmbeddedStore(Store):
 
     def _add_verbatim(self, new: Verbatim) -> None:
         """Add an object that has its UID and creation time. Watches get no event for it, so they must list again."""
-        if self._objects.setdefault(new.kind, {}).setdefault((new.namespace, new.name), new) is not new:
-            raise ConflictError(f"{_named(ObjectRef(new.kind, new.namespace, new.name))} already exists")
+        objects = self._objects.setdefault(new.kind, {})
+        existing = objects.setdefault((new.namespace, new.name), new)
+        if existing is not new:
+            raise ConflictError(f"{_title_of(ObjectRef(new.kind, new.namespace, new.name))} already exists")
         self._version += 1
         new.version = self._version
         self._history(new.kind).skip_to(self._version)
 
-    def _decoded(self, kind: str, stored: _Stored) -> Resource:
+    def _decode_resource(self, kind: str, stored: _Stored) -> Resource:
         try:
             return self._scheme.decoder.decode(kind, stored.json)
         except DecodeError as error:
@@ -342,33 +278,39 @@ class EmbeddedStore(Store):
     def _history(self, kind: str) -> History:
         history = self._histories.get(kind)
         if history is None:
-            history = self._histories[kind] = History(self._limit)
+            history = self._histories[kind] = History(self._history_limit)
         return history
 
     def _find(self, ref: ObjectRef) -> _Stored:
         stored = self._objects.get(ref.kind, {}).get((ref.namespace, ref.name))
         if stored is None:
-            raise NotFoundError(f"{_named(ref)} does not exist")
+            raise NotFoundError(f"{_title_of(ref)} does not exist")
         if ref.uid and ref.uid != stored.uid:
-            raise NotFoundError(f"{_named(ref)} has the uid {stored.uid}, not {ref.uid}")
+            raise NotFoundError(f"{_title_of(ref)} has the uid {stored.uid}, not {ref.uid}")
         return stored
 
-    def _new(self, raw: JSON, metadata: JSON) -> tuple[ObjectRef, _Stored]:
+    def _find_by_name(self, ref: ObjectRef) -> _Stored:
+        """Find an object whatever its UID, as an API server does for a read or a binding."""
+        return self._find(replace(ref, uid=""))
+
+    def _encode_new_object(self, raw: JSON, metadata: JSON) -> tuple[ObjectRef, _Stored]:
         """Return the reference and the encoding of a new object, without storing it. Raises ConflictError."""
         ref = self._ref_of(raw)
         if (ref.namespace, ref.name) in self._objects.get(ref.kind, {}):
-            raise ConflictError(f"{_named(ref)} already exists")
+            raise ConflictError(f"{_title_of(ref)} already exists")
         uid = metadata.get("uid") or self._new_uid()
         created = metadata.get("creationTimestamp") or format_time(self._now())
-        metadata = {**metadata, "uid": uid, "creationTimestamp": created}
-        placeholder = _Encoded(json=b"", uid=uid, version=0)  # `_successor` takes only the UID from it
-        return ref, self._successor(placeholder, {**raw, "metadata": metadata})
+        completed_metadata = {**metadata, "uid": uid, "creationTimestamp": created}
+        return ref, self._encode_with_next_version({**raw, "metadata": completed_metadata}, uid)
 
     def _successor(self, stored: _Stored, raw: JSON) -> _Stored:
-        """Return `raw` encoded with the next resource version, without storing it."""
+        """Return `raw` as the next version of a stored object, without storing it."""
+        return self._encode_with_next_version(raw, stored.uid)
+
+    def _encode_with_next_version(self, raw: JSON, uid: str) -> _Encoded:
         version = self._version + 1
         metadata = {**raw["metadata"], "resourceVersion": str(version)}
-        return _Encoded(msgspec.json.encode({**raw, "metadata": metadata}), stored.uid, version)
+        return _Encoded(msgspec.json.encode({**raw, "metadata": metadata}), uid, version)
 
     async def _commit(self, ref: ObjectRef, event: EventType, stored: _Stored) -> None:
         self._record(ref, event, stored)
@@ -385,41 +327,24 @@ class EmbeddedStore(Store):
         self._history(ref.kind).append(StoredChange(event, stored.version, stored.json))
 
 
-def _updated(old: JSON, raw: JSON, *, status_apart: bool) -> JSON:
-    """Return `raw` with the fields of `old` that an update must keep, and a new generation if the spec changed.
-
-    `status_apart` means that the kind has a status subresource, so the update keeps the old status.
-    """
-    kept = {key: old["metadata"].get(key) for key in ("uid", "creationTimestamp", "generation", "resourceVersion")}
-    new = {**raw, "metadata": {**raw["metadata"], **{key: value for key, value in kept.items() if value is not None}}}
-    if status_apart:
-        new.pop("status", None)
-        if "status" in old:
-            new["status"] = old["status"]
-    if _canonical(_body(new)) != _canonical(_body(old)):
-        new["metadata"]["generation"] = (kept["generation"] or 0) + 1
-    return new
-
-
-def _body(raw: JSON) -> JSON:
-    """Return the fields whose changes increment metadata.generation."""
-    return {key: value for key, value in raw.items() if key not in {"metadata", "status"}}
-
-
-def _canonical(raw: JSON) -> bytes:
-    # Compare encoded JSON, because == treats 1, 1.0 and true as equal.
-    return msgspec.json.encode(raw, order="sorted")
-
-
-def _json(stored: _Stored) -> JSON:
+def _decode_json(stored: _Stored) -> JSON:
     raw: JSON = msgspec.json.decode(stored.json)
     return raw
 
 
+def _plain_copy(patch: Mapping[str, Any]) -> Any:
+    """Copy the caller's values by a round trip through JSON, which also turns msgspec.Raw into plain data."""
+    return msgspec.json.decode(msgspec.json.encode(patch))
+
+
+def _identity_of(raw: JSON) -> Identity:
+    return msgspec.convert(raw["metadata"], Identity)
+
+
 def _check_version(ref: ObjectRef, stored: _Stored, version: str | None) -> None:
     if version and version != str(stored.version):
-        raise ConflictError(f"{_named(ref)} is at version {stored.version}, not {version}")
+        raise ConflictError(f"{_title_of(ref)} is at version {stored.version}, not {version}")
 
 
-def _named(ref: ObjectRef) -> str:
+def _title_of(ref: ObjectRef) -> str:
     return f"{ref.kind} {ref.namespace}/{ref.name}" if ref.namespace else f"{ref.kind} {ref.name}"

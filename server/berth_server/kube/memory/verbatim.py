@@ -40,17 +40,14 @@ class Verbatim(msgspec.Struct, gc=False):
     def whole(self) -> dict[str, Any]:
         """Return the whole object."""
         raw = msgspec.json.decode(self.source)
-        own = {
+        overrides = {
             "namespace": self.namespace,
             "uid": self.uid,
             "creationTimestamp": self.created,
-            "resourceVersion": str(self.version or ""),
+            "resourceVersion": str(self.version or ""),  # the version is 0 until a store has the object
         }
-        return {
-            **raw,
-            **self.type_meta,
-            "metadata": raw["metadata"] | {key: value for key, value in own.items() if value},
-        }
+        known_overrides = {field: value for field, value in overrides.items() if value}
+        return {**raw, **self.type_meta, "metadata": raw["metadata"] | known_overrides}
 
     def resource(self, decoder: Decoder) -> Resource:
         """Return the object as a struct that no other caller has."""

@@ -1,0 +1,100 @@
+"""Fills in what an API server would have set in a hand-written manifest: its UID, creation time and priority.
+
+An object with a resourceVersion was exported from a cluster, so admission has already set its priority.
+"""
+
+import uuid
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
+
+from msgspec import structs
+
+from berth_server.kube.memory.manifest_object import JSON, ManifestObject
+from berth_server.kube.memory.verbatim import Verbatim
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
+from berth_server.objects.priority_classes import PriorityClasses
+
+_UIDS: Final = uuid.uuid5(uuid.NAMESPACE_DNS, "berth.dev")
+"""The UUIDv5 namespace of generated UIDs. Never change it: a file must always yield the same UIDs."""
+_WITH_PRIORITY: Final = ("Pod", POD_GROUP, COMPOSITE_POD_GROUP)
+
+
+def with_uid_and_creation_time(manifest: ManifestObject, default_time: str) -> JSON | Verbatim:
+    """Return the object for the store, with a UID and a creation time."""
+    raw = manifest.raw
+    if manifest.uid and manifest.created:
+        return raw
+
+    uid = _own_or_generated_uid(manifest)
+    created = manifest.created or default_time
+    if isinstance(raw, Verbatim):
+        raw.uid = uid
+        raw.created = created
+        return raw
+    metadata = {**raw["metadata"], "uid": uid, "creationTimestamp": created}
+    return {**raw, "metadata": metadata}
+
+
+def check_unique_uids(objects: Iterable[ManifestObject]) -> None:
+    """Raise ManifestError if two objects have the same UID."""
+    first_by_uid: dict[str, ManifestObject] = {}
+    for manifest in objects:
+        uid = _own_or_generated_uid(manifest)
+        first = first_by_uid.setdefault(uid, manifest)
+        if first is not manifest:
+            raise manifest.fault(f"metadata.uid {uid} is also that of {first.title} in {first.place}")
+
+
+def _own_or_generated_uid(manifest: ManifestObject) -> str:
+    return manifest.uid or str(uuid.uuid5(_UIDS, f"{manifest.kind}/{manifest.namespace}/{manifest.name}"))
+
+
+def with_priorities(objects: list[ManifestObject], note: Callable[[str], None]) -> Iterator[ManifestObject]:
+    """Yield the objects, with their priorities filled in as admission would do.
+
+    A Pod or group without a priority gets the priority and the preemption policy of its PriorityClass, or of the
+    default class. `note` gets a line for each class that is missing.
+    """
+    class_manifests = {manifest.name: manifest.whole() for manifest in objects if manifest.kind == "PriorityClass"}
+    classes = PriorityClasses(class_manifests)
+    missing_classes: dict[str, str] = {}  # by the name of the class, the title of the first object that needs it
+    for manifest in objects:
+        if _may_need_class(manifest, classes):
+            yield _with_priority(manifest, classes, missing_classes)
+        else:
+            yield manifest
+
+    for name, title in missing_classes.items():
+        note(f"{title} gets priority 0: it has no spec.priority, and the files have no valid PriorityClass {name}")
+
+
+def _may_need_class(manifest: ManifestObject, classes: PriorityClasses) -> bool:
+    """Rule out most objects without decoding them. An object with a resourceVersion has passed admission."""
+    if manifest.version or manifest.kind not in _WITH_PRIORITY:
+        return False
+    if classes.default:
+        return True
+    if not isinstance(manifest.raw, Verbatim):
+        return True  # the object is decoded already, so ruling it out would save nothing
+    return b"priorityClassName" in bytes(manifest.raw.source)
+
+
+def _with_priority(
+    manifest: ManifestObject, classes: PriorityClasses, missing_classes: dict[str, str]
+) -> ManifestObject:
+    """Return the object with the fields of its class. If that class does not exist, add it to `missing_classes`."""
+    raw = manifest.whole()
+    spec = raw.get("spec")
+    if not isinstance(spec, dict):
+        return manifest
+    class_name = classes.needed_by(spec)
+    if class_name is None:
+        return manifest
+
+    fields = classes.fields(class_name)
+    if fields is None:
+        missing_classes.setdefault(class_name, manifest.title)
+        return manifest
+    if fields.get("preemptionPolicy") != "Never":
+        fields.pop("preemptionPolicy", None)  # only a class that never preempts overrides the object's policy
+    return structs.replace(manifest, raw=raw | {"spec": spec | fields})
