@@ -49,8 +49,8 @@ from berth_server.kube.scheme import Scheme
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.access import User
 from berth_server.objects.clock import Clock, SinceBoot, SystemClock
-from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.followed import Followed
+from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.installed import version_of
 from berth_server.objects.read_only import read_only
 from berth_server.objects.timestamps import format_time, micros

@@ -26,11 +26,11 @@ from berth_server.framework.profile import Profile
 from berth_server.framework.simulation import KindSimulation
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
-from berth_server.objects.decode import Remains
 from berth_server.objects.followed import Followed
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
+from berth_server.objects.remains import Remains
 from berth_server.objects.resources import Resource
 from berth_server.objects.writes import EvictionWrites, StatusPatch, Write
 from berth_server.state.view import Rows, View

@@ -8,7 +8,7 @@ The models that the scheduler works on:
 - `item`, `candidate`: what is placed, and where it can go.
 - `group`: a PodGroup or a CompositePodGroup.
 - `related`: any other object that affects placement. `budget` is the model of a PodDisruptionBudget.
-- `declarations`: the gangs that labels, annotations or other projects' PodGroups declare.
+- `declarations`: the gangs that labels and annotations declare. `foreign_podgroups` reads other projects' PodGroups.
 - `gang_owners`: the controllers of a gang's members.
 - `workload`: which items belong to one workload.
 - `assumptions`: the volumes and devices that a reservation holds.
@@ -19,6 +19,7 @@ Reading from the API server:
 - `followed`: which resources are watched, and how.
 - `resources`: the structs that JSON is decoded into.
 - `decode`: the decoder. `nesting` and `repair` handle JSON that is too deep, or that only Go accepts.
+- `remains`: salvages an object that has fields of the wrong type.
 - `quantity`, `timestamps`, `selectors`: parse single values.
 - `faults`: collects the errors in a spec.
 

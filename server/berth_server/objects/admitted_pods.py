@@ -14,12 +14,13 @@ import msgspec
 from berth_server.objects.template import JSON, TEMPLATES, at
 
 ANNOTATION: Final = "simulation.berth.dev/admitted-pod"
-_OF_POD: Final = (
+_POD_FIELDS: Final = (
     *("nodeSelector", "tolerations", "schedulerName", "schedulingGates", "priorityClassName", "runtimeClassName"),
     *("hostNetwork", "resources", "resourceClaims"),
 )
 """The fields of the admitted Pod's spec that are copied whole."""
-_OF_CONTAINER: Final = ("name", "image", "resources", "ports", "restartPolicy")
+_CONTAINER_LISTS: Final = ("containers", "initContainers")
+_CONTAINER_FIELDS: Final = ("name", "image", "resources", "ports", "restartPolicy")
 """The fields that are kept of each admitted container."""
 
 
@@ -29,30 +30,46 @@ def annotated(workload: JSON, *, sent: JSON, returned: JSON) -> JSON:
     `sent` is the Pod of the dry run, and `returned` is the API server's version of that Pod. A bare Pod gets no
     annotation: the changes are applied to it directly.
     """
-    admitted = at(returned, "spec")  # `at` gives the object at a path, or {} if there is none
-    spec = {field: admitted.get(field) for field in _OF_POD}
-    for field in ("containers", "initContainers"):
-        spec[field] = [
-            {key: container[key] for key in _OF_CONTAINER if key in container}
-            for container in admitted.get(field) or ()
-        ]
-    # The API server writes the values of matchLabelKeys into the selectors. The template hash in the labels of `sent`
-    # is made up, so such a selector would match no real Pod. These rules therefore stay as the template has them.
-    affinity = {name: rules for name, rules in at(admitted, "affinity").items() if not _has_label_keys(rules)}
-    spec["affinity"] = at(sent, "spec", "affinity") | affinity
-    if not _has_label_keys(admitted.get("topologySpreadConstraints")):
-        spec["topologySpreadConstraints"] = admitted.get("topologySpreadConstraints")
-    # Keep only the labels that admission has added or changed.
-    own_labels = at(sent, "metadata", "labels")
-    labels = {key: value for key, value in at(returned, "metadata", "labels").items() if own_labels.get(key) != value}
-    changes = {"labels": labels, "spec": spec}
+    labels = _labels_set_by_admission(sent, returned)
+    spec = _placement_fields(sent, returned)
+
     if workload["kind"] == "Pod":
         # A Pod has no template to keep. Its containers stay whole, because later checks read the Secrets they name.
-        spec |= {field: admitted.get(field) for field in ("containers", "initContainers")}
-        return workload | _changed(workload, changes)
-    encoded = msgspec.json.encode(changes).decode()
+        for field in _CONTAINER_LISTS:
+            spec[field] = at(returned, "spec").get(field)
+        return workload | _apply_changes(workload, {"labels": labels, "spec": spec})
+
+    encoded_changes = msgspec.json.encode({"labels": labels, "spec": spec}).decode()
     metadata = at(workload, "metadata")
-    return workload | {"metadata": metadata | {"annotations": at(metadata, "annotations") | {ANNOTATION: encoded}}}
+    annotations = at(metadata, "annotations") | {ANNOTATION: encoded_changes}
+    return workload | {"metadata": metadata | {"annotations": annotations}}
+
+
+def _labels_set_by_admission(sent: JSON, returned: JSON) -> JSON:
+    sent_labels = at(sent, "metadata", "labels")  # `at` gives the object at a path, or {} if there is none
+    returned_labels = at(returned, "metadata", "labels")
+    return {key: value for key, value in returned_labels.items() if sent_labels.get(key) != value}
+
+
+def _placement_fields(sent: JSON, returned: JSON) -> JSON:
+    """Return the fields of the admitted Pod's spec that affect placement. A field that it lacks is None."""
+    admitted = at(returned, "spec")
+    spec = {field: admitted.get(field) for field in _POD_FIELDS}
+    for field in _CONTAINER_LISTS:
+        spec[field] = [_trim_container(container) for container in admitted.get(field) or ()]
+
+    # The API server writes the values of matchLabelKeys into the selectors. The template hash in the labels of `sent`
+    # is made up, so such a selector would match no real Pod. These rules therefore stay as the template has them.
+    usable_affinity = {name: rules for name, rules in at(admitted, "affinity").items() if not _has_label_keys(rules)}
+    spec["affinity"] = at(sent, "spec", "affinity") | usable_affinity
+    spread_constraints = admitted.get("topologySpreadConstraints")
+    if not _has_label_keys(spread_constraints):
+        spec["topologySpreadConstraints"] = spread_constraints
+    return spec
+
+
+def _trim_container(container: JSON) -> JSON:
+    return {field: container[field] for field in _CONTAINER_FIELDS if field in container}
 
 
 def admitted_spec(workload: JSON) -> JSON | None:
@@ -64,12 +81,14 @@ def admitted_spec(workload: JSON) -> JSON | None:
         changes = msgspec.json.decode(annotation)
     except (msgspec.DecodeError, RecursionError):
         return None
-    _api_version, path = TEMPLATES[workload["kind"]]  # the path of the Pod template
-    admitted = _changed(at(workload, *path), changes)
-    return at(_replaced(workload, path, admitted), "spec")
+
+    _api_version, template_path = TEMPLATES[workload["kind"]]
+    admitted_template = _apply_changes(at(workload, *template_path), changes)
+    admitted_workload = _replace_at_path(workload, template_path, admitted_template)
+    return at(admitted_workload, "spec")
 
 
-def _changed(template: JSON, changes: JSON) -> JSON:
+def _apply_changes(template: JSON, changes: JSON) -> JSON:
     """Return a Pod template with the `labels` and `spec` of `changes` merged in. None removes a field of the spec."""
     labels = at(template, "metadata", "labels") | at(changes, "labels")
     spec = at(template, "spec") | at(changes, "spec")
@@ -79,12 +98,12 @@ def _changed(template: JSON, changes: JSON) -> JSON:
     }
 
 
-def _replaced(parent: JSON, path: tuple[str, ...], value: JSON) -> JSON:
+def _replace_at_path(parent: JSON, path: tuple[str, ...], value: JSON) -> JSON:
     """Return a copy of `parent` with `value` at `path`."""
     if not path:
         return value
     key = path[0]
-    return parent | {key: _replaced(at(parent, key), path[1:], value)}
+    return parent | {key: _replace_at_path(at(parent, key), path[1:], value)}
 
 
 def _has_label_keys(rules: Any) -> bool:

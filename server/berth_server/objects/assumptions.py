@@ -51,9 +51,11 @@ def of_copy(assumed: Assumptions, copy: int) -> Assumptions:
     A simulation may place several copies of one group. Under equal names, all copies would share the first one's
     claims.
     """
-    return tuple(_numbered(assumption, copy) for assumption in assumed)
+    return tuple(_with_copy_number(assumption, copy) for assumption in assumed)
 
 
-def _numbered(assumption: Assumption, copy: int) -> Assumption:
+def _with_copy_number(assumption: Assumption, copy: int) -> Assumption:
     namespace, name = assumption.claim
-    return replace(assumption, claim=(namespace, f"{name}/{copy}")) if name.startswith(OF_GROUP) else assumption
+    if not name.startswith(OF_GROUP):
+        return assumption
+    return replace(assumption, claim=(namespace, f"{name}/{copy}"))

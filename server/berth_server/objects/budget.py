@@ -33,8 +33,13 @@ class Budget(Referring):
 
     def covers(self, item: Item) -> bool:
         """Whether the eviction of an item counts against this budget, as it would in the Eviction API."""
-        is_exempt = item.phase == "Pending" or (item.unready and not self.covers_unready)
-        return not is_exempt and item.name not in self.disrupted and self.selector.matches(item.labels)
+        if item.phase == "Pending":
+            return False
+        if item.unready and not self.covers_unready:
+            return False
+        if item.name in self.disrupted:
+            return False
+        return self.selector.matches(item.labels)
 
     def is_looser_than(self, before: "Budget") -> bool:
         """Whether this version may allow an eviction that the earlier one did not."""

@@ -73,7 +73,7 @@ def read_conditions(raw: bytes) -> dict[str, OwnCondition]:
             reason=str(condition.get("reason") or ""),
             message=str(condition.get("message") or ""),
         )
-        for condition in _decoded(raw)
+        for condition in _decode_conditions(raw)
     ]
     return {condition.type: condition for condition in read}
 
@@ -83,9 +83,9 @@ def transition_time(raw: bytes, of: str, status: str) -> int | None:
 
     Return None if the condition is missing, has another status, or has no valid `lastTransitionTime`.
     """
-    for condition in _decoded(raw):
+    for condition in _decode_conditions(raw):
         stamp = condition.get("lastTransitionTime")
-        if (condition.get("type"), condition.get("status")) == (of, status) and isinstance(stamp, str):
+        if condition.get("type") == of and condition.get("status") == status and isinstance(stamp, str):
             return micros(stamp)
     return None
 
@@ -98,29 +98,36 @@ def with_own(
     The order is kept, and new conditions come last. `lastTransitionTime` moves only when a status changes (Kubernetes
     API conventions). `generation` is the object's `metadata.generation`.
     """
-    conditions = _decoded(raw)
-    for condition in own:
-        before = next((known for known in conditions if known.get("type") == condition.type), None)
-        if condition.final and before is not None and before.get("status") == TRUE:
+    conditions = _decode_conditions(raw)
+    for wanted in own:
+        stored = _find_by_type(conditions, wanted.type)
+        if stored is None:
+            stored = {}
+            conditions.append(stored)
+        if wanted.final and stored.get("status") == TRUE:
             continue
-        if before is not None and before.get("status") == condition.status:
-            changed_at = before.get("lastTransitionTime")
-        else:
-            changed_at = format_time(now)
-        values: dict[str, Any] = {
-            "type": condition.type,
-            "status": condition.status,
-            "reason": condition.reason,
-            "message": condition.message,
-            "lastTransitionTime": changed_at,
-        }
-        if condition.observes and generation is not None:
-            values["observedGeneration"] = generation
-        if before is None:
-            conditions.append(values)
-        else:
-            before.update(values)
+        _overwrite(stored, wanted, now)
+        if wanted.observes and generation is not None:
+            stored["observedGeneration"] = generation
     return conditions
+
+
+def _find_by_type(conditions: list[dict[str, Any]], condition_type: str) -> dict[str, Any] | None:
+    for condition in conditions:
+        if condition.get("type") == condition_type:
+            return condition
+    return None
+
+
+def _overwrite(stored: dict[str, Any], wanted: OwnCondition, now: datetime) -> None:
+    """Set Berth's keys of a condition in place. Any other key stays."""
+    keeps_status = stored.get("status") == wanted.status
+    changed_at = stored.get("lastTransitionTime") if keeps_status else format_time(now)
+    stored["type"] = wanted.type
+    stored["status"] = wanted.status
+    stored["reason"] = wanted.reason
+    stored["message"] = wanted.message
+    stored["lastTransitionTime"] = changed_at
 
 
 def without_counts(message: str) -> str:
@@ -131,5 +138,7 @@ def without_counts(message: str) -> str:
     return _COUNTS.sub("#", message)
 
 
-def _decoded(raw: bytes) -> list[dict[str, Any]]:
-    return (msgspec.json.decode(raw) or []) if raw else []
+def _decode_conditions(raw: bytes) -> list[dict[str, Any]]:
+    if not raw:
+        return []
+    return msgspec.json.decode(raw) or []

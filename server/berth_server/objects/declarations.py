@@ -1,20 +1,18 @@
-"""Reads the gangs that are declared outside the Workload API: by other projects' PodGroups, or by Pods alone.
+"""Reads the gang that a Pod declares outside the Workload API, in its labels and annotations.
 
 For example, Pods with the label `berth.dev/pod-group-name: train` and the annotation `berth.dev/min-count: "4"` are a
 gang of at least four. Pods may also name a PodGroup of Volcano or of scheduler-plugins (coscheduling), which then has
-the minimum. Each such Pod and PodGroup gives one `Declaration`, and `groups.model.declared` makes a Group of them.
+the minimum. Each such Pod gives one `Declaration`, and so does each such PodGroup, in `foreign_podgroups`.
+`groups.model.declared` makes a Group of them.
 
 Nothing here raises for a bad value. What Berth cannot honour becomes a `refusal`, so that the gang waits and is not
 split.
 """
 
 import re
-from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any, ClassVar, Final
-
-import msgspec
+from typing import Final
 
 from berth.manifests.gangs import (
     ALL_PODS,
@@ -32,10 +30,8 @@ from berth.manifests.gangs import (
     binds_leader_first,
     link_of,
 )
-from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.resources import ObjectMeta, Resource
-from berth_server.objects.timestamps import micros
+from berth_server.objects.resources import ObjectMeta
 
 USE_THE_LABEL: Final = f"set the label {LABEL} and the annotation {MIN_COUNT} on the Pods"
 TASK: Final = "volcano.sh/task-spec"
@@ -43,7 +39,7 @@ _WORKER_INDEX: Final = "leaderworkerset.sigs.k8s.io/worker-index"
 _ALL_JOBS: Final = "jobset.sigs.k8s.io/global-replicas"
 """The number of Jobs in a JobSet. The next label has the number in the Pod's own replicated Job."""
 _SIBLING_JOBS: Final = "jobset.sigs.k8s.io/replicatedjob-replicas"
-_UNREAD: Final = {
+_UNSUPPORTED_KEYS: Final = {
     "yunikorn.apache.org/task-groups": "YuniKorn",
     "yunikorn.apache.org/task-group-name": "YuniKorn",
     "pod-group-name": "KAI",
@@ -53,12 +49,12 @@ _UNREAD: Final = {
     "scheduling.volcano.sh/group-min-member": "Volcano",
 }
 """The keys of a Pod that declare a gang which Berth does not read, each with its scheduler."""
-_TERMS: Final = (MIN_COUNT, TOPOLOGY_KEY, DISRUPTION_MODE)
+_DESCRIBING_KEYS: Final = (MIN_COUNT, TOPOLOGY_KEY, DISRUPTION_MODE)
 """The annotations that describe a gang, as opposed to the `LINKS`, which name it."""
-_KEYS: Final = frozenset((*LINKS, *_UNREAD, *_TERMS))
-_COUNT: Final = re.compile(r"[1-9][0-9]{0,8}")
-_LABEL_KEY: Final = re.compile(r"([a-z0-9][-a-z0-9.]{0,252}/)?[A-Za-z0-9][-A-Za-z0-9_.]{0,62}")
-_NAME: Final = re.compile(r"[A-Za-z0-9][-A-Za-z0-9_.]{0,252}")
+_GANG_KEYS: Final = frozenset((*LINKS, *_UNSUPPORTED_KEYS, *_DESCRIBING_KEYS))
+_VALID_COUNT: Final = re.compile(r"[1-9][0-9]{0,8}")
+_VALID_LABEL_KEY: Final = re.compile(r"([a-z0-9][-a-z0-9.]{0,252}/)?[A-Za-z0-9][-A-Za-z0-9_.]{0,62}")
+_VALID_NAME: Final = re.compile(r"[A-Za-z0-9][-A-Za-z0-9_.]{0,252}")
 
 
 class Declaration(Frozen):
@@ -97,124 +93,37 @@ class Declaration(Frozen):
     """For each entry of Volcano's subGroupPolicy: its name, and how many Pods of the minimum it has."""
 
 
-class ForeignGroupSpec(msgspec.Struct, frozen=True, rename="camel"):
-    """The `spec` of another project's PodGroup. Only Volcano's has more than the first field."""
-
-    min_member: Any = None
-    min_task_member: Any = None
-    sub_group_policy: Any = None
-    network_topology: Any = None
-    device_topology: Any = None
-
-
-class ForeignGroupStatus(msgspec.Struct, frozen=True):
-    """The `status` of another project's PodGroup."""
-
-    phase: Any = None
-    conditions: Any = None
-
-
-class ForeignGroup(Resource, frozen=True, rename="camel"):
-    """A PodGroup of another project."""
-
-    source: ClassVar[str]
-    spec: ForeignGroupSpec | None = None
-    status: ForeignGroupStatus | None = None
-
-
-class CoschedulingGroup(ForeignGroup, frozen=True, rename="camel"):
-    """A PodGroup of the scheduler-plugins project."""
-
-    source: ClassVar[str] = COSCHEDULING
-    kind: ClassVar[str] = f"PodGroup.{COSCHEDULING}"
-
-
-class VolcanoGroup(ForeignGroup, frozen=True, rename="camel"):
-    """A PodGroup of Volcano."""
-
-    source: ClassVar[str] = VOLCANO
-    kind: ClassVar[str] = f"PodGroup.{VOLCANO}"
-
-
-_MEMBERS_WAIT: Final = "Pods that name such a PodGroup are not bound"
-FOREIGN_GROUPS: Final = {
-    COSCHEDULING: Followed(
-        Api(CoschedulingGroup.kind, COSCHEDULING, "v1alpha1", "podgroups"),
-        CoschedulingGroup,
-        Role.RELATED,
-        addon=True,
-        limitation=_MEMBERS_WAIT,
-    ),
-    VOLCANO: Followed(
-        Api(VolcanoGroup.kind, VOLCANO, "v1beta1", "podgroups", has_status=False),
-        VolcanoGroup,
-        Role.RELATED,
-        addon=True,
-        limitation=_MEMBERS_WAIT,
-    ),
-}
-"""The resources to watch, by source."""
-FOREIGN_KINDS: Final = frozenset(followed.kind for followed in FOREIGN_GROUPS.values())
-
-
-def foreign_groups(*, schedules: bool) -> tuple[Followed, ...]:
-    """Return the resources to watch. A server that `schedules` Pods also writes the phase of Volcano's PodGroups."""
-    volcano = FOREIGN_GROUPS[VOLCANO]
-    if schedules:
-        limitation = "operators that wait for the phase Inqueue create no Pods"
-        volcano = replace(volcano, writes=(("patch", ""), ("patch", "status")), write_limitation=limitation)
-    return FOREIGN_GROUPS[COSCHEDULING], volcano
-
-
 def declaration_of_pod(metadata: ObjectMeta) -> Declaration | None:
     """Return what a Pod's labels and annotations say about its gang, or None if they do not mention one."""
     labels = metadata.labels or {}
     annotations = metadata.annotations or {}
-    if _KEYS.isdisjoint(labels) and _KEYS.isdisjoint(annotations):
+    if _GANG_KEYS.isdisjoint(labels) and _GANG_KEYS.isdisjoint(annotations):
         return None
+
     link = link_of(labels, annotations)  # the gang's name, and the project whose key names it
     if link is None:
-        # A label without a prefix, such as `pod-group-name`, may be the user's own, so it declares nothing.
-        return _unlinked({*annotations, *(key for key in labels if "/" in key)})
-    if not _NAME.fullmatch(link.name):
+        return _refusal_for_unnamed_gang(labels, annotations)
+    if not _VALID_NAME.fullmatch(link.name):
         return Declaration(refusal="the name of its group is not valid: use letters, digits, '-', '_' and '.'")
     if link.source == OLD_COSCHEDULING:
         refusal = f"PodGroups of {OLD_COSCHEDULING} are not supported: use those of {COSCHEDULING}"
-        return _annotated(Declaration(COSCHEDULING, link.name, refusal=refusal), annotations)
+        return with_topology_and_disruption(Declaration(COSCHEDULING, link.name, refusal=refusal), annotations)
+
     task = annotations.get(TASK) or labels.get(TASK, "")
-    hint = _order_hint(link.source, labels, annotations)
-    declaration = _annotated(Declaration(link.source, link.name, task=task, hint=hint), annotations)
-    for key in _TERMS:
+    hint = _startup_order_hint(link.source, labels, annotations)
+    declaration = with_topology_and_disruption(Declaration(link.source, link.name, task=task, hint=hint), annotations)
+    for key in _DESCRIBING_KEYS:
         if key in labels and key not in annotations:
             return replace(declaration, refusal=f"{key} must be an annotation, not a label")
     if MIN_COUNT not in annotations:
         return declaration
-    if annotations[MIN_COUNT] == ALL_PODS:
+
+    min_count = annotations[MIN_COUNT]
+    if min_count == ALL_PODS:
         return replace(declaration, wants_all=True)
-    if not _COUNT.fullmatch(annotations[MIN_COUNT]):
+    if not _VALID_COUNT.fullmatch(min_count):
         return replace(declaration, refusal=f"the annotation {MIN_COUNT} must be a whole number of at least 1, or all")
-    return replace(declaration, minimum=int(annotations[MIN_COUNT]))
-
-
-def declaration_of_group(resource: ForeignGroup) -> Declaration:
-    """Return the gang that another project's PodGroup declares."""
-    metadata = resource.metadata
-    spec = resource.spec or ForeignGroupSpec()
-    status = resource.status or ForeignGroupStatus()
-    # Both projects omit a minMember of 0, which asks for no gang.
-    minimum = max(spec.min_member, 1) if type(spec.min_member) is int else 1
-    declaration = Declaration(
-        resource.source,
-        metadata.name,
-        minimum=minimum,
-        refusal=_malformed(spec) or _unsupported(spec),
-        arrival=micros(metadata.creation_timestamp) or 0,
-        phase=str(status.phase or ""),
-        has_conditions=bool(status.conditions),
-        tasks=_tasks(spec),
-        sub_groups=_sub_groups(spec),
-    )
-    return _annotated(declaration, metadata.annotations or {})
+    return replace(declaration, minimum=int(min_count))
 
 
 def is_split_by_operator(declaration: Declaration | None, labels: Mapping[str, str], minimum: int) -> bool:
@@ -227,7 +136,7 @@ def is_split_by_operator(declaration: Declaration | None, labels: Mapping[str, s
     return is_worker and minimum == 1 and declaration is not None and declaration.source == VOLCANO
 
 
-def _order_hint(source: str, labels: Mapping[str, str], annotations: Mapping[str, str]) -> str:
+def _startup_order_hint(source: str, labels: Mapping[str, str], annotations: Mapping[str, str]) -> str:
     """Return `Declaration.hint` for a Pod of a JobSet or a LeaderWorkerSet, or "" if nothing can hold back its gang."""
     if binds_leader_first(annotations):
         return LEADER_BOUND_FIRST
@@ -241,91 +150,30 @@ def _order_hint(source: str, labels: Mapping[str, str], annotations: Mapping[str
     return ""
 
 
-def _tasks(spec: ForeignGroupSpec) -> tuple[tuple[str, int], ...]:
-    """Return the (task, minimum) pairs of minTaskMember, or () if they do not apply.
-
-    Volcano ignores the minimums of tasks if they exceed minMember in sum, as they do in every elastic Job.
-    """
-    if _malformed(spec) or not spec.min_task_member:
-        return ()
-    if sum(spec.min_task_member.values()) > (spec.min_member or 0):
-        return ()
-    return tuple(sorted((task, count) for task, count in spec.min_task_member.items() if count))
-
-
-def _sub_groups(spec: ForeignGroupSpec) -> tuple[tuple[str, int], ...]:
-    """Return `Declaration.sub_groups` if the subgroups only divide minMember, as those of KubeRay do. Otherwise ()."""
-    if not isinstance(spec.sub_group_policy, list):
-        return ()
-    pods = Counter[str]()
-    for entry in spec.sub_group_policy:
-        if not isinstance(entry, dict) or _is_hard(entry.get("networkTopology")):
-            return ()
-        size = entry.get("subGroupSize", 1)
-        count = entry.get("minSubGroups", 0)
-        if not (_is_count(size) and _is_count(count)):
-            return ()
-        pods[str(entry.get("name"))] += size * count
-    if pods.total() != spec.min_member:
-        return ()
-    return tuple(sorted((name, required) for name, required in pods.items() if required))
-
-
-def _is_hard(topology: Any) -> bool:
-    """Whether a `networkTopology` of Volcano is required. The default mode is hard, and soft is only a preference."""
-    return bool(topology) and not (isinstance(topology, dict) and topology.get("mode") == "soft")
-
-
-def _unlinked(keys: set[str]) -> Declaration | None:
-    """Return the refusal for a Pod that has keys of a gang, but no name of a group that Berth reads.
-
-    `keys` are those of the Pod's labels and annotations. Return None if none of them is about a gang.
-    """
-    for key, scheduler in _UNREAD.items():
+def _refusal_for_unnamed_gang(labels: Mapping[str, str], annotations: Mapping[str, str]) -> Declaration | None:
+    """Return the refusal for a Pod that names no group which Berth reads, or None if the Pod wants no gang at all."""
+    # A label without a prefix, such as `pod-group-name`, may be the user's own, so it declares nothing.
+    prefixed_labels = (key for key in labels if "/" in key)
+    keys = {*annotations, *prefixed_labels}
+    for key, scheduler in _UNSUPPORTED_KEYS.items():
         if key in keys:
             return Declaration(refusal=f"{key} of {scheduler} is not supported: {USE_THE_LABEL}")
-    for key in _TERMS:
+    for key in _DESCRIBING_KEYS:
         if key in keys:
             return Declaration(refusal=f"it has {key}, but names no group: set the label {LABEL}")
     return None
 
 
-def _annotated(declaration: Declaration, annotations: Mapping[str, str]) -> Declaration:
+def with_topology_and_disruption(declaration: Declaration, annotations: Mapping[str, str]) -> Declaration:
     """Add the topology key and the disruption mode from the annotations, or a refusal if either is invalid."""
     key = annotations.get(TOPOLOGY_KEY, "")
     mode = annotations.get(DISRUPTION_MODE, "")
     # Running members may have a bad value too. In doubt they are evicted together.
-    declaration = replace(declaration, disruption_mode=mode if mode in ("", "single") else "all")
-    if key and not _LABEL_KEY.fullmatch(key):
-        return replace(declaration, refusal=f"the annotation {TOPOLOGY_KEY} must be the key of one Node label")
+    safe_mode = mode if mode in ("", "single") else "all"
+    with_mode = replace(declaration, disruption_mode=safe_mode)
+
+    if key and not _VALID_LABEL_KEY.fullmatch(key):
+        return replace(with_mode, refusal=f"the annotation {TOPOLOGY_KEY} must be the key of one Node label")
     if mode not in ("", "single", "all"):
-        return replace(declaration, refusal=f"the annotation {DISRUPTION_MODE} must be single or all")
-    return replace(declaration, key=key)
-
-
-def _is_count(value: Any) -> bool:
-    return type(value) is int and value >= 0
-
-
-def _malformed(spec: ForeignGroupSpec) -> str:
-    """Return the refusal for a count that is not a whole number of at least 0, or ""."""
-    if spec.min_member is not None and not _is_count(spec.min_member):
-        return "spec.minMember must be a whole number of at least 0"
-    tasks = spec.min_task_member or {}
-    if not (isinstance(tasks, dict) and all(map(_is_count, tasks.values()))):
-        return "spec.minTaskMember must give each task a whole number of at least 0"
-    return ""
-
-
-def _unsupported(spec: ForeignGroupSpec) -> str:
-    """Return the refusal for a feature of Volcano that Berth lacks, or ""."""
-    if spec.sub_group_policy and not _sub_groups(spec):
-        return (
-            "spec.subGroupPolicy is supported only if its subgroups add up to spec.minMember and have no hard "
-            "networkTopology: remove it, and count all required Pods in spec.minMember"
-        )
-    if spec.device_topology:
-        return "spec.deviceTopology is not supported: remove it, and use the constraints of a ResourceClaim"
-    if _is_hard(spec.network_topology):
-        return f"spec.networkTopology is not supported: remove it, and set the annotation {TOPOLOGY_KEY}"
-    return ""
+        return replace(with_mode, refusal=f"the annotation {DISRUPTION_MODE} must be single or all")
+    return replace(with_mode, key=key)

@@ -7,8 +7,7 @@ One bad object must not hide the capacity that it uses. If an object from the AP
 the error therefore carries its `Remains`: the object decoded without that field.
 """
 
-import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any, Final, Generic, Literal, TypeVar
 
@@ -17,6 +16,7 @@ import msgspec
 from berth.manifests.metadata import no_texts
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.nesting import MAX_DEPTH, containers, is_too_deep, without
+from berth_server.objects.remains import Remains, salvage
 from berth_server.objects.repair import REJECTED, repaired
 from berth_server.objects.resources import Identity, Resource, is_version
 
@@ -35,28 +35,6 @@ TOO_DEEP: Final = "it is nested too deeply to be read"
 _METADATA_LEVEL: Final = 2
 """The nesting level of `metadata`. The object itself is level 1."""
 _identified: Final = msgspec.json.Decoder(_Identified)
-_PATH: Final = re.compile(r" - at `\$(?P<path>\.[^`]*)`$")
-"""The end of msgspec's messages, as in ``Expected `str`, got `int` - at `$.spec.containers[0].name` ``."""
-_PATH_STEP: Final = re.compile(r"\.(?P<field>\w+)|\[(?P<index>[0-9]+)\]")
-_MOST_LOST_FIELDS: Final = 64
-"""Each lost field costs one more decoding of the object."""
-
-
-class Remains(Frozen):
-    """What can be read of an object that has fields of the wrong type."""
-
-    resource: Resource
-    """The object without those fields."""
-    lost: tuple[str, ...]
-    """The paths of the removed fields, without the indexes of lists, such as `spec.containers.name`."""
-
-    def lacks(self, *paths: str) -> bool:
-        """Whether one of these fields is lost, alone or with a field that contains it."""
-        return any(_contains(lost, path) for lost in self.lost for path in paths)
-
-    def lacks_part_of(self, *paths: str) -> bool:
-        """Whether one of these fields is lost, or any field inside one."""
-        return self.lacks(*paths) or any(_contains(path, lost) for lost in self.lost for path in paths)
 
 
 class Undecodable(Frozen):
@@ -89,11 +67,12 @@ class DecodeError(ValueError):
 class Decoder:
     """Decodes the given resource types. One instance can serve a whole process."""
 
-    __slots__ = ("_changes", "_decoders")
+    __slots__ = ("_decoders", "_event_decoders")
 
     def __init__(self, structs: Iterable[type[Resource]]) -> None:
         self._decoders = {struct.kind: msgspec.json.Decoder(struct) for struct in structs}
-        self._changes: dict[str, msgspec.json.Decoder[Change[Resource]]] = {}  # built when a kind is first watched
+        self._event_decoders: dict[str, msgspec.json.Decoder[Change[Resource]]] = {}
+        """Each is built when its kind is first watched."""
 
     def __contains__(self, kind: str) -> bool:
         return kind in self._decoders
@@ -106,15 +85,17 @@ class Decoder:
         """
         decoder = self._decoders[kind]
         if is_too_deep(bytes(data)):
-            raise DecodeError(_undecodable(kind, data, TOO_DEEP))
+            raise DecodeError(_describe_failure(kind, data, TOO_DEEP))
         try:
             resource = decoder.decode(data)
             resource.detach()  # copies the raw fields out of the input buffer
         except REJECTED as error:
-            raise DecodeError(_undecodable(kind, data, _unquoted(data) or str(error))) from None
+            fault = _describe_unquoted_value(data) or str(error)
+            raise DecodeError(_describe_failure(kind, data, fault)) from None
+
         text = resource.metadata.resource_version
         if text and not is_version(text):
-            raise DecodeError(_undecodable(kind, data, f"metadata.resourceVersion {text!r} is not a number"))
+            raise DecodeError(_describe_failure(kind, data, f"metadata.resourceVersion {text!r} is not a number"))
         return resource
 
     def decode_served(self, kind: str, data: bytes | msgspec.Raw) -> Resource:
@@ -126,50 +107,30 @@ class Decoder:
         try:
             return self.decode(kind, readable)
         except DecodeError as error:
-            remains = self._remains(kind, readable) if error.undecodable.metadata else None
+            remains = salvage(self._decoders[kind], readable) if error.undecodable.metadata else None
             raise DecodeError(replace(error.undecodable, remains=remains)) from None
-
-    def _remains(self, kind: str, data: bytes) -> Remains | None:
-        """Remove each field that the decoder rejects, until it accepts the rest. Return None if it never does."""
-        content = msgspec.json.decode(data)
-        lost: list[str] = []
-        while len(lost) < _MOST_LOST_FIELDS:
-            try:
-                resource = self._decoders[kind].decode(msgspec.json.encode(content))
-                resource.detach()
-            except msgspec.ValidationError as error:
-                steps = _steps_to_field(str(error))
-                if not steps:
-                    return None
-                # An object with a fault in each of its 500 entries loses whole sections, so that this ends soon.
-                removes_single_fields = len(lost) < _MOST_LOST_FIELDS // 2
-                section = steps[:2]  # such as spec.containers
-                lost.append(_remove(content, steps if removes_single_fields else section))
-            else:
-                return Remains(resource, tuple(lost))
-        return None
 
     def decode_change(self, kind: str, line: bytes) -> Change[Resource] | None:
         """Decode a watch event and its object in one pass. Return None for other lines, or if `decode` would fail."""
         if is_too_deep(line, MAX_DEPTH + 1):  # the event wraps the object in one more level
             return None
-        if kind not in self._changes:
+        if kind not in self._event_decoders:
             struct: Any = self._decoders[kind].type
-            self._changes[kind] = msgspec.json.Decoder(Change[struct])
+            self._event_decoders[kind] = msgspec.json.Decoder(Change[struct])
         try:
-            change = self._changes[kind].decode(line)
+            change = self._event_decoders[kind].decode(line)
             change.object.detach()
         except REJECTED:
             return None
         return change if is_version(change.object.metadata.resource_version) else None
 
     def decode_all(
-        self, kind: str, every: Iterable[bytes | msgspec.Raw | Resource]
+        self, kind: str, objects: Iterable[bytes | msgspec.Raw | Resource]
     ) -> tuple[list[Resource], list[Undecodable]]:
         """Decode the objects of a list in order, and return (objects, failures). A `Resource` is taken as it is."""
         resources: list[Resource] = []
         failures: list[Undecodable] = []
-        for data in every:
+        for data in objects:
             try:
                 resources.append(data if isinstance(data, Resource) else self.decode_served(kind, data))
             except DecodeError as error:
@@ -182,53 +143,31 @@ def version_of(resource: Resource) -> int:
     return resource.metadata.version
 
 
-def _contains(outer: str, inner: str) -> bool:
-    """Whether the dotted path `inner` is `outer` or lies below it, as `spec.containers` lies below `spec`."""
-    return f"{inner}.".startswith(f"{outer}.")
-
-
-def _steps_to_field(message: str) -> list[str | int]:
-    """Return the keys and indexes that lead to the innermost field that an error message names."""
-    found = _PATH.search(message)
-    # msgspec writes `[...]` for the key of a map, so the path ends at the map.
-    path = found["path"].partition("[...]")[0] if found else ""
-    steps: list[str | int] = [step["field"] or int(step["index"]) for step in _PATH_STEP.finditer(path)]
-    # A path that ends at an entry of a list is cut back to the field that has the list.
-    while steps and isinstance(steps[-1], int):
-        steps.pop()
-    return steps
-
-
-def _remove(content: Any, steps: Sequence[str | int]) -> str:
-    """Remove a field from decoded JSON, and return its path without indexes."""
-    for step in steps[:-1]:
-        content = content[step]
-    del content[steps[-1]]
-    return ".".join(step for step in steps if isinstance(step, str))
-
-
-def _unquoted(data: bytes | msgspec.Raw) -> str:
+def _describe_unquoted_value(data: bytes | msgspec.Raw) -> str:
     """Describe the first label or annotation that is not a string, whose key msgspec's error omits, or return ""."""
     try:
         metadata = msgspec.json.decode(data, type=_AnyMetadata).metadata
     except REJECTED:
         return ""
-    non_strings = (field for field, _ in no_texts(metadata))
-    return next((f"metadata.{field} must be a string: write its value in quotes" for field in non_strings), "")
+    for field, _ in no_texts(metadata):
+        return f"metadata.{field} must be a string: write its value in quotes"
+    return ""
 
 
-def _undecodable(kind: str, data: bytes | msgspec.Raw, fault: str) -> Undecodable:
+def _describe_failure(kind: str, data: bytes | msgspec.Raw, fault: str) -> Undecodable:
     """Describe a decoding failure, and identify the object if its metadata is readable."""
     try:
-        identity = _identity(data)
+        identity = _decode_identity(data)
     except REJECTED:
         return Undecodable(f"{kind}: {fault}")
+
     path = "/".join(part for part in (identity.namespace, identity.name) if part)
-    is_whole = identity.name and identity.uid and is_version(identity.resource_version)
-    return Undecodable(f"{kind} {path}: {fault}" if path else f"{kind}: {fault}", identity if is_whole else None)
+    title = f"{kind} {path}" if path else kind
+    is_identified = identity.name and identity.uid and is_version(identity.resource_version)
+    return Undecodable(f"{title}: {fault}", identity if is_identified else None)
 
 
-def _identity(data: bytes | msgspec.Raw) -> Identity:
+def _decode_identity(data: bytes | msgspec.Raw) -> Identity:
     """Decode only the name, namespace, UID and version. Of too deep an object, the deeper levels are cut off first."""
     whole = bytes(data)
     if is_too_deep(whole):

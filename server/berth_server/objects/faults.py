@@ -64,18 +64,20 @@ class Faults:
 
     def unsupported(self, path: str, value: object) -> None:
         """Report a value that this version does not know. The message shows the value as JSON."""
-        if self._unsupported is None:
-            path = _cut(path, _PATH_BYTES)
-            message = _cut(
-                f"{path}: this version does not support the value {shown(value, _MESSAGE_BYTES)}", _MESSAGE_BYTES
-            )
-            self._unsupported = UnsupportedField(UNSUPPORTED_FIELD, path, message)
+        if self._unsupported is not None:
+            return
+        short_path = _truncate(path, _PATH_BYTES)
+        problem = f"this version does not support the value {shown(value, _MESSAGE_BYTES)}"
+        message = _truncate(f"{short_path}: {problem}", _MESSAGE_BYTES)
+        self._unsupported = UnsupportedField(UNSUPPORTED_FIELD, short_path, message)
 
     def invalid(self, reason: str, path: str, problem: str) -> None:
         """Report an invalid value. The message is `path: problem`."""
-        if self._invalid is None:
-            path = _cut(path, _PATH_BYTES)
-            self._invalid = InvalidSpec(reason, path, _cut(f"{path}: {problem}", _MESSAGE_BYTES))
+        if self._invalid is not None:
+            return
+        short_path = _truncate(path, _PATH_BYTES)
+        message = _truncate(f"{short_path}: {problem}", _MESSAGE_BYTES)
+        self._invalid = InvalidSpec(reason, short_path, message)
 
     def first(self) -> Fault | None:
         """The first unsupported value, else the first invalid one, else None."""
@@ -85,12 +87,12 @@ class Faults:
 def shown(value: object, limit: int = 128) -> str:
     """Format a value as JSON of at most `limit` bytes, or name its type if it cannot be encoded. Never raises."""
     try:
-        return _cut(msgspec.json.encode(value).decode(), limit)
+        return _truncate(msgspec.json.encode(value).decode(), limit)
     except (TypeError, ValueError, RecursionError):  # too deep, too many digits, a lone surrogate
         return f"of type {type(value).__name__}"
 
 
-def _cut(text: str, limit: int) -> str:
+def _truncate(text: str, limit: int) -> str:
     """Truncate text to at most `limit` bytes of UTF-8, ending with an ellipsis if it was cut."""
     data = text.encode(errors="replace")
     if len(data) <= limit:

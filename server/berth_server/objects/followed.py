@@ -45,8 +45,9 @@ class Api(Frozen):
 
         Without `namespace`, the collection spans all namespaces.
         """
-        inside = f"/namespaces/{namespace}" if namespace else ""
-        return f"{self.root}{inside}/{self.plural}" + (f"/{name}" if name else "")
+        scope = f"{self.root}/namespaces/{namespace}" if namespace else self.root
+        collection = f"{scope}/{self.plural}"
+        return f"{collection}/{name}" if name else collection
 
 
 class Role(Enum):
@@ -151,11 +152,11 @@ def merged(every: Iterable[Followed]) -> dict[str, Followed]:
     by_kind: dict[str, Followed] = {}
     for wanted in every:
         earlier = by_kind.get(wanted.kind)
-        by_kind[wanted.kind] = wanted if earlier is None else _merged(earlier, wanted)
+        by_kind[wanted.kind] = wanted if earlier is None else _merge_pair(earlier, wanted)
     return by_kind
 
 
-def _merged(first: Followed, second: Followed) -> Followed:
+def _merge_pair(first: Followed, second: Followed) -> Followed:
     """Return a declaration that watches all that either one needs, with the struct that has more fields."""
     if not issubclass(first.struct, second.struct):
         first, second = second, first

@@ -86,7 +86,11 @@ class GangOwner(NamedTuple):
         """Return the controller's object, if Berth has it."""
         kind, _, name = self.title.partition("/")
         found = related.get((BasePod.kind, kind, namespace, name))  # a key begins with the kind of the affected items
-        return found if found is not None and self.uid in ("", found.uid) else None
+        if found is None:
+            return None
+        if self.uid and self.uid != found.uid:
+            return None  # another controller has this name now
+        return found
 
 
 class JobProgress(Referring):

@@ -25,12 +25,14 @@ class ClaimEntry(Frozen):
     @staticmethod
     def of(raw: dict[str, Any]) -> "ClaimEntry | None":
         """Parse an entry, or return None if it is malformed."""
-        name, claim, template = (
-            raw.get(key) or "" for key in ("name", "resourceClaimName", "resourceClaimTemplateName")
-        )
+        name = raw.get("name") or ""
+        claim = raw.get("resourceClaimName") or ""
+        template = raw.get("resourceClaimTemplateName") or ""
         are_strings = all(isinstance(value, str) for value in (name, claim, template))
         has_exactly_one_source = bool(claim) != bool(template)
-        return ClaimEntry(name, claim, template) if name and are_strings and has_exactly_one_source else None
+        if name and are_strings and has_exactly_one_source:
+            return ClaimEntry(name, claim, template)
+        return None
 
 
 @read_only

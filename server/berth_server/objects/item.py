@@ -202,6 +202,6 @@ class Item:
 
 def is_waiting(item: Item | None) -> bool:
     """Whether an item exists and waits for a candidate."""
-    return (
-        item is not None and item.stage is Stage.PENDING and not (item.assigned or item.terminating or item.cancelled)
-    )
+    if item is None or item.stage is not Stage.PENDING:
+        return False
+    return not (item.assigned or item.terminating or item.cancelled)

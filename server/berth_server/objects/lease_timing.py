@@ -60,7 +60,8 @@ class Timing(Frozen):
         if self.renew <= _RETRY_FACTOR * self.retry:
             yield f"{renew} must exceed {_RETRY_FACTOR} times {retry}, so that a leader has time to renew"
         # Renewals come every `retry` seconds, so writes must be able to start for at least that long after each.
-        if self.lease < (least := self.lease_for(self.retry)):
+        least = self.lease_for(self.retry)
+        if self.lease < least:
             yield f"{lease} must be at least {least:g}s with {retry}, so that a write ends before another replica leads"
         if self.lease > _LONGEST_LEASE:
             yield f"{lease} must be at most {_LONGEST_LEASE:g}s, because the clocks of replicas drift apart"

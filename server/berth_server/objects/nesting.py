@@ -19,9 +19,9 @@ STRING: Final = rb'"(?:[^"\\]|\\.)*(?:"|\Z)'
 """The pattern of a JSON string. An unterminated string runs to the end."""
 # Matches brackets and whole strings, so that brackets in strings are skipped.
 _TOKENS: Final = re.compile(STRING + rb"|[\[\]{}]", re.DOTALL)
-_STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
+_BRACKETS_TO_STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 """Maps each bracket to its change of depth, as a signed byte."""
-_NO_TOKENS: Final = bytes(set(range(256)) - set(b'"[]{}'))
+_OTHER_BYTES: Final = bytes(set(range(256)) - set(b'"[]{}'))
 """All bytes except quotes and brackets."""
 
 
@@ -31,12 +31,16 @@ def is_too_deep(data: bytes, most: int = MAX_DEPTH) -> bool:
     opening_brackets = len(data) - len(data.replace(b"{", b"").replace(b"[", b""))
     if opening_brackets <= most:
         return False
+
     # Large objects with managedFields get here, so no step runs Python code for each token.
-    # First drop the escapes, so that each remaining quote begins or ends a string. Then keep only quotes and brackets.
-    tokens = data.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_STEPS, _NO_TOKENS)
-    # Every second part between quotes lies outside of strings. The running sum of its steps is the depth.
-    steps = b"".join(tokens.split(b'"')[::2])
-    depths = accumulate(memoryview(steps).cast("b"))  # "b" reads signed bytes: +1 opens, and -1 closes
+    # Without these escapes, each remaining quote begins or ends a string.
+    unescaped = data.replace(b"\\\\", b"").replace(b'\\"', b"")
+    # Keep only the quotes, and a step of +1 or -1 for each bracket.
+    quotes_and_steps = unescaped.translate(_BRACKETS_TO_STEPS, _OTHER_BYTES)
+    # Every second part between quotes lies outside of strings.
+    parts_outside_strings = quotes_and_steps.split(b'"')[::2]
+    steps = memoryview(b"".join(parts_outside_strings)).cast("b")  # "b" reads signed bytes
+    depths = accumulate(steps)
     return max(depths, default=0) > most
 
 
@@ -63,8 +67,9 @@ def containers(data: bytes, level: int) -> list[Span]:
 def without(data: bytes, spans: Iterable[Span]) -> bytes:
     """Return the input with null in place of each span."""
     parts: list[bytes] = []
-    end = 0
-    for start, stop in spans:
-        parts += (data[end:start], b"null")
-        end = stop
-    return b"".join((*parts, data[end:]))
+    copied_up_to = 0
+    for start, end in spans:
+        parts += (data[copied_up_to:start], b"null")
+        copied_up_to = end
+    parts.append(data[copied_up_to:])
+    return b"".join(parts)

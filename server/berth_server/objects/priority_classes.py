@@ -12,11 +12,10 @@ class PriorityClasses:
     """The system classes and the valid ones among `manifests`, which are indexed by name."""
 
     def __init__(self, manifests: Mapping[str, Mapping[str, Any]]) -> None:
-        every = {**{name: {"value": value} for name, value in SYSTEM_CLASSES.items()}, **manifests}
-        self._valid = {name: body for name, body in every.items() if _is_int32(body.get("value"))}
-        defaults = [(body["value"], name) for name, body in self._valid.items() if body.get("globalDefault")]
-        _priority, default_name = min(defaults, default=(0, None))
-        self.default = default_name
+        system_classes = {name: {"value": value} for name, value in SYSTEM_CLASSES.items()}
+        all_classes = {**system_classes, **manifests}
+        self._valid = {name: body for name, body in all_classes.items() if _is_int32(body.get("value"))}
+        self.default = _name_of_default_class(self._valid)
         """The name of the class with `globalDefault`. If there are several, the lowest priority wins."""
 
     def needed_by(self, spec: Mapping[str, Any]) -> str | None:
@@ -24,20 +23,29 @@ class PriorityClasses:
 
         Return None if the spec already has a `priority`, or if it names no class and there is no default class.
         """
+        if spec.get("priority") is not None:
+            return None
         name = spec.get("priorityClassName") or self.default
-        return name if isinstance(name, str) and spec.get("priority") is None else None
+        return name if isinstance(name, str) else None
 
     def fields(self, name: str) -> dict[str, Any] | None:
         """Return the fields that a class sets in a spec, or None if there is no such class."""
         priority_class = self._valid.get(name)
         if priority_class is None:
             return None
-        policy = (
-            {"preemptionPolicy": priority_class["preemptionPolicy"]}
-            if priority_class.get("preemptionPolicy") in _POLICIES
-            else {}
-        )
-        return {"priorityClassName": name, "priority": priority_class["value"], **policy}
+        fields = {"priorityClassName": name, "priority": priority_class["value"]}
+        policy = priority_class.get("preemptionPolicy")
+        if policy in _POLICIES:
+            fields["preemptionPolicy"] = policy
+        return fields
+
+
+def _name_of_default_class(classes: Mapping[str, Mapping[str, Any]]) -> str | None:
+    defaults = [(body["value"], name) for name, body in classes.items() if body.get("globalDefault")]
+    if not defaults:
+        return None
+    _lowest_priority, name = min(defaults)
+    return name
 
 
 def _is_int32(value: object) -> bool:

@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 REJECTED: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 """What msgspec raises for input that it cannot decode."""
-_FOLDED: Final = b"berth.dev/folded:"
+_FOLD_PREFIX: Final = b"berth.dev/folded:"
 """The prefix of a string that holds a folded value: `1e999` becomes `"berth.dev/folded:1e999"`."""
 _FOLDED_LEVEL: Final = 64
 """The nesting level at which too deep an object is folded. Every field that Berth reads is far shallower."""
@@ -46,10 +46,10 @@ def decode_served(decoder: "msgspec.json.Decoder[T]", data: bytes | msgspec.Raw)
 
 def repaired(data: bytes) -> bytes:
     """Return JSON that msgspec accepts, if Go accepts `data`."""
-    data = with_valid_text(data)
-    if is_too_deep(data):
-        data = _with_deep_values_folded(data)
-    return _SCALARS.sub(_folded_if_out_of_range, data)
+    readable = with_valid_text(data)
+    if is_too_deep(readable):
+        readable = _with_deep_values_folded(readable)
+    return _SCALARS.sub(_fold_if_out_of_range, readable)
 
 
 def with_valid_text(data: bytes) -> bytes:
@@ -60,32 +60,41 @@ def with_valid_text(data: bytes) -> bytes:
 
 def unfolded(data: bytes) -> bytes:
     """Restore the values that `repaired` has folded, in JSON that msgspec has encoded."""
-    return _SCALARS.sub(_unfolded_scalar, data) if _FOLDED in data else data
+    return _SCALARS.sub(_unfold_scalar, data) if _FOLD_PREFIX in data else data
 
 
 def _with_deep_values_folded(data: bytes) -> bytes:
     parts: list[bytes] = []
-    copied = 0
+    copied_up_to = 0
     for start, end in containers(data, _FOLDED_LEVEL):
-        parts += (data[copied:start], _folded(data[start:end]))
-        copied = end
-    return b"".join((*parts, data[copied:]))
+        parts += (data[copied_up_to:start], _fold_into_string(data[start:end]))
+        copied_up_to = end
+    return b"".join((*parts, data[copied_up_to:]))
 
 
-def _folded_if_out_of_range(scalar: re.Match[bytes]) -> bytes:
-    number = scalar["number"]
-    return _folded(number) if number and math.isinf(float(number)) else scalar[0]
+def _fold_if_out_of_range(scalar: re.Match[bytes]) -> bytes:
+    number = scalar["number"]  # None if the scalar is a string
+    if number and math.isinf(float(number)):
+        return _fold_into_string(number)
+    return scalar.group()
 
 
-def _folded(value: bytes) -> bytes:
-    return msgspec.json.encode((_FOLDED + value).decode())
+def _fold_into_string(value: bytes) -> bytes:
+    return msgspec.json.encode((_FOLD_PREFIX + value).decode())
 
 
-def _unfolded_scalar(scalar: re.Match[bytes]) -> bytes:
-    if not scalar[0].startswith(b'"' + _FOLDED):
-        return scalar[0]
-    value = msgspec.json.decode(scalar[0], type=str).encode().removeprefix(_FOLDED)
+def _unfold_scalar(scalar: re.Match[bytes]) -> bytes:
+    token = scalar.group()
+    if not token.startswith(b'"' + _FOLD_PREFIX):
+        return token
+    text = msgspec.json.decode(token, type=str)
+    value = text.encode().removeprefix(_FOLD_PREFIX)
     # A user can write the prefix too. Text such as `1},"results":[...` must not become a part of Berth's patch.
+    return value if _is_one_number_or_container(value) else token
+
+
+def _is_one_number_or_container(value: bytes) -> bool:
+    if re.fullmatch(_NUMBER, value):
+        return True
     whole_span = (0, len(value))
-    is_one_value = re.fullmatch(_NUMBER, value) or containers(value, level=1) == [whole_span]
-    return value if is_one_value else scalar[0]
+    return containers(value, level=1) == [whole_span]

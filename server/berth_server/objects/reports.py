@@ -122,7 +122,8 @@ class Event(_Part, frozen=True):
     @property
     def occurrences(self) -> int:
         """How often the Event has occurred."""
-        return (self.series or _Series()).count or self.count or self.deprecated_count or 1
+        series = self.series or _Series()
+        return series.count or self.count or self.deprecated_count or 1
 
     @property
     def last_seen(self) -> int:
@@ -132,7 +133,8 @@ class Event(_Part, frozen=True):
     @property
     def first_seen(self) -> int:
         """When the Event first occurred, in wall microseconds. It defaults to `last_seen`."""
-        return micros(self.first_timestamp or self.deprecated_first_timestamp or self.event_time) or self.last_seen
+        first_time = self.first_timestamp or self.deprecated_first_timestamp or self.event_time
+        return micros(first_time) or self.last_seen
 
     @property
     def _last_time(self) -> str | None:
@@ -173,8 +175,10 @@ class Conditioned(_Part, frozen=True):
 
     def condition(self, name: str, status: str = "True") -> WorkloadCondition | None:
         """Return the condition of type `name` if it has this status, or else None."""
-        conditions = self.status.conditions or ()
-        return next((entry for entry in conditions if (entry.type, entry.status) == (name, status)), None)
+        for condition in self.status.conditions or ():
+            if condition.type == name and condition.status == status:
+                return condition
+        return None
 
 
 class KueueWorkload(Conditioned, frozen=True):

@@ -56,13 +56,17 @@ class Requirement:
 
     def __str__(self) -> str:
         """Format the requirement in the syntax of `kubectl --selector`."""
-        if self.operator not in (_IN, _NOT_IN):
-            return self.key if self.operator is _EXISTS else f"!{self.key}"
-        for_one_value, for_several = ("=", "in") if self.operator is _IN else ("!=", "notin")
+        if self.operator is _EXISTS:
+            return self.key
+        if self.operator is Operator.DOES_NOT_EXIST:
+            return f"!{self.key}"
+
         values = ",".join(sorted(self.values))
         if len(self.values) == 1:
-            return f"{self.key}{for_one_value}{values}"
-        return f"{self.key} {for_several} ({values})"
+            sign = "=" if self.operator is _IN else "!="
+            return f"{self.key}{sign}{values}"
+        word = "in" if self.operator is _IN else "notin"
+        return f"{self.key} {word} ({values})"
 
 
 class Selector(Frozen):
@@ -88,7 +92,8 @@ class Selector(Frozen):
         """Return a selector for the objects that both selectors match."""
         if self.requirements is None or other.requirements is None:
             return NOTHING
-        return Selector(tuple(sorted({*self.requirements, *other.requirements}, key=_order)))
+        requirements = {*self.requirements, *other.requirements}
+        return Selector(tuple(sorted(requirements, key=_sort_key)))
 
 
 class SelectingTerm:
@@ -125,19 +130,20 @@ def compile_selector(raw: object, path: str, faults: Faults) -> Selector | None:
     if not isinstance(raw, dict):
         faults.unsupported(path, raw)
         return None
-    labels = _match_labels(raw.get("matchLabels"), f"{path}.matchLabels", faults)
-    expressions = _match_expressions(raw.get("matchExpressions"), f"{path}.matchExpressions", faults)
+    labels = _compile_match_labels(raw.get("matchLabels"), f"{path}.matchLabels", faults)
+    expressions = _compile_match_expressions(raw.get("matchExpressions"), f"{path}.matchExpressions", faults)
     if labels is None or expressions is None:
         return None
     # Deduplicate and sort, so that equivalent selectors compare equal.
-    return Selector(tuple(sorted({*labels, *expressions}, key=_order)))
+    requirements = {*labels, *expressions}
+    return Selector(tuple(sorted(requirements, key=_sort_key)))
 
 
-def _order(requirement: Requirement) -> tuple[str, str, list[str]]:
+def _sort_key(requirement: Requirement) -> tuple[str, str, list[str]]:
     return requirement.key, requirement.operator, sorted(requirement.values)
 
 
-def _match_labels(raw: object, path: str, faults: Faults) -> list[Requirement] | None:
+def _compile_match_labels(raw: object, path: str, faults: Faults) -> list[Requirement] | None:
     """Compile `matchLabels`. Like each helper below that takes `faults`, return None if it has reported an error."""
     if raw is None:
         return []
@@ -151,12 +157,12 @@ def _match_labels(raw: object, path: str, faults: Faults) -> list[Requirement] |
         elif problem := _key_problem(key) or _value_problem(value):
             faults.invalid(INVALID_AFFINITY, path, problem)
         else:
-            requirements.append(_equals(key, value))
+            requirements.append(_equality_requirement(key, value))
     return requirements if len(requirements) == len(raw) else None
 
 
 @lru_cache(maxsize=4096)
-def _equals(key: str, value: str) -> Requirement:
+def _equality_requirement(key: str, value: str) -> Requirement:
     """Return the requirement `key=value`.
 
     It is cached, because the Service, the budget, the ReplicaSets and the terms of one workload repeat the same labels.
@@ -164,29 +170,30 @@ def _equals(key: str, value: str) -> Requirement:
     return Requirement(key, Operator.IN, frozenset((value,)))
 
 
-def _match_expressions(raw: object, path: str, faults: Faults) -> list[Requirement] | None:
+def _compile_match_expressions(raw: object, path: str, faults: Faults) -> list[Requirement] | None:
     if raw is None:
         return []
     if not isinstance(raw, list):
         faults.unsupported(path, raw)
         return None
-    compiled = [_requirement(expression, f"{path}[{index}]", faults) for index, expression in enumerate(raw)]
+    compiled = [_compile_expression(expression, f"{path}[{index}]", faults) for index, expression in enumerate(raw)]
     requirements = [requirement for requirement in compiled if requirement is not None]
     return requirements if len(requirements) == len(raw) else None
 
 
-def _requirement(raw: object, path: str, faults: Faults) -> Requirement | None:
+def _compile_expression(raw: object, path: str, faults: Faults) -> Requirement | None:
     if not isinstance(raw, dict):
         faults.unsupported(path, raw)
         return None
-    key = _key(raw.get("key"), path, faults)
-    values = _values(raw.get("values"), f"{path}.values", faults)
+    key = _read_key(raw.get("key"), path, faults)
+    values = _read_values(raw.get("values"), f"{path}.values", faults)
     name = raw.get("operator")
     operator = _OPERATORS.get(name) if isinstance(name, str) else None
     if operator is None:
         faults.unsupported(f"{path}.operator", name)
     if key is None or values is None or operator is None:
         return None
+
     takes_values = operator in (_IN, _NOT_IN)
     has_values = bool(values)
     if has_values != takes_values:
@@ -196,7 +203,7 @@ def _requirement(raw: object, path: str, faults: Faults) -> Requirement | None:
     return Requirement(key, operator, values)
 
 
-def _key(raw: object, path: str, faults: Faults) -> str | None:
+def _read_key(raw: object, path: str, faults: Faults) -> str | None:
     if raw is not None and not isinstance(raw, str):
         faults.unsupported(f"{path}.key", raw)
         return None
@@ -214,7 +221,9 @@ def _key_problem(key: str) -> str:
     prefix, _, name = key.rpartition("/")
     if len(name) > MAX_LABEL:
         return f"the name of a label key has at most {MAX_LABEL} characters, not {len(name)}"
-    return f"the prefix of a label key has at most {MAX_PREFIX} characters" if len(prefix) > MAX_PREFIX else ""
+    if len(prefix) > MAX_PREFIX:
+        return f"the prefix of a label key has at most {MAX_PREFIX} characters"
+    return ""
 
 
 def _value_problem(value: str) -> str:
@@ -222,19 +231,19 @@ def _value_problem(value: str) -> str:
     return f"a label value has at most {MAX_LABEL} characters, not {len(value)}" if len(value) > MAX_LABEL else ""
 
 
-def _values(raw: object, path: str, faults: Faults) -> frozenset[str] | None:
+def _read_values(raw: object, path: str, faults: Faults) -> frozenset[str] | None:
     if raw is None:
         return frozenset()
     if not isinstance(raw, list):
         faults.unsupported(path, raw)
         return None
-    texts = [value for value in raw if isinstance(value, str)]
-    if len(texts) != len(raw):
-        index = next(index for index, value in enumerate(raw) if not isinstance(value, str))
-        faults.unsupported(f"{path}[{index}]", raw[index])
-        return None
-    for index, value in enumerate(texts):
+    # An unsupported value takes precedence over an invalid one, so all types are checked first.
+    for index, value in enumerate(raw):
+        if not isinstance(value, str):
+            faults.unsupported(f"{path}[{index}]", value)
+            return None
+    for index, value in enumerate(raw):
         if problem := _value_problem(value):
             faults.invalid(INVALID_AFFINITY, f"{path}[{index}]", problem)
             return None
-    return frozenset(texts)
+    return frozenset(raw)

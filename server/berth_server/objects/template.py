@@ -6,7 +6,7 @@ the spec: a value of the wrong type is left unchanged, and the Pod adapter repor
 
 from collections.abc import Callable
 from hashlib import sha256
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -27,7 +27,7 @@ TEMPLATES: Final = {
 }
 """Kind -> its API version, and the path of its Pod template."""
 
-_ON_EVERY_NODE: Final = (
+_DAEMON_TAINTS: Final = (
     ("node.kubernetes.io/not-ready", "NoExecute"),
     ("node.kubernetes.io/unreachable", "NoExecute"),
     ("node.kubernetes.io/disk-pressure", "NoSchedule"),
@@ -36,7 +36,15 @@ _ON_EVERY_NODE: Final = (
     ("node.kubernetes.io/unschedulable", "NoSchedule"),
 )
 """The taints for which the DaemonSet controller adds tolerations."""
-_ON_HOST_NETWORK: Final = ("node.kubernetes.io/network-unavailable", "NoSchedule")
+_HOST_NETWORK_TAINT: Final = ("node.kubernetes.io/network-unavailable", "NoSchedule")
+
+
+class ClaimRecipe(NamedTuple):
+    """How a claim is created for each Pod."""
+
+    name_pattern: str
+    """The name of the claim, with the placeholders `{pod}` and `{volume}`."""
+    template: Any
 
 
 def no_complaint(_path: str, _problem: str) -> None:
@@ -57,32 +65,50 @@ def pod_of(owner: JSON, field: str, complain: Complain) -> JSON:
     `owner` itself is returned after the complaint.
     """
     kind = owner["kind"]
-    path = field
-    template: Any = owner
+    template = _find_template(owner, field, complain)
+    if template is None:
+        return owner
+
     _api_version, steps_to_template = TEMPLATES[kind]
-    for step in steps_to_template:
-        template = template.get(step)
-        path = f"{path}.{step}"
-        if not isinstance(template, dict):
-            complain(path, "must be an object")
-            return owner
-    metadata = template.get("metadata") or {}
-    spec = template.get("spec")
-    if not isinstance(metadata, dict):
-        complain(f"{path}.metadata", "must be an object")
-        metadata = {}
-    if not isinstance(spec, dict):
-        complain(f"{path}.spec", "must be an object")
-        spec = {}
+    template_path = ".".join((field, *steps_to_template))
+    own_metadata = _expect_object(template.get("metadata") or {}, f"{template_path}.metadata", complain)
+    spec = _expect_object(template.get("spec"), f"{template_path}.spec", complain)
     if kind == "DaemonSet":
-        spec = _on_every_node(spec)
-    # The real hashes and UIDs cannot be predicted. For placement it only matters that no other Pod has them.
-    identity = {key: owner["metadata"][key] for key in ("name", "namespace")}
-    fake_hash = sha256(msgspec.json.encode([identity, template], order="sorted")).hexdigest()[:10]
-    metadata = _with_labels({**metadata, **identity}, _controller_labels(owner, fake_hash))
+        spec = _with_daemon_tolerations(spec)
+
+    identity = {"name": owner["metadata"]["name"], "namespace": owner["metadata"]["namespace"]}
+    fake_hash = _fake_hash(identity, template)
+    metadata = _with_labels({**own_metadata, **identity}, _controller_labels(owner, fake_hash))
     if kind != "PodTemplate":
-        metadata["ownerReferences"] = [_controller(owner, at(metadata, "labels"), fake_hash)]
+        metadata["ownerReferences"] = [_controller_reference(owner, at(metadata, "labels"), fake_hash)]
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+
+
+def _find_template(owner: JSON, field: str, complain: Complain) -> JSON | None:
+    """Return the Pod template of a workload, or complain and return None if there is none."""
+    _api_version, steps_to_template = TEMPLATES[owner["kind"]]
+    path = field
+    found = owner
+    for step in steps_to_template:
+        path = f"{path}.{step}"
+        if not isinstance(found.get(step), dict):
+            complain(path, "must be an object")
+            return None
+        found = found[step]
+    return found
+
+
+def _expect_object(value: Any, path: str, complain: Complain) -> JSON:
+    if isinstance(value, dict):
+        return value
+    complain(path, "must be an object")
+    return {}
+
+
+def _fake_hash(identity: JSON, template: JSON) -> str:
+    """The real hashes and UIDs cannot be predicted. For placement it only matters that no other Pod has them."""
+    encoded = msgspec.json.encode([identity, template], order="sorted")
+    return sha256(encoded).hexdigest()[:10]
 
 
 def with_unmade_claims(pod: JSON, owner: JSON) -> JSON:
@@ -91,16 +117,17 @@ def with_unmade_claims(pod: JSON, owner: JSON) -> JSON:
     These are the claims of ephemeral volumes and of a StatefulSet's `volumeClaimTemplates`. Their volumes become
     `persistentVolumeClaim: {template: ...}`, which is Berth's own field.
     """
-    sources = {
-        name: {"template": {"metadata": {**at(template, "metadata"), "name": name}, "spec": at(template, "spec")}}
-        for name, (_, template) in claim_templates(pod, owner).items()
-    }
+    sources = {}
+    for volume_name, recipe in claim_templates(pod, owner).items():
+        metadata = {**at(recipe.template, "metadata"), "name": volume_name}
+        sources[volume_name] = {"template": {"metadata": metadata, "spec": at(recipe.template, "spec")}}
     return _with_volumes(pod, sources)
 
 
 def is_numbered(pod: JSON, owner: JSON) -> bool:
     """Whether the Pods of `owner` differ in their labels or claims, as those of a StatefulSet or an Indexed Job do."""
-    return bool(_ordinal_labels(owner, name="", ordinal=0) or claim_templates(pod, owner))
+    labels_of_any_pod = _ordinal_labels(owner, name="", ordinal=0)
+    return bool(labels_of_any_pod or claim_templates(pod, owner))
 
 
 def numbered(pod: JSON, owner: JSON, index: int) -> list[JSON]:
@@ -108,34 +135,42 @@ def numbered(pod: JSON, owner: JSON, index: int) -> list[JSON]:
 
     `pod` is the result of `pod_of`.
     """
-    start = at(owner, "spec", "ordinals").get("start")
-    ordinal = index + (start if type(start) is int else 0)
+    first_ordinal = at(owner, "spec", "ordinals").get("start")
+    ordinal = first_ordinal + index if type(first_ordinal) is int else index
     name = f"{pod['metadata']['name']}-{ordinal}"
-    namespace = pod["metadata"]["namespace"]
-    claims: dict[str, JSON] = {}
-    for volume, (pattern, template) in claim_templates(pod, owner).items():
-        metadata = {**at(template, "metadata"), "name": pattern.format(pod=name, volume=volume), "namespace": namespace}
-        claims[volume] = {"kind": "PersistentVolumeClaim", "metadata": metadata, "spec": at(template, "spec")}
     metadata = _with_labels({**pod["metadata"], "name": name}, _ordinal_labels(owner, name, ordinal))
-    sources = {volume: {"claimName": claim["metadata"]["name"]} for volume, claim in claims.items()}
-    return [_with_volumes({**pod, "metadata": metadata}, sources), *claims.values()]
+
+    namespace = pod["metadata"]["namespace"]
+    claims = []
+    sources = {}
+    for volume_name, recipe in claim_templates(pod, owner).items():
+        claim_name = recipe.name_pattern.format(pod=name, volume=volume_name)
+        claims.append(_build_claim(recipe.template, namespace, claim_name))
+        sources[volume_name] = {"claimName": claim_name}
+
+    numbered_pod = _with_volumes({**pod, "metadata": metadata}, sources)
+    return [numbered_pod, *claims]
 
 
-def claim_templates(pod: JSON, owner: JSON) -> dict[str, tuple[str, Any]]:
-    """Return the claims that are created for each Pod, as volume name -> (pattern of the claim's name, template).
+def _build_claim(template: Any, namespace: str, name: str) -> JSON:
+    metadata = {**at(template, "metadata"), "name": name, "namespace": namespace}
+    return {"kind": "PersistentVolumeClaim", "metadata": metadata, "spec": at(template, "spec")}
 
-    A pattern has the placeholders `{pod}` and `{volume}`.
-    """
-    by_name = {
-        volume["name"]: ("{pod}-{volume}", at(volume, "ephemeral").get("volumeClaimTemplate"))
-        for volume in _objects(at(pod, "spec").get("volumes"))
-        if volume.get("ephemeral") is not None and isinstance(volume.get("name"), str)
-    }
+
+def claim_templates(pod: JSON, owner: JSON) -> dict[str, ClaimRecipe]:
+    """Return the claims that are created for each Pod, by the name of their volume."""
+    recipes = {}
+    for volume in _objects_in_list(at(pod, "spec").get("volumes")):
+        name = volume.get("name")
+        if volume.get("ephemeral") is not None and isinstance(name, str):
+            recipes[name] = ClaimRecipe("{pod}-{volume}", at(volume, "ephemeral").get("volumeClaimTemplate"))
+
     if owner.get("kind") == "StatefulSet":
-        for template in _objects(at(owner, "spec").get("volumeClaimTemplates")):
-            if isinstance(name := at(template, "metadata").get("name"), str):
-                by_name[name] = "{volume}-{pod}", template
-    return by_name
+        for template in _objects_in_list(at(owner, "spec").get("volumeClaimTemplates")):
+            name = at(template, "metadata").get("name")
+            if isinstance(name, str):
+                recipes[name] = ClaimRecipe("{volume}-{pod}", template)
+    return recipes
 
 
 def _with_volumes(pod: JSON, claims: dict[str, JSON]) -> JSON:
@@ -146,8 +181,13 @@ def _with_volumes(pod: JSON, claims: dict[str, JSON]) -> JSON:
     volumes = spec.get("volumes") or []
     if not isinstance(volumes, list):
         return pod  # the Pod adapter reports the malformed field
-    taken = list(claims)  # not a set, because a malformed volume name may be unhashable
-    kept = [volume for volume in volumes if not (isinstance(volume, dict) and volume.get("name") in taken)]
+
+    new_names = list(claims)  # not a set, because a malformed volume name may be unhashable
+    kept = []
+    for volume in volumes:
+        is_replaced = isinstance(volume, dict) and volume.get("name") in new_names
+        if not is_replaced:
+            kept.append(volume)
     added = [{"name": name, "persistentVolumeClaim": source} for name, source in claims.items()]
     return {**pod, "spec": {**spec, "volumes": [*kept, *added]}}
 
@@ -164,8 +204,12 @@ def _controller_labels(owner: JSON, fake_hash: str) -> dict[str, str]:
             return {REVISION_LABEL: fake_hash, "pod-template-generation": "1"}
         case "Job" | "CronJob" if not _job_spec(owner).get("manualSelector"):
             job = name if owner["kind"] == "Job" else f"{name}-{fake_hash}"
-            uids = dict.fromkeys(("batch.kubernetes.io/controller-uid", "controller-uid"), fake_hash)
-            return {JOB_NAME_LABEL: job, "job-name": job, **uids}
+            return {
+                JOB_NAME_LABEL: job,
+                "job-name": job,
+                "batch.kubernetes.io/controller-uid": fake_hash,
+                "controller-uid": fake_hash,
+            }
     return {}
 
 
@@ -182,7 +226,7 @@ def _job_spec(owner: JSON) -> JSON:
     return at(owner, "spec", "jobTemplate", "spec") if owner.get("kind") == "CronJob" else at(owner, "spec")
 
 
-def _controller(owner: JSON, labels: JSON, fake_hash: str) -> JSON:
+def _controller_reference(owner: JSON, labels: JSON, fake_hash: str) -> JSON:
     """Return the Pod's owner reference to its direct controller, such as the ReplicaSet of a Deployment.
 
     That controller was never submitted, so its selector cannot be looked up. The reference has it in an extra field.
@@ -208,18 +252,22 @@ def _controller(owner: JSON, labels: JSON, fake_hash: str) -> JSON:
 
 def _with_labels(metadata: JSON, added: dict[str, str]) -> JSON:
     labels = metadata.get("labels") or {}
-    return {**metadata, "labels": {**labels, **added}} if added and isinstance(labels, dict) else metadata
+    if not added or not isinstance(labels, dict):
+        return metadata
+    return {**metadata, "labels": {**labels, **added}}
 
 
-def _on_every_node(spec: JSON) -> JSON:
+def _with_daemon_tolerations(spec: JSON) -> JSON:
     """Return a Pod's spec with the tolerations that the DaemonSet controller adds."""
     tolerations = spec.get("tolerations") or []
     if not isinstance(tolerations, list):
         return spec
-    taints = (*_ON_EVERY_NODE, _ON_HOST_NETWORK) if spec.get("hostNetwork") is True else _ON_EVERY_NODE
+    taints = (*_DAEMON_TAINTS, _HOST_NETWORK_TAINT) if spec.get("hostNetwork") is True else _DAEMON_TAINTS
     added = [{"key": key, "operator": "Exists", "effect": effect} for key, effect in taints]
     return {**spec, "tolerations": [*tolerations, *added]}
 
 
-def _objects(value: Any) -> list[JSON]:
-    return [entry for entry in value if isinstance(entry, dict)] if isinstance(value, list) else []
+def _objects_in_list(value: Any) -> list[JSON]:
+    if not isinstance(value, list):
+        return []
+    return [entry for entry in value if isinstance(entry, dict)]

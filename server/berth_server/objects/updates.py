@@ -56,8 +56,8 @@ class IntOrPercent(Frozen):
         return whole + 1 if rest and round_up else whole
 
 
-_NONE = IntOrPercent(0)
-_ONE = IntOrPercent(1)
+_NO_PODS = IntOrPercent(0)
+_ONE_POD = IntOrPercent(1)
 _QUARTER = IntOrPercent(25, is_percent=True)
 
 
@@ -65,8 +65,8 @@ class UpdatePolicy(Frozen):
     """How and when the Pods of a manifest replace the running Pods of the same workload."""
 
     strategy: Strategy
-    max_surge: IntOrPercent = _NONE
-    max_unavailable: IntOrPercent = _NONE
+    max_surge: IntOrPercent = _NO_PODS
+    max_unavailable: IntOrPercent = _NO_PODS
     partition: int | None = 0
     """For a StatefulSet: the number of ordinals that are not replaced. None if no `rollingUpdate` would be stored."""
     first_ordinal: int = 0
@@ -92,44 +92,53 @@ class UpdatePolicy(Frozen):
     """The kind and spec as JSON, with the template as admission has changed it. Empty unless a Pod had a dry run."""
 
 
-_ROLLING: Final = {
-    "Deployment": ("strategy", (Strategy.ROLLING, Strategy.RECREATE), _QUARTER, _QUARTER),
-    "StatefulSet": ("updateStrategy", tuple(Strategy), _NONE, _ONE),
-    "DaemonSet": ("updateStrategy", (Strategy.ROLLING, Strategy.ON_DELETE), _NONE, _ONE),
+class _StrategyRules(Frozen):
+    """What the API server allows, and what it sets by default, in the update strategy of one kind."""
+
+    field: str
+    """The field of the spec that has the strategy."""
+    allowed: tuple[Strategy, ...]
+    default_surge: IntOrPercent
+    default_unavailable: IntOrPercent
+
+
+_STRATEGY_RULES: Final = {
+    "Deployment": _StrategyRules("strategy", (Strategy.ROLLING, Strategy.RECREATE), _QUARTER, _QUARTER),
+    "StatefulSet": _StrategyRules("updateStrategy", tuple(Strategy), _NO_PODS, _ONE_POD),
+    "DaemonSet": _StrategyRules("updateStrategy", (Strategy.ROLLING, Strategy.ON_DELETE), _NO_PODS, _ONE_POD),
 }
-"""Kind -> the field of its strategy, the types that it allows, and its default maxSurge and maxUnavailable."""
+_UPGRADE_HOOKS: Final = ("pre-upgrade", "post-upgrade")
 REPLICA_SETS: Final = ("ReplicaSet", "ReplicationController")
 
 
 def update_of(owner: JSON, field: str, complain: Complain) -> UpdatePolicy:
-    """Return the policy of a workload's manifest. `field` is the manifest's path, which begins each complaint.
-
-    ReplicaSets and ReplicationControllers keep their Pods. Any other kind without a strategy, such as a Job, recreates
-    them.
-    """
+    """Return the policy of a workload's manifest. `field` is the manifest's path, which begins each complaint."""
     kind = str(owner.get("kind"))
     spec = at(owner, "spec")
-    if kind in _ROLLING:
-        policy = _strategy(kind, spec, f"{field}.spec", complain)
-    else:
-        policy = UpdatePolicy(Strategy.ON_DELETE if kind in REPLICA_SETS else Strategy.RECREATE)
-    start = at(spec, "ordinals").get("start")
+    policy = _read_strategy(kind, spec, f"{field}.spec", complain)
+
+    first_ordinal = at(spec, "ordinals").get("start")
+    annotations = at(owner, "metadata", "annotations")
+    hooks = hooks_of(owner)
     admitted = admitted_spec(owner)
     return replace(
         policy,
-        first_ordinal=start if type(start) is int else 0,
+        first_ordinal=first_ordinal if type(first_ordinal) is int else 0,
         is_parallel=spec.get("podManagementPolicy") == "Parallel",
         is_paused=spec.get("paused") is True,
-        phase=_phase(kind, owner),
+        phase=_release_phase(kind, owner),
         template=msgspec.json.encode(spec.get("template")),
         spec=msgspec.json.encode(spec | {"template": None}),
-        is_hook=not at(owner, "metadata", "annotations").keys().isdisjoint(("helm.sh/hook", "argocd.argoproj.io/hook")),
-        runs_twice={"pre-upgrade", "post-upgrade"} <= hooks_of(owner),
+        is_hook="helm.sh/hook" in annotations or "argocd.argoproj.io/hook" in annotations,
+        runs_twice=hooks.issuperset(_UPGRADE_HOOKS),
         is_merged=bool(at(owner, "metadata").get("uid")),  # only an API server gives an object a UID
-        starts_early="pre-upgrade" in hooks_of(owner),
+        starts_early="pre-upgrade" in hooks,
         hook_weight=_hook_weight(owner),
         admitted=msgspec.json.encode({"kind": kind, "spec": admitted}) if admitted else b"",
     )
+
+
+# --- when: hooks ---------------------------------------------------------------------------------------------------
 
 
 def _hook_weight(manifest: JSON) -> int:
@@ -141,42 +150,71 @@ def _hook_weight(manifest: JSON) -> int:
 def hooks_of(manifest: JSON) -> set[str]:
     """Return the events for which an object is a hook of Helm."""
     annotation = str(at(manifest, "metadata", "annotations").get("helm.sh/hook") or "")
-    return {hook.strip().lower() for hook in annotation.split(",")} - {""}
+    hooks = {hook.strip().lower() for hook in annotation.split(",")}
+    hooks.discard("")
+    return hooks
 
 
-def _phase(kind: str, owner: JSON) -> ReleasePhase:
-    """Return when the Pods of a workload run. Those of a suspended workload, or of a hook such as `test`, never do."""
-    hooks = hooks_of(owner)
-    # Kueue resumes the Jobs that it admits.
-    is_queued = kind == "Job" and "kueue.x-k8s.io/queue-name" in at(owner, "metadata", "labels")
-    is_suspended = at(owner, "spec").get("suspend") is True and not is_queued
-    if is_suspended or (hooks and hooks.isdisjoint(("pre-upgrade", "post-upgrade"))):
+def _release_phase(kind: str, owner: JSON) -> ReleasePhase:
+    """Return when the Pods of a workload run."""
+    if _stays_suspended(kind, owner):
         return ReleasePhase.NEVER
+
+    hooks = hooks_of(owner)
+    if hooks and hooks.isdisjoint(_UPGRADE_HOOKS):
+        return ReleasePhase.NEVER  # for example, the hook `test`
     if hooks and kind in ("Job", "Pod"):  # Helm waits for the end of no other kind
         return ReleasePhase.BEFORE if "pre-upgrade" in hooks else ReleasePhase.AFTER
+
     # A CronJob's Pods start at its next scheduled time, so they are taken to run after the rollouts.
     return ReleasePhase.AFTER if kind == "CronJob" else ReleasePhase.ROLLOUT
 
 
-def _strategy(kind: str, spec: JSON, path: str, complain: Complain) -> UpdatePolicy:
-    """Read the strategy of a Deployment, StatefulSet or DaemonSet, with the API server's defaults and checks."""
-    key, allowed, surge, unavailable = _ROLLING[kind]  # the last two are defaults, which the manifest may replace
-    given = at(spec, key)
-    names = [strategy.value for strategy in allowed]
-    name = given.get("type") or Strategy.ROLLING.value
-    if name not in names:
-        complain(f"{path}.{key}.type", f"must be {' or '.join(names)}")  # and go on as for RollingUpdate
-    elif name != Strategy.ROLLING.value:
-        return UpdatePolicy(Strategy(name))
-    rolling = at(given, "rollingUpdate")
-    path = f"{path}.{key}.rollingUpdate"
-    partition = None
-    if kind != "StatefulSet":
-        surge = _limit(rolling, "maxSurge", surge, path, complain)
-    # With an explicit `type: RollingUpdate` alone, the API server adds no `rollingUpdate`, so there is no partition.
-    elif given.get("rollingUpdate") is not None or not given.get("type"):
-        partition = _limit(rolling, "partition", _NONE, path, complain).amount
-    unavailable = _limit(rolling, "maxUnavailable", unavailable, path, complain)
+def _stays_suspended(kind: str, owner: JSON) -> bool:
+    is_resumed_by_kueue = kind == "Job" and "kueue.x-k8s.io/queue-name" in at(owner, "metadata", "labels")
+    return at(owner, "spec").get("suspend") is True and not is_resumed_by_kueue
+
+
+# --- how: the strategy ---------------------------------------------------------------------------------------------
+
+
+def _read_strategy(kind: str, spec: JSON, spec_path: str, complain: Complain) -> UpdatePolicy:
+    """Read the update strategy, with the API server's defaults and checks."""
+    if kind in REPLICA_SETS:
+        return UpdatePolicy(Strategy.ON_DELETE)  # they keep their Pods
+    rules = _STRATEGY_RULES.get(kind)
+    if rules is None:
+        return UpdatePolicy(Strategy.RECREATE)  # a kind without a strategy, such as a Job
+
+    stated = at(spec, rules.field)
+    path = f"{spec_path}.{rules.field}"
+    strategy = _read_strategy_type(stated, rules, path, complain)
+    if strategy is not Strategy.ROLLING:
+        return UpdatePolicy(strategy)
+    return _read_rolling_update(kind, stated, f"{path}.rollingUpdate", complain)
+
+
+def _read_strategy_type(stated: JSON, rules: _StrategyRules, path: str, complain: Complain) -> Strategy:
+    """Read `type`. Return RollingUpdate if the field is unset or invalid."""
+    name = stated.get("type") or Strategy.ROLLING.value
+    allowed_names = [strategy.value for strategy in rules.allowed]
+    if name in allowed_names:
+        return Strategy(name)
+    complain(f"{path}.type", f"must be {' or '.join(allowed_names)}")
+    return Strategy.ROLLING
+
+
+def _read_rolling_update(kind: str, stated: JSON, path: str, complain: Complain) -> UpdatePolicy:
+    rules = _STRATEGY_RULES[kind]
+    rolling = at(stated, "rollingUpdate")
+    if kind == "StatefulSet":
+        surge = rules.default_surge  # a StatefulSet has no maxSurge
+        partition = _read_partition(stated, path, complain)
+    else:
+        surge = _read_limit(rolling, "maxSurge", rules.default_surge, path, complain)
+        partition = None
+    unavailable = _read_limit(rolling, "maxUnavailable", rules.default_unavailable, path, complain)
+
     if not surge.amount and not unavailable.amount:
         complain(f"{path}.maxUnavailable", "must be above 0 if maxSurge is 0")
     if kind == "DaemonSet" and surge.amount and unavailable.amount:
@@ -184,13 +222,24 @@ def _strategy(kind: str, spec: JSON, path: str, complain: Complain) -> UpdatePol
     return UpdatePolicy(Strategy.ROLLING, surge, unavailable, partition)
 
 
-def _limit(rolling: JSON, key: str, default: IntOrPercent, path: str, complain: Complain) -> IntOrPercent:
-    """Read maxSurge, maxUnavailable or partition. Return `default` if the field is unset or invalid."""
-    limit = IntOrPercent.parse(rolling.get(key))
-    allows_percent = key != "partition"
-    if limit is not None and (allows_percent or not limit.is_percent):
+def _read_partition(stated: JSON, path: str, complain: Complain) -> int | None:
+    """Read the partition of a StatefulSet. Return 0 if the field is unset or invalid."""
+    if stated.get("type") and stated.get("rollingUpdate") is None:
+        return None  # with an explicit `type: RollingUpdate` alone, the API server adds no `rollingUpdate`
+    value = at(stated, "rollingUpdate").get("partition")
+    if type(value) is int and value >= 0:
+        return value
+    if value is not None:
+        complain(f"{path}.partition", "must be an integer of at least 0")
+    return 0
+
+
+def _read_limit(rolling: JSON, key: str, default: IntOrPercent, path: str, complain: Complain) -> IntOrPercent:
+    """Read maxSurge or maxUnavailable. Return `default` if the field is unset or invalid."""
+    value = rolling.get(key)
+    limit = IntOrPercent.parse(value)
+    if limit is not None:
         return limit
-    if rolling.get(key) is not None:
-        alternative = ", or a percentage such as 25%" if allows_percent else ""
-        complain(f"{path}.{key}", f"must be an integer of at least 0{alternative}")
+    if value is not None:
+        complain(f"{path}.{key}", "must be an integer of at least 0, or a percentage such as 25%")
     return default

@@ -7,7 +7,7 @@ wire type and whose other bits are the field number. A varint has seven bits in 
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 _VARINT: Final = 0
 _DELIMITED: Final = 2
@@ -17,9 +17,18 @@ _MORE: Final = 0x80
 """The bit of a varint's byte which says that another byte follows."""
 
 
+class _Field(NamedTuple):
+    """One occurrence of a field in a message."""
+
+    number: int
+    encoding: bytes
+    """All bytes of the field, with its tag."""
+    payload: bytes
+
+
 def strings(values: Mapping[int, str]) -> bytes:
     """Encode a message of string fields. `values` has them by field number."""
-    return b"".join(_field(number, value.encode()) for number, value in values.items())
+    return b"".join(_encode_field(number, value.encode()) for number, value in values.items())
 
 
 def replaced(message: bytes, path: Sequence[int], values: Sequence[bytes]) -> bytes:
@@ -27,38 +36,47 @@ def replaced(message: bytes, path: Sequence[int], values: Sequence[bytes]) -> by
 
     `path` has the field numbers that lead to that field. Raises ValueError if the message is malformed.
     """
-    fields = list(_fields(message))
-    outer, *inner_path = path
+    fields = list(_decode_fields(message))
+    number, *inner_path = path
+
+    new_payloads = values
     if inner_path:
         # A nested message may occur in several pieces, which protobuf reads as their concatenation.
-        nested = b"".join(payload for number, _, payload in fields if number == outer)
-        values = [replaced(nested, inner_path, values)]
-    kept = b"".join(whole for number, whole, _ in fields if number != outer)
-    return kept + b"".join(_field(outer, value) for value in values)
+        nested_message = b"".join(field.payload for field in fields if field.number == number)
+        new_payloads = [replaced(nested_message, inner_path, values)]
+
+    other_fields = b"".join(field.encoding for field in fields if field.number != number)
+    new_fields = b"".join(_encode_field(number, payload) for payload in new_payloads)
+    return other_fields + new_fields
 
 
-def _fields(message: bytes) -> Iterator[tuple[int, bytes, bytes]]:
-    """Yield each field's number, its whole encoding and its payload."""
+def _decode_fields(message: bytes) -> Iterator[_Field]:
     start = 0
     while start < len(message):
-        tag, payload_start = _read(message, start)
+        tag, tag_end = _read_varint(message, start)
         number = tag >> 3
         wire_type = tag & 0b111
-        if wire_type == _VARINT:
-            _, end = _read(message, payload_start)
-        elif wire_type == _DELIMITED:
-            size, payload_start = _read(message, payload_start)
-            end = payload_start + size
-        else:
-            # An unknown wire type gets a size that fails the check below.
-            end = payload_start + _FIXED_BYTES.get(wire_type, len(message))
+        payload_start, end = _locate_payload(message, wire_type, tag_end)
         if end > len(message):
             raise ValueError("malformed protobuf message")
-        yield number, message[start:end], message[payload_start:end]
+        yield _Field(number, message[start:end], message[payload_start:end])
         start = end
 
 
-def _read(message: bytes, start: int) -> tuple[int, int]:
+def _locate_payload(message: bytes, wire_type: int, tag_end: int) -> tuple[int, int]:
+    """Return the start and the end of the payload that follows a tag."""
+    if wire_type == _VARINT:
+        _, end = _read_varint(message, tag_end)
+        return tag_end, end
+    if wire_type == _DELIMITED:
+        size, start = _read_varint(message, tag_end)
+        return start, start + size
+    if wire_type in _FIXED_BYTES:
+        return tag_end, tag_end + _FIXED_BYTES[wire_type]
+    raise ValueError("malformed protobuf message")
+
+
+def _read_varint(message: bytes, start: int) -> tuple[int, int]:
     """Return the varint at `start`, and the position after it."""
     value = 0
     for offset, byte in enumerate(message[start : start + 10]):  # 64 bits take at most ten bytes
@@ -69,12 +87,13 @@ def _read(message: bytes, start: int) -> tuple[int, int]:
     raise ValueError("malformed protobuf message")
 
 
-def _field(number: int, payload: bytes) -> bytes:
-    return _varint(number << 3 | _DELIMITED) + _varint(len(payload)) + payload
+def _encode_field(number: int, payload: bytes) -> bytes:
+    tag = number << 3 | _DELIMITED
+    return _encode_varint(tag) + _encode_varint(len(payload)) + payload
 
 
-def _varint(value: int) -> bytes:
+def _encode_varint(value: int) -> bytes:
     if value < _MORE:
         return bytes([value])
     seven_bits = value % _MORE
-    return bytes([seven_bits | _MORE]) + _varint(value >> 7)
+    return bytes([seven_bits | _MORE]) + _encode_varint(value >> 7)

@@ -17,8 +17,8 @@ from typing import Final
 
 from berth_server.framework.kinds import Kinds
 from berth_server.kube.lister import Listed
-from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.followed import Absence, Followed, Role
+from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.group import POD_GROUP
 
 _POD: Final = "Pod"

@@ -19,7 +19,7 @@ from berth_server.kinds.pod.model.volume_objects import CSINode, PersistentVolum
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.kinds.run.objects import RUN, PersistentWorkspace
 from berth_server.kube.snapshot import SnapshotStore
-from berth_server.objects.declarations import FOREIGN_KINDS
+from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item, Stage, is_waiting

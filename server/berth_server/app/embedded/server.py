@@ -29,7 +29,7 @@ from berth_server.kube.memory.lookup import FileLookup
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
-from berth_server.objects.declarations import FOREIGN_GROUPS
+from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS
 from berth_server.observability.host_log import StdlibLog
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import RpcServer, build_server

@@ -9,7 +9,8 @@ from collections.abc import Collection, Mapping
 
 from berth.manifests.gangs import LABEL
 from berth_server.groups.model.gang_run import Membership
-from berth_server.objects.declarations import FOREIGN_GROUPS, USE_THE_LABEL, Declaration
+from berth_server.objects.declarations import USE_THE_LABEL, Declaration
+from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS
 from berth_server.objects.related import FORBIDDEN, NOT_SERVED, Related, RelatedKey
 from berth_server.objects.resources import BasePod
 

@@ -25,9 +25,9 @@ from berth_server.kinds.pod.stand_ins import stand_in_for
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.kinds.pod.writes import PodWrites
 from berth_server.objects.candidate import Candidate
-from berth_server.objects.declarations import foreign_groups
-from berth_server.objects.decode import Remains
+from berth_server.objects.foreign_podgroups import foreign_groups
 from berth_server.objects.item import Item
+from berth_server.objects.remains import Remains
 from berth_server.objects.resources import Resource
 
 

@@ -19,7 +19,7 @@ from berth_server.kinds.pod.model.stored import deleted_controller, stored_contr
 from berth_server.kinds.pod.volumes.translation import storage_value
 from berth_server.objects.advice import MissingReplicas
 from berth_server.objects.candidate import PoolKey
-from berth_server.objects.declarations import ForeignGroup, declaration_of_group
+from berth_server.objects.foreign_podgroups import ForeignGroup, declaration_of_group
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
 from berth_server.state.view import View

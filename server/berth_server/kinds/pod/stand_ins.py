@@ -14,8 +14,8 @@ from berth_server.kinds.pod.devices.stored import DeviceTaintRule, ResourceClaim
 from berth_server.kinds.pod.model.requests import PODS
 from berth_server.kinds.pod.model.volume_objects import CSINode
 from berth_server.kinds.pod.volumes.objects import VolumeAttachment
-from berth_server.objects.decode import Remains
 from berth_server.objects.item import Item
+from berth_server.objects.remains import Remains
 
 _RESTRICTIONS: Final = (CSINode, VolumeAttachment, DeviceTaintRule, PodDisruptionBudget)
 """The related objects that forbid something. If one were left out, Berth would allow too much.

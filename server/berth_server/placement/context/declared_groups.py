@@ -20,7 +20,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.declared import membership_of
 from berth_server.groups.model.run_names import RUN_INFIX
 from berth_server.objects.conditions import OwnCondition, with_own
-from berth_server.objects.declarations import FOREIGN_KINDS
+from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.gang_owners import JOB, WATCHED_KINDS, progress_of
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item

@@ -12,9 +12,9 @@ import msgspec
 from berth_server.api.ports import Listing
 from berth_server.framework.kind import Kind
 from berth_server.objects.candidate import PoolKey
-from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.decode import Undecodable
 from berth_server.objects.followed import Absence, OlderApi
+from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.objects.related import FORBIDDEN, NOT_SERVED, OLDER_API, UNDECODABLE, Related

@@ -23,11 +23,12 @@ from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import GroupResource, group_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import Clock
-from berth_server.objects.decode import Remains, Undecodable
+from berth_server.objects.decode import Undecodable
 from berth_server.objects.followed import Absence, Role
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
+from berth_server.objects.remains import Remains
 from berth_server.objects.resources import Identity, Resource
 from berth_server.observability.logging import Log
 from berth_server.placement.context.declared_groups import DeclaredGroups

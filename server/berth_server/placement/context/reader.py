@@ -25,8 +25,8 @@ from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
 from berth_server.objects.admission import Admitted
 from berth_server.objects.clock import Clock
-from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.followed import Role
+from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.resources import Resource

@@ -9,18 +9,21 @@ Job that exists already, `job_pods` are the Pods of that Job.
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from berth_server.api.errors import invalid_field, not_watched
 from berth_server.api.requests import InlineObject, check_created
 from berth_server.groups.model.draft_run import drafted_group
 from berth_server.groups.model.objects import GroupResource, group_of
 from berth_server.objects.admission import SMALLEST_OBJECT, Admitted
-from berth_server.objects.declarations import FOREIGN_KINDS, Declaration, ForeignGroup, declaration_of_group
+from berth_server.objects.foreign_podgroups import FOREIGN_KINDS, ForeignGroup, declaration_of_group
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
+
+if TYPE_CHECKING:
+    from berth_server.objects.declarations import Declaration
 
 SYNTHETIC_UID_PREFIX: Final = "inline:"
 KindAndName = tuple[str, str]

@@ -26,7 +26,7 @@ from berth_server.groups.model.assembly import (
     root_of,
 )
 from berth_server.groups.model.roster import Roster
-from berth_server.objects.declarations import FOREIGN_KINDS
+from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import PLACED_BY, Item, is_waiting
 from berth_server.objects.workload import owner_of

@@ -17,7 +17,7 @@ from typing import Final
 from berth.manifests.gangs import VOLCANO
 from berth_server.groups.model.foreign_groups import stored_group
 from berth_server.kinds.pod.model.neighbours import VOLCANO_SCHEDULER, runs_program
-from berth_server.objects.declarations import VolcanoGroup
+from berth_server.objects.foreign_podgroups import VolcanoGroup
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Identity

@@ -10,7 +10,7 @@ from typing import Final
 from berth.manifests.gangs import COSCHEDULING, OLD_COSCHEDULING
 from berth.v1 import group_service_pb2 as pb
 from berth_server.api.requests import MAX_MEMBERS, InlineGroup, InlineObject
-from berth_server.objects.declarations import FOREIGN_GROUPS, FOREIGN_KINDS
+from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS, FOREIGN_KINDS
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.template import JSON, TEMPLATES

@@ -9,7 +9,8 @@ from berth_server.groups.model.draft_run import drafted_group
 from berth_server.groups.model.headcount import Headcount, headcount
 from berth_server.groups.model.runs import runs_of
 from berth_server.objects.candidate import Candidate
-from berth_server.objects.declarations import FOREIGN_GROUPS, VOLCANO
+from berth_server.objects.declarations import VOLCANO
+from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS
 from berth_server.objects.group import Group
 from testkit.builders import see, state_of
 from testkit.gang_values import (

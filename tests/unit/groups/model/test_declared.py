@@ -9,7 +9,8 @@ from berth_server.groups.model.foreign_groups import is_unreadable, stored_key, 
 from berth_server.groups.model.gang_run import GangRun
 from berth_server.groups.model.run_names import earlier_run_name, run_uid, uid_of
 from berth_server.objects.clock import SECOND
-from berth_server.objects.declarations import COSCHEDULING, FOREIGN_GROUPS, USE_THE_LABEL, VOLCANO, Declaration
+from berth_server.objects.declarations import COSCHEDULING, USE_THE_LABEL, VOLCANO, Declaration
+from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS
 from berth_server.objects.gang_owners import WorkloadStart
 from berth_server.objects.group import Group
 from berth_server.objects.related import FORBIDDEN, NOT_SERVED
