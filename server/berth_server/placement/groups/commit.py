@@ -36,9 +36,9 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import End, MemberAssignment, Reservation, Reservations, Terms
 
 _Member = tuple[Region, Placed]
-"""A placed member, after the topology domains to which its PodGroup is confined."""
+"""The topology domains to which a placed member's PodGroup is confined, and the member."""
 _CHECK_FAILED: Final = 0
-"""In place of a number of members that fit: one of them does not. `still_fit` returns this too."""
+"""Returned instead of a count if a member no longer fits. `still_fit` returns the same value in that case."""
 
 
 class GroupDecision(Frozen):

@@ -169,7 +169,7 @@ class PlanWriter:
             return is_done
 
         def is_wanted() -> bool:
-            is_any_refused = ongoing.result == "failed"
+            is_any_refused = ongoing.result == "failed"  # `remove` sets this if the API server forbids an eviction
             all_still_wait = len(ongoing.waiting) == member_count
             return self._table.is_current(ongoing) and all_still_wait and not is_any_refused
 

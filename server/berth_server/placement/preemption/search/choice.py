@@ -291,6 +291,7 @@ async def _find_awaited(
         # Only capacity can reject the members, so an item elsewhere matters only through terms of its own.
         relevant = [item for item in leaving if item.terms or is_on_used_candidate(item.uid)]
     item_by_uid = {item.uid: item for item in relevant}
+    # Try to do without the items on other candidates first. The plan awaits those that cannot be put back.
     elsewhere_first = sorted(item_by_uid, key=is_on_used_candidate)
     needed_uids = await find_needed(elsewhere_first, can_stay)
     return tuple(item_by_uid[uid] for uid in needed_uids)
