@@ -13,7 +13,8 @@ from berth_server.api.ports import EventType, Listing, WatchEvent
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.decode import DecodeError, Undecodable
 from berth_server.objects.item import Stage
-from berth_server.placement.context.ingest import Ingest, Update
+from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.updates import Update
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservations import End, Reservation, Reservations, State
 from testkit.builders import (

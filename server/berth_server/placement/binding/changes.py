@@ -9,8 +9,8 @@ from functools import partial
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import Clock
-from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.timers import ring
+from berth_server.placement.context.updates import Update
 
 
 class Changes:

@@ -24,9 +24,10 @@ from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.workload import Tenant, revision_name, tenant_of
-from berth_server.placement.context.ingest import Ingest, Update
+from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Timers
+from berth_server.placement.context.updates import Update
 from berth_server.state.refusals import REFUSAL, DeviceName, RefusedPlace
 
 K = TypeVar("K")

@@ -18,9 +18,9 @@ from berth_server.objects.group import Group
 from berth_server.placement.callers.turns import Turns, may_be_turn_of
 from berth_server.placement.callers.wait_reasons import WaitReasons, incomplete_tree_result
 from berth_server.placement.callers.wait_subjects import WaitSubject, WaitSubjects
-from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import ANSWER_SECONDS
+from berth_server.placement.context.updates import Update
 from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.quota import Quota

@@ -13,8 +13,8 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ExistingItem, GroupRef, ItemRef, ReadOptions
 from berth_server.kinds.pod.unmade_claims import unmade_claims
 from berth_server.objects.item import Item, is_waiting
-from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.updates import Update
 from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.trees import Trees
 

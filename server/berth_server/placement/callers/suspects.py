@@ -24,8 +24,8 @@ from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
-from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.context.updates import Update
 from berth_server.placement.cycle.validity import fingerprint_of, has_changed, may_repel, misfit
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import UNCHECKED, End, Reservation

@@ -23,8 +23,8 @@ from berth_server.kinds.pod.writes import shows_rejection
 from berth_server.objects.conditions import NO_CALLER
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.callers.inheritance import RETURN_SECONDS
-from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.context.updates import Update
 from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.left_to_callers import keep_places, placers_of
 from berth_server.placement.groups.holds import GroupHolds

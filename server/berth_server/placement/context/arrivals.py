@@ -5,7 +5,7 @@ the order of the watch tells which came first. What already exists at the start 
 """
 
 from berth_server.objects.item import is_waiting
-from berth_server.placement.context.ingest import Update
+from berth_server.placement.context.updates import Update
 from berth_server.state.cluster import ClusterState
 
 

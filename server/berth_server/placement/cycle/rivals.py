@@ -25,8 +25,9 @@ from berth_server.objects.changes import FREEING, ChangeKind
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.related import Related
 from berth_server.placement.context.cycle_result import CycleResult, put_back
-from berth_server.placement.context.ingest import Ingest, Update
+from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.updates import Update
 from berth_server.placement.cycle.rival_table import RivalTable, first_of
 from berth_server.placement.cycle.rows import FEASIBLE
 from berth_server.queue.wait import WaitReason

@@ -19,9 +19,9 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
-from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Timers
+from berth_server.placement.context.updates import Update
 
 BUDGET_LAG_SECONDS: Final = 5.0
 """For this long after an eviction, even a new version of a budget's status may not count it yet."""

@@ -15,9 +15,9 @@ from typing import Final
 
 from berth_server.objects.item import Item
 from berth_server.objects.tasks import Tasks
-from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
+from berth_server.placement.context.updates import Update
 from berth_server.placement.preemption.evictor import Eviction, EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.ongoing import build_unit_eviction

@@ -19,8 +19,9 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import sleep
 from berth_server.objects.resources import Identity
 from berth_server.objects.writes import PatchObject
-from berth_server.placement.context.ingest import Ingest, Update
+from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.updates import Update
 from berth_server.placement.writes.dispatcher import Lane, for_each
 from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import WriteRequest, change_object, is_forbidden

@@ -16,8 +16,8 @@ from berth_server.observability.metrics import Metrics
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.cycle_result import CONFLICT, FAILED_BINDS, CycleResult, Done
-from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.updates import Update
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.status.reporter import Reporter
 from berth_server.queue.events import ClusterEvent

@@ -21,9 +21,9 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
-from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Deadlines, Timers
+from berth_server.placement.context.updates import Update
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.queueing.completeness import TreeCompleteness
 from berth_server.placement.queueing.relevant_fields import relevant_fields_of_group, relevant_fields_of_member

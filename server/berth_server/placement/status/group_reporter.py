@@ -26,9 +26,10 @@ from berth_server.groups.status.failures import GroupFailure, failures
 from berth_server.objects.conditions import OwnCondition
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
-from berth_server.placement.context.ingest import Ingest, Update
+from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.context.updates import Update
 from berth_server.placement.status.group_conditions import GroupConditions
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler

@@ -14,7 +14,8 @@ from berth_server.objects.clock import Clock
 from berth_server.objects.resources import Resource
 from berth_server.objects.tasks import Tasks
 from berth_server.observability.logging import Log
-from berth_server.placement.context.ingest import Ingest, Update
+from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.updates import Update
 from berth_server.placement.writes.requests import WriteRequest
 from berth_server.placement.writes.slots import WriteSlots
 

@@ -13,7 +13,8 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.placement.context import ingest as ingesting
-from berth_server.placement.context.ingest import RESTORED_LISTS, Ingest, Update
+from berth_server.placement.context.ingest import RESTORED_LISTS, Ingest
+from berth_server.placement.context.updates import Update
 from berth_server.state.cluster import ClusterState
 from testkit.builders import KINDS, MONOTONIC, NOW, Json, decoded, node_for_runs, run, runtime_pod, workspace
 from testkit.fakes.clock import FakeClock

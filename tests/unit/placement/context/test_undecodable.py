@@ -1,6 +1,7 @@
 """Ingest of undecodable objects. Their identity is nearly always readable, and then they affect no other object."""
 
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -8,13 +9,16 @@ from berth_server.api.ports import EventType, Listing, WatchEvent
 from berth_server.inspection.gauges import refresh
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.decode import DecodeError, Undecodable
-from berth_server.placement.context.ingest import Ingest, Update
+from berth_server.placement.context.ingest import Ingest
 from berth_server.state.cluster import ClusterState
 from testkit.builders import KINDS, NOW, Json, broken, decoded, node_for_runs, run, runtime_pod, undecodable, workspace
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.fakes.store import DeafStore
 from testkit.harness import Harness
+
+if TYPE_CHECKING:
+    from berth_server.placement.context.updates import Update
 
 MODIFIED, DELETED = EventType.MODIFIED, EventType.DELETED
 P1 = runtime_pod("p1")
