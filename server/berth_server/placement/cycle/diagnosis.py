@@ -14,12 +14,12 @@ from dataclasses import replace
 import numpy as np
 
 from berth_server.api.results import Diagnosis, ReasonCount
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import FEASIBLE, Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
 from berth_server.kinds.pod.preemption import preemption_caveats
 from berth_server.placement.cycle.nearest_miss import with_nearest_miss
-from berth_server.placement.cycle.rows import FEASIBLE, code_of_reason, plugin_and_reason
+from berth_server.placement.cycle.rows import code_of_reason, plugin_and_reason
 from berth_server.state.view import Rows
 
 EMPTY_DIAGNOSIS = Diagnosis(considered=0, feasible=0, reasons=(), message="")

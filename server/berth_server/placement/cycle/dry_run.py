@@ -9,13 +9,14 @@ from typing import Final
 
 from berth_server.api import results
 from berth_server.api.verdict import Verdict
+from berth_server.framework.contracts import NO_ROW
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import Settled
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.placement.cycle.rows import NO_ROW, best_rows, candidate_at
+from berth_server.placement.cycle.rows import best_rows, candidate_at
 from berth_server.state.reservations import Reservations
 
 BEST_ROWS: Final = 3

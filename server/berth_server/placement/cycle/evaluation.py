@@ -17,7 +17,7 @@ import numpy as np
 from berth_server.api.results import Diagnosis
 from berth_server.api.verdict import FITS, InvalidField, Verdict, VerdictCode
 from berth_server.framework.choice import choose_final_row
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import FEASIBLE, Codes
 from berth_server.framework.cycle import Cycle, Ranked
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid, Settled
 from berth_server.framework.engine import Choice, Engine
@@ -31,7 +31,6 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.cycle.diagnosis import diagnose, summarize
-from berth_server.placement.cycle.rows import FEASIBLE
 from berth_server.state.view import Rows
 
 ASSIGNED: Final = "Assigned"

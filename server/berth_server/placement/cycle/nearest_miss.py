@@ -10,13 +10,13 @@ from collections.abc import Sequence
 
 from berth.amounts import needed, rounded, shortage
 from berth_server.api.results import ReasonCount
-from berth_server.framework.contracts import Lack, Nearest
+from berth_server.framework.contracts import NO_ROW, Lack, Nearest
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
 from berth_server.framework.plain_advice import in_words
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import SECOND
-from berth_server.placement.cycle.rows import NO_ROW, candidate_at, plugin_and_reason
+from berth_server.placement.cycle.rows import candidate_at, plugin_and_reason
 from berth_server.state.view import Rows, View
 
 

@@ -16,7 +16,7 @@ from berth_server.api import results
 from berth_server.api.errors import PlacementError, plugin_failed
 from berth_server.api.requests import PlanRequest, existing
 from berth_server.api.verdict import FITS, PLACED
-from berth_server.framework.contracts import CustomPluginError, PluginError
+from berth_server.framework.contracts import NO_ROW, CustomPluginError, PluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import (
     Ineligibility,
@@ -49,7 +49,6 @@ from berth_server.placement.cycle.left_to_callers import (
 )
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest
-from berth_server.placement.cycle.rows import NO_ROW
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservations import Reservation
 from berth_server.state.trial import Trial

@@ -18,13 +18,12 @@ import numpy as np
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.config.reservations import ReservationsConfig
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.contracts import FEASIBLE, PluginError
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.waiters import Waiter
-from berth_server.placement.cycle.rows import FEASIBLE
 from berth_server.state.reservations import Reservation, Reservations, State
 from berth_server.state.view import View
 

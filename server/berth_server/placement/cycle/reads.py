@@ -8,10 +8,11 @@ from berth_server.api.requests import (
     FilterRequest,
     ScoreRequest,
 )
+from berth_server.framework.contracts import NO_ROW
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import invalid_spec_diagnosis
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.placement.cycle.rows import NO_ROW, best_rows, candidate_at, filter_row, named_rows
+from berth_server.placement.cycle.rows import best_rows, candidate_at, filter_row, named_rows
 
 
 async def filter_candidates(reader: Reader, request: FilterRequest) -> results.FilterResult:

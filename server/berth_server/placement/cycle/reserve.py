@@ -12,6 +12,7 @@ from berth_server.api import results
 from berth_server.api.decisions import Basis
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import PlanRequest, ReadOptions, ReleaseRequest, ReserveRequest
+from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
 from berth_server.framework.recheck import not_judged_reason
@@ -32,7 +33,7 @@ from berth_server.placement.cycle.descriptions import (
 )
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.quota import Quota
-from berth_server.placement.cycle.rows import FEASIBLE, rejection_at
+from berth_server.placement.cycle.rows import rejection_at
 from berth_server.placement.cycle.validity import invalidity
 from berth_server.state.reservations import End, Reservation, Reservations, State
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.contracts import FEASIBLE, PluginError
 from berth_server.framework.recheck import refilter
 from berth_server.groups.model.outcome import Placed
 from berth_server.kinds.pod.eligibility import is_rival
@@ -29,7 +29,6 @@ from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.updates import Update
 from berth_server.placement.cycle.rival_table import RivalTable, first_of
-from berth_server.placement.cycle.rows import FEASIBLE
 from berth_server.queue.wait import WaitReason
 from berth_server.state.cluster import ClusterState
 from berth_server.state.holds import above_holds

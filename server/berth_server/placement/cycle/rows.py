@@ -9,15 +9,11 @@ from typing import Final
 import numpy as np
 
 from berth_server.api import results
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import FEASIBLE, Codes
 from berth_server.framework.cycle import Cycle, Ranked
 from berth_server.framework.steering import steering_of
 from berth_server.objects.candidate import CandidateRef
 
-FEASIBLE: Final = 0
-"""The code of a row that no filter rejects."""
-NO_ROW: Final = -1
-"""Stands in place of a row if there is no such candidate, for example because none is feasible."""
 _MAX_DETAIL: Final = 2048
 """A detail can quote any text of a manifest, and is repeated for up to 1,000 rows."""
 

@@ -15,14 +15,14 @@ import numpy as np
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports.extender import MAX_PRIORITY
-from berth_server.framework.contracts import MAX_NODE_SCORE, CustomPluginError
+from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, NO_ROW, CustomPluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.profile import Profile
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.placement.cycle.rows import FEASIBLE, NO_ROW, plugin_and_reason
+from berth_server.placement.cycle.rows import plugin_and_reason
 from berth_server.placement.extender.guard import HoldGuard
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View

@@ -15,14 +15,13 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import FEASIBLE, Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.profile import Profile
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.placement.cycle.rows import FEASIBLE
 from berth_server.state.holds import HeldRow
 from berth_server.state.reservations import EXTENDER, Reservations
 from berth_server.state.trial import Trial
