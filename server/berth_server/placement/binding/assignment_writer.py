@@ -259,7 +259,10 @@ class AssignmentWriter:
         return BindFailure(status_of(error), f"the rights on {rights} and the admission policies and webhooks")
 
     def _count_refusal(self, reservation: Reservation, cause: BindFailure, error: KubeError) -> None:
-        """Count a bind that is likely to fail again toward the brake, which pauses the item's workload."""
+        """Count a bind toward the brake, which pauses the item's workload.
+
+        Call this only for a bind that is likely to fail again, so not after a conflict or throttling.
+        """
         if not reservation.attempt_id:
             return  # a caller retries by itself
         item = self._reader.state.items.get(reservation.item.uid)

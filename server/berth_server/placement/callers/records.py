@@ -1,7 +1,7 @@
 """Records a caller's reservation in the status of its Pod, from which the next leader takes it over.
 
 `nominatedNodeName` has the Node, as for any slow bind (KEP-5278). The message of the condition PodScheduled has the
-rest, as the JSON of a `StoredReservation`. The bind overwrites both. `inheritance` reads them.
+rest, as the JSON of a `StoredReservation`. The bind overwrites both. `stored_holds` reads them.
 
 The record has the *term*, the seconds that each renewal grants, but not the expiry. So a renewal costs no write. A Run
 has no such field, and its reservation is not recorded.
