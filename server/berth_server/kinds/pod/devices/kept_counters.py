@@ -5,8 +5,8 @@ names its devices, but not what they consume. If a driver removes an allocated p
 it with fewer counters, the partitions that overlap it would look free. The earlier consumption is then stored as a
 related object for the pool, until the device is deallocated or is published as before.
 
-This memory does not survive a restart. `allocator` then does not guess what a removed device consumes: it allocates no
-further device with counters from that pool until the removed one is deallocated.
+This memory does not survive a restart. `counter_ledger` then does not guess what a removed device consumes: it allows
+no further device with counters from that pool until the removed one is deallocated.
 """
 
 from collections.abc import Container, Mapping

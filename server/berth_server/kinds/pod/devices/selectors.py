@@ -4,8 +4,8 @@ A selector is an expression such as `device.attributes["gpu.example.com"].model 
 *verdict*: True, False, or the message of an error. Devices that are equal in the attributes that the expression reads
 share one evaluation, so 8,000 GPUs of two models need two.
 
-The CEL library is optional, and only the module `cel` imports it. Nothing here limits the cost of an evaluation.
-Callers first ask `cost_limit` about a claim's selectors.
+The CEL library is optional. Only `cel` and `cel_functions` import it, and they are loaded on first use. Nothing here
+limits the cost of an evaluation. Callers first ask `cost_limit` about a claim's selectors.
 """
 
 import re
