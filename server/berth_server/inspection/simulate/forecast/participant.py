@@ -10,11 +10,11 @@ from typing import Final
 from berth_server.api.simulation import StepResult
 from berth_server.api.verdict import Verdict
 from berth_server.inspection.simulate.forecast.templates import PodFactory
-from berth_server.kinds.pod.controllers.base import ControllerModel, NewPod, OwnedPod
+from berth_server.kinds.pod.controllers.base import NO_SLOT, ControllerModel, NewPod, OwnedPod
 from berth_server.kinds.pod.controllers.census import Census
 from berth_server.objects.item import Item
 
-UNKNOWN_ROW: Final = -1
+UNKNOWN_ROW: Final = NO_SLOT
 """The row of a DaemonSet's Pod whose Node is not known."""
 
 

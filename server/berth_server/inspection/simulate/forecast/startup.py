@@ -20,7 +20,7 @@ class ExclusiveVolumes:
 
     def __init__(self, survey: Survey, chance: Chance) -> None:
         self.waiting_pods: dict[OwnedPod, kubelet.VolumeUse] = {}
-        """The bound Pods that cannot start, each with its volume that is attached to another Node."""
+        """The bound Pods whose volume another Node has, each with that volume. They retry whenever a Pod is gone."""
         self._survey = survey
         self._chance = chance
         self._users: dict[kubelet.VolumeUse, set[str]] = {}
