@@ -25,8 +25,8 @@ def leaf_outcome(
 
 def _outcome_without_required_member(leaf: Leaf, region: Region, refusal: Refused) -> Outcome:
     """No other member can replace a required one, such as the master among workers. So the group stops there."""
-    pending_uids = [item.uid for item in leaf.pending]
-    members_before_it = pending_uids.index(refusal.item.uid)
+    # Required members come first, so this stops early. That matters, because it runs for each topology domain.
+    members_before_it = next(index for index, item in enumerate(leaf.pending) if item.uid == refusal.item.uid)
     return _outcome_from_counts(leaf, region, found=members_before_it, unschedulable=1, refused=(refusal,))
 
 

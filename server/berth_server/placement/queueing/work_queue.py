@@ -136,9 +136,11 @@ class WorkQueue:
         """Return the ids of the attempts with a reservation that waits for its claims. A tree counts once."""
         attempt_ids = set()
         for reservation in self._reservations:
+            if not reservation.waiting_for:
+                continue
             # The attempt of a member has the id "<id of its tree's attempt>/<UID>". A caller's reservation has no id.
             attempt_id, _, _ = reservation.attempt_id.partition("/")
-            if reservation.waiting_for and attempt_id:
+            if attempt_id:
                 attempt_ids.add(attempt_id)
         return attempt_ids
 
