@@ -39,7 +39,7 @@ from berth_server.observability.tracing import NoTracer, Tracer
 from berth_server.placement.context.parts import Dependencies
 from berth_server.placement.context.replica import Replica
 from berth_server.placement.service import PlacementService
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 from testkit.builders import KINDS, NOW
 from testkit.fakes.clock import FakeClock, rest
 from testkit.fakes.gated_store import GatedStore

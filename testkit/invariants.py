@@ -14,7 +14,7 @@ from berth_server.objects.related import Related
 from berth_server.state.cluster import ClusterState
 from berth_server.state.holds import HOLD_KINDS
 from berth_server.state.refusals import REFUSAL
-from berth_server.state.reservations import State
+from berth_server.state.reservation_records import State
 from testkit.builders import KINDS
 from testkit.harness import Harness
 

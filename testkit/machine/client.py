@@ -14,7 +14,7 @@ from berth_server.api.requests import (
     ReserveRequest,
 )
 from berth_server.objects.candidate import CandidateRef
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 from testkit.builders import Json
 from testkit.machine.cluster import key_of, uid_of
 from testkit.machine.replica import Replica

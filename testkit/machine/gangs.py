@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 from testkit.builders import Json
 from testkit.declared_gangs import MIN_COUNT, SOURCES, TOPOLOGY_KEY
 from testkit.group_objects import pod_group

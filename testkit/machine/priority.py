@@ -1,7 +1,7 @@
 """The invariant PRIORITY: the driver places no item on capacity that a woken item of higher priority could use."""
 
 from berth_server.queue.key import KeyState
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 from testkit.machine.cluster import uid_of
 from testkit.machine.replica import Replica
 

@@ -16,7 +16,7 @@ from berth_server.driver.loop import Driver
 from berth_server.framework.engine import Engine
 from berth_server.observability.metrics import Metrics
 from berth_server.state.freshness import Pulse
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 from testkit.builders import Json, runtime_pod
 from testkit.fakes.clock import FakeClock
 from testkit.harness import Harness, new_metrics

@@ -10,7 +10,7 @@ from typing import Any
 from berth_server.api.ports import WatchEvent
 from berth_server.driver.loop import OWNER
 from berth_server.state.refusals import Refusals
-from berth_server.state.reservations import End, Reservation, State
+from berth_server.state.reservation_records import End, Reservation, State
 from testkit.builders import Json
 from testkit.invariants import check_judged, check_one, check_rebuilt
 from testkit.machine.cluster import uid_of, version_of

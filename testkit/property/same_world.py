@@ -16,7 +16,8 @@ from berth_server.objects.item import Stage
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.updates import Update
 from berth_server.state.cluster import ClusterState
-from berth_server.state.reservations import End, Reservation, Reservations, State
+from berth_server.state.reservation_records import End, Reservation, State
+from berth_server.state.reservations import Reservations
 from testkit.builders import (
     KINDS,
     MONOTONIC,

@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.kube import write_sender
 from berth_server.kube.write_timeout import SHORT_SECONDS, WriteTimeout
-from berth_server.state.reservations import State
+from berth_server.state.reservation_records import State
 from testkit.cluster.berth import until
 from testkit.cluster.faults import LANDED, LOST, HeldRequest, answering, resetting
 from testkit.cluster.processes import Cluster

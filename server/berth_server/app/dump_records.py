@@ -66,7 +66,7 @@ from berth_server.queue.wait import WaitReason
 from berth_server.state.holds import Hold, HoldCause, Standing
 from berth_server.state.journal import Table
 from berth_server.state.refusals import RefusedPlace
-from berth_server.state.reservations import Reservation, State
+from berth_server.state.reservation_records import Reservation, State
 
 RECORDS: Final = Registry(
     # Each entry pairs a name in the dump with the class that it is read into.

@@ -18,7 +18,7 @@ from berth_server.objects.followed import Role
 from berth_server.observability.logging import Log
 from berth_server.placement.context.replica import Replica
 from berth_server.placement.service import PlacementService
-from berth_server.state.reservations import State
+from berth_server.state.reservation_records import State
 
 PATIENCE_SECONDS: Final = 1.0
 """The longest that a new leader waits for a watch to catch up before it lists the resource again."""

@@ -24,7 +24,7 @@ from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.queueing.pending_rows import pending_item_of_row
 from berth_server.placement.service import PlacementService
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 
 T = TypeVar("T")
 _ReservationRow = Reservation | results.ReservationInfo

@@ -11,7 +11,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.cycle.sharing import Sharing
 from berth_server.placement.service import PlacementService
 from berth_server.queue.key import Rank
-from berth_server.state.reservations import State
+from berth_server.state.reservation_records import State
 
 
 def describe_views(service: PlacementService) -> list[ViewInfo]:

@@ -54,7 +54,7 @@ from berth_server.placement.standing.post_filter import Gatherer
 from berth_server.placement.status.parts import StatusParts
 from berth_server.placement.writes.parts import WriteParts
 from berth_server.queue.unschedulable import Signature
-from berth_server.state.reservations import End, Reservation
+from berth_server.state.reservation_records import End, Reservation
 
 
 class PlacementService(Service):

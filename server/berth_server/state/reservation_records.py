@@ -1,7 +1,7 @@
 """The record of a reservation, with its states and the ways in which it can end.
 
 A reservation is capacity that counts as used by an item, from the decision until the watch shows the bind. "The write"
-is the request that binds the item. `state.reservations` moves reservations between the states, and exports these names.
+is the request that binds the item. `state.reservations` moves reservations between the states.
 """
 
 from dataclasses import dataclass, field

@@ -28,10 +28,7 @@ from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservation_ids import new_id, new_prefix
-from berth_server.state.reservation_records import EXTENDER, UNCHECKED, End, MemberAssignment, Reservation, State, Terms
-
-__all__ = ["EXTENDER", "UNCHECKED", "End", "MemberAssignment", "Reservation", "Reservations", "State", "Terms"]
-
+from berth_server.state.reservation_records import UNCHECKED, End, MemberAssignment, Reservation, State, Terms
 
 Ended = Callable[[Reservation, End], None]
 

@@ -7,7 +7,7 @@ import asyncio
 from collections import Counter
 from typing import Final
 
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 from testkit.builders import Json
 from testkit.machine.cluster import uid_of
 from testkit.machine.holds.callers import Caller

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from berth_server.objects.resources import Identity
 from berth_server.objects.writes import ObjectWrite
-from berth_server.state.reservations import End, Reservation
+from berth_server.state.reservation_records import End, Reservation
 from testkit.builders import Json
 from testkit.machine.claims.supply import Supply
 from testkit.machine.cluster import key_of, uid_of

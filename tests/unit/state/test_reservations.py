@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from berth_server.objects.item import Item
-from berth_server.state.reservations import End, Reservation, Reservations, State
+from berth_server.state.reservation_records import End, Reservation, State
+from berth_server.state.reservations import Reservations
 from testkit.builders import MONOTONIC, NOW, candidate, item, see, state_of
 
 SENT, BOUND_AT = 10, 12

@@ -27,7 +27,7 @@ from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.run.objects import RUN
 from berth_server.placement.service import PlacementService
-from berth_server.state.reservations import State
+from berth_server.state.reservation_records import State
 
 TICK_SECONDS: Final = 1.0
 QUIET_SECONDS: Final = 0.05

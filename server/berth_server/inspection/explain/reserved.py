@@ -20,7 +20,8 @@ from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservations import Reservation, Reservations
+from berth_server.state.reservation_records import Reservation
+from berth_server.state.reservations import Reservations
 from berth_server.state.trial import Trial
 
 RESERVED_FOR_ANOTHER: Final = "ReservedForAnother"

@@ -30,7 +30,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.service import PlacementService
 from berth_server.queue.key import PendingRow
 from berth_server.state.journal import Table, Undo
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 
 FORMAT: Final = 2
 """See CONTRIBUTING.md for the changes that need a new format."""

@@ -18,7 +18,7 @@ from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.resources import Resource
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.requests import change_item, ref_of
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 
 _MOST_RESENDS: Final = 3
 """A controller often updates its item just before it binds. That conflict must not cost it the reservation."""

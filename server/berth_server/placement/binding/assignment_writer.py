@@ -43,7 +43,8 @@ from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.writes.dispatcher import Dispatcher
 from berth_server.placement.writes.requests import ref_of
 from berth_server.queue.wait import Wait, WaitReason
-from berth_server.state.reservations import EXTENDER, End, Reservation, Reservations
+from berth_server.state.reservation_records import EXTENDER, End, Reservation
+from berth_server.state.reservations import Reservations
 
 WriteResult = CycleResult[int]
 """What the queue does with the item next, and the client's answer: the item's new resourceVersion, or an error."""

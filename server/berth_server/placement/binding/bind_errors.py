@@ -8,7 +8,7 @@ from berth_server.api.ports import ConflictError, FencedError, KubeError, NotFou
 from berth_server.api.requests import BindGroupRequest
 from berth_server.objects.item import Item
 from berth_server.placement.cycle.descriptions import stale_item
-from berth_server.state.reservations import Reservation, State
+from berth_server.state.reservation_records import Reservation, State
 
 
 def waiting_for_claims(title: str) -> PlacementError:

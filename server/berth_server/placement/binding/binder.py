@@ -30,7 +30,8 @@ from berth_server.placement.cycle.descriptions import check_owner, check_single,
 from berth_server.placement.cycle.reserve import Reserver
 from berth_server.placement.cycle.validity import Invalidity, invalidity
 from berth_server.queue.wait import Wait, WaitReason
-from berth_server.state.reservations import End, Reservation, Reservations, State
+from berth_server.state.reservation_records import End, Reservation, State
+from berth_server.state.reservations import Reservations
 
 DEFAULT_HOLD_SECONDS: Final = 30.0
 """The lifetime of a reservation that a bind makes for itself."""

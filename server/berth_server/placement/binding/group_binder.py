@@ -27,7 +27,8 @@ from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.holds import GroupHolds, reserved_by_other, taken_by_other_run
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservations import Reservation, Reservations
+from berth_server.state.reservation_records import Reservation
+from berth_server.state.reservations import Reservations
 
 
 @dataclass(eq=False)

@@ -39,7 +39,7 @@ from berth_server.placement.context.timers import Timers
 from berth_server.placement.status.item_writes import NOTE_PAUSE_SECONDS
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import Wait, WaitReason
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 
 HELD_RETRIES: Final = 6
 """For how many retries an item keeps its place after a failed bind.

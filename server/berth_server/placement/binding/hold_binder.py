@@ -33,7 +33,8 @@ from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.writes.dispatcher import AT_ONCE, Dispatcher
-from berth_server.state.reservations import End, Reservation, Reservations
+from berth_server.state.reservation_records import End, Reservation
+from berth_server.state.reservations import Reservations
 
 _AWAIT_WRITE_SECONDS: Final = 300.0
 """How long a member stays reserved while it waits for its write to be sent."""

@@ -19,7 +19,7 @@ from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import Dispatcher
-from berth_server.state.reservations import End, Reservation, State
+from berth_server.state.reservation_records import End, Reservation, State
 
 
 class BindingParts:

@@ -33,7 +33,8 @@ from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.status.item_writes import WAITING_FOR_CLAIMS
 from berth_server.placement.status.reporter import Reporter
 from berth_server.queue.wait import Wait, WaitReason
-from berth_server.state.reservations import End, Reservation, Reservations, State
+from berth_server.state.reservation_records import End, Reservation, State
+from berth_server.state.reservations import Reservations
 
 T = TypeVar("T")
 TIMEOUT_SECONDS: Final = 600.0

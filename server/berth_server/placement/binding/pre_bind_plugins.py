@@ -19,7 +19,7 @@ from berth_server.objects.writes import ObjectWrite
 from berth_server.observability.logging import Log
 from berth_server.placement.binding.claim_writer import ClaimWriter, ItemStatusWrite
 from berth_server.placement.context.reader import Reader
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 
 
 class PendingSteps(Frozen):

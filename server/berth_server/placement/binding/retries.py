@@ -11,7 +11,7 @@ from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.state.holds import Hold, HoldCause
-from berth_server.state.reservations import End, Reservation
+from berth_server.state.reservation_records import End, Reservation
 
 HOLD_SECONDS: Final = 20.0
 """How long a hold waits for the next retry."""

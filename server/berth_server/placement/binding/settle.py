@@ -22,7 +22,8 @@ from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.requests import invalidate_bind
 from berth_server.queue.backoff import Jitter, backoff
-from berth_server.state.reservations import End, Reservation, Reservations, State
+from berth_server.state.reservation_records import End, Reservation, State
+from berth_server.state.reservations import Reservations
 
 _BUG_PAUSE_FAILURES: Final = 5
 """A bug counts as this many failures, which gives the longest backoff, because it is unlikely to be transient."""

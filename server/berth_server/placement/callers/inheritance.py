@@ -22,7 +22,7 @@ from berth_server.placement.callers.stored_holds import RecordedPod, StoredHold,
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.loss_causes import device_loss
 from berth_server.placement.cycle.validity import cycle_of, fingerprint_of, invalidity, strength
-from berth_server.state.reservations import End, Reservation
+from berth_server.state.reservation_records import End, Reservation
 
 RETURN_SECONDS: Final = 10.0
 """How long a caller may take to find a new leader, or to repeat its wait."""

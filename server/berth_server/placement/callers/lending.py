@@ -26,7 +26,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 from berth_server.state.trial import Trial
 
 

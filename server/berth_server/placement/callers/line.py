@@ -27,7 +27,7 @@ from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.groups.holds import taken_by_other_run
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.queueing.work_queue import WorkQueue
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 
 
 class Line:

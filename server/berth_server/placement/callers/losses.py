@@ -20,7 +20,8 @@ from berth_server.placement.cycle.descriptions import unknown_reservation
 from berth_server.placement.groups.trees import Trees
 from berth_server.queue.key import Rank
 from berth_server.state.reservation_ids import ID_PATTERN, ITEM_DIGITS, is_id_of, item_digits
-from berth_server.state.reservations import End, Reservation, Reservations
+from berth_server.state.reservation_records import End, Reservation
+from berth_server.state.reservations import Reservations
 
 _REMEMBERED: Final = 16_384
 """The most ends to remember. The oldest are forgotten."""

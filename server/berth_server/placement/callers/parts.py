@@ -22,7 +22,7 @@ from berth_server.placement.preemption.evicted_priority import evicted_priority
 from berth_server.placement.preemption.parts import PreemptionParts
 from berth_server.placement.queueing.work_queue import WorkQueue
 from berth_server.placement.status.reporter import Reporter
-from berth_server.state.reservations import EXTENDER, End, Reservation
+from berth_server.state.reservation_records import EXTENDER, End, Reservation
 
 
 class CallerParts:

@@ -28,7 +28,7 @@ from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import for_each
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservation_ids import ID_PATTERN
-from berth_server.state.reservations import End, Reservation
+from berth_server.state.reservation_records import End, Reservation
 
 _HAND_OVER_SECONDS: Final = 3.0
 """How long a shutdown waits for the records that are not written yet."""

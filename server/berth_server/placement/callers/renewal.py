@@ -23,7 +23,7 @@ from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.descriptions import check_owner, reservation_info
 from berth_server.placement.cycle.validity import invalidity
 from berth_server.placement.groups.holds import GroupHolds
-from berth_server.state.reservations import UNCHECKED, End, Reservation, State
+from berth_server.state.reservation_records import UNCHECKED, End, Reservation, State
 
 _ROUTINE_SHARE: Final = 0.02
 """The share of the time for checking holds that are no suspects. One check costs more than a hundred renewals."""

@@ -18,7 +18,7 @@ from berth_server.placement.callers.losses import NEW_LEADER
 from berth_server.placement.callers.records import ReservationRecords, StoredReservation
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservations import EXTENDER
+from berth_server.state.reservation_records import EXTENDER
 
 _MOST_CLOCK_SKEW: Final = 3600 * SECOND
 """By how much the clock of the previous leader may have been ahead."""

@@ -28,7 +28,7 @@ from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.updates import Update
 from berth_server.placement.cycle.validity import fingerprint_of, has_changed, may_repel, misfit
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservations import UNCHECKED, End, Reservation
+from berth_server.state.reservation_records import UNCHECKED, End, Reservation
 
 _CHANGES_OF_CANDIDATE: Final = frozenset(
     {ChangeKind.CANDIDATE_UNAVAILABLE, ChangeKind.CANDIDATE_CAPACITY, ChangeKind.CANDIDATE_CHANGED}

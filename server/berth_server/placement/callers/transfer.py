@@ -36,7 +36,7 @@ from berth_server.placement.cycle.reserve import in_progress, row_of
 from berth_server.placement.cycle.rows import rejection_at
 from berth_server.state.holds import above_holds
 from berth_server.state.reservation_ids import ITEM_DIGITS, item_digits
-from berth_server.state.reservations import End, Reservation, State
+from berth_server.state.reservation_records import End, Reservation, State
 from berth_server.state.trial import Trial
 
 

@@ -33,7 +33,7 @@ from berth_server.placement.preemption.parts import PreemptionParts
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.status.reporter import Reporter
 from berth_server.state.holds import Hold
-from berth_server.state.reservations import End, Reservation
+from berth_server.state.reservation_records import End, Reservation
 
 UNKNOWN_OWNER: Final = ""
 """The owner of a turn that began at the previous leader, until its caller has found this one."""

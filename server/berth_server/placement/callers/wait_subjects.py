@@ -21,7 +21,7 @@ from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.descriptions import check_owner, not_eligible
 from berth_server.placement.groups.holds import GroupHolds, find_foreign_member_error
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 
 WaitSubject = Item | Group
 

@@ -31,7 +31,8 @@ from berth_server.queue.events import QueueingHints
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.unschedulable import Signature
 from berth_server.state.cluster import ClusterState
-from berth_server.state.reservations import End, Reservation, Reservations
+from berth_server.state.reservation_records import End, Reservation
+from berth_server.state.reservations import Reservations
 
 
 class Dependencies(Frozen):

@@ -43,7 +43,7 @@ from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 
 if TYPE_CHECKING:
-    from berth_server.state.reservations import End
+    from berth_server.state.reservation_records import End
 
 DEFAULT_WAIT_SECONDS: Final = 30.0
 """The time that a call without a deadline is taken to have."""

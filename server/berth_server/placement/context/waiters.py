@@ -14,7 +14,7 @@ import msgspec
 from berth_server.api.errors import PlacementError
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 
 
 class Waiter(Mutable, eq=False):

@@ -15,7 +15,7 @@ from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
-from berth_server.state.reservations import Reservation, State
+from berth_server.state.reservation_records import Reservation, State
 
 _STATES: Final = {state: results.ReservationState(state.value) for state in State}
 """Each state of a reservation -> the same state in the API."""

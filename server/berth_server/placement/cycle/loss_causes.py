@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Mapping
 from berth_server.kinds.pod.devices.reserved import is_published, is_tainted
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.objects.candidate import Candidate
-from berth_server.state.reservations import End, Reservation
+from berth_server.state.reservation_records import End, Reservation
 from berth_server.state.view import View
 
 

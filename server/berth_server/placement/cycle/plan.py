@@ -50,7 +50,7 @@ from berth_server.placement.cycle.left_to_callers import (
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest
 from berth_server.queue.wait import Wait, WaitReason
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 from berth_server.state.trial import Trial
 
 _Result = CycleResult[results.PlanResult]

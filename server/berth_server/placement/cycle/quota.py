@@ -24,7 +24,8 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.waiters import Waiter
-from berth_server.state.reservations import Reservation, Reservations, State
+from berth_server.state.reservation_records import Reservation, State
+from berth_server.state.reservations import Reservations
 from berth_server.state.view import View
 
 TRUSTED: Final = frozenset({"driver", "unix", "local"})

@@ -35,7 +35,8 @@ from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.cycle.rows import rejection_at
 from berth_server.placement.cycle.validity import invalidity
-from berth_server.state.reservations import End, Reservation, Reservations, State
+from berth_server.state.reservation_records import End, Reservation, State
+from berth_server.state.reservations import Reservations
 
 
 @dataclass(eq=False)

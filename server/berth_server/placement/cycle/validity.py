@@ -29,7 +29,8 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import conflict, not_eligible, stale_item, stale_target
 from berth_server.placement.cycle.loss_causes import newcomer_loss, supply_loss
 from berth_server.placement.cycle.rows import plugin_and_reason, rejection_at
-from berth_server.state.reservations import End, Reservation, Reservations, State
+from berth_server.state.reservation_records import End, Reservation, State
+from berth_server.state.reservations import Reservations
 from berth_server.state.trial import Trial
 
 _ONLY_WHEN_PLACED: Final = {("PodTopologySpread", "TopologySpread"), ("InterPodAffinity", "PodAffinity")}

@@ -24,7 +24,8 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.extender.checks import Checks
 from berth_server.placement.extender.guard import GuardFilters
 from berth_server.state.holds import above_holds
-from berth_server.state.reservations import EXTENDER, Reservation, Reservations
+from berth_server.state.reservation_records import EXTENDER, Reservation
+from berth_server.state.reservations import Reservations
 
 WAIT_SECONDS: Final = 2.0
 """How long a bind waits for the view. kube-scheduler's default timeout is 5 s."""

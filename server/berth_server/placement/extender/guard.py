@@ -23,7 +23,8 @@ from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.state.holds import HeldRow
-from berth_server.state.reservations import EXTENDER, Reservations
+from berth_server.state.reservation_records import EXTENDER
+from berth_server.state.reservations import Reservations
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
 

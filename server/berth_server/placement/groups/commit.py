@@ -33,7 +33,8 @@ from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservations import End, MemberAssignment, Reservation, Reservations, Terms
+from berth_server.state.reservation_records import End, MemberAssignment, Reservation, Terms
+from berth_server.state.reservations import Reservations
 
 _Member = tuple[Region, Placed]
 """The topology domains to which a placed member's PodGroup is confined, and the member."""

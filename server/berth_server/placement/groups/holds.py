@@ -24,7 +24,8 @@ from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.cycle.validity import invalidity
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservations import End, Reservation, Reservations, State
+from berth_server.state.reservation_records import End, Reservation, State
+from berth_server.state.reservations import Reservations
 
 
 class _OutdatedError(Exception):

@@ -33,7 +33,7 @@ from berth_server.placement.groups.ownership import TreeOwnership
 from berth_server.placement.groups.results import GroupCycleResult, build_conflict, build_reserved_response
 from berth_server.placement.groups.trees import Trees
 from berth_server.queue.wait import Wait, WaitReason
-from berth_server.state.reservations import End, Reservation
+from berth_server.state.reservation_records import End, Reservation
 
 
 class OutcomeListener(Protocol):

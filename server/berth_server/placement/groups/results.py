@@ -18,7 +18,7 @@ from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.left_to_callers import PARTLY_BOUND, is_left_to_caller
 from berth_server.placement.groups.rejections import Rejections
 from berth_server.queue.wait import Wait, WaitReason
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 
 GroupCycleResult = CycleResult[ReserveGroupResult]
 

@@ -24,7 +24,8 @@ from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import for_each
-from berth_server.state.reservations import End, Reservations
+from berth_server.state.reservation_records import End
+from berth_server.state.reservations import Reservations
 
 
 class TryResult(Frozen):

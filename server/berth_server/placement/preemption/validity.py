@@ -33,7 +33,8 @@ from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.marks import running_members
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.units import Unit, Units, VictimRules, disruption_root
-from berth_server.state.reservations import Reservation, Reservations, State
+from berth_server.state.reservation_records import Reservation, State
+from berth_server.state.reservations import Reservations
 from berth_server.state.trial import Trial
 from berth_server.state.view_sources import Departed
 

@@ -19,7 +19,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.preemption.search.units import InFlight, VictimRules, disruption_root
 
 if TYPE_CHECKING:
-    from berth_server.state.reservations import Reservation
+    from berth_server.state.reservation_records import Reservation
 
 
 class SearchLimits(Frozen):

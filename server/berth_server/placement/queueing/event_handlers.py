@@ -24,7 +24,8 @@ from berth_server.queue.events import ClusterEvent
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import WaitReason
 from berth_server.state.events import StateEvent
-from berth_server.state.reservations import End, Reservation, Reservations
+from berth_server.state.reservation_records import End, Reservation
+from berth_server.state.reservations import Reservations
 
 MANY_EVENTS: Final = 16
 """An update with at least this many events has its duplicates removed first."""

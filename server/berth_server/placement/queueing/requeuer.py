@@ -29,7 +29,8 @@ from berth_server.placement.writes.requests import change_item
 from berth_server.queue.backoff import backoff
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import FAILED, REJECTED, Wait, WaitReason
-from berth_server.state.reservations import End, Reservations, State
+from berth_server.state.reservation_records import End, State
+from berth_server.state.reservations import Reservations
 
 _SYNC_RESULTS: Final[Mapping[Done | WaitReason, str]] = {
     **dict.fromkeys(REJECTED, "no_pods"),

@@ -19,7 +19,8 @@ from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import WriteRequest, note_item
 from berth_server.state.holds import Hold, HoldCause
-from berth_server.state.reservations import Reservations, State
+from berth_server.state.reservation_records import State
+from berth_server.state.reservations import Reservations
 
 STATUS_MESSAGE: Final = "a status message"
 """With an item's UID, the key of its write in the reconciler."""

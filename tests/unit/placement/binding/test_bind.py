@@ -22,7 +22,7 @@ from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.item import Item
-from berth_server.state.reservations import State
+from berth_server.state.reservation_records import State
 from testkit.builders import avoids, decoded, run, runtime_pod, term
 from testkit.errors import reason_of
 from testkit.harness import Harness

@@ -8,7 +8,7 @@ import pytest
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import KubeError, NotFoundError, OutcomeUnknownError, RefusedError, ThrottledError
-from berth_server.state.reservations import State
+from berth_server.state.reservation_records import State
 from testkit.builders import run, runtime_pod
 from testkit.harness import Harness
 from testkit.invariants import check_one, check_same

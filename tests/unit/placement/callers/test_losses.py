@@ -6,7 +6,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.group_results import BindGroupResult, MemberBound
 from berth_server.api.results import Failure
 from berth_server.placement.callers.losses import Losses
-from berth_server.state.reservations import End
+from berth_server.state.reservation_records import End
 from testkit.holders import ME, Gang, holding
 from testkit.pods import named
 from testkit.preempting import Preempting

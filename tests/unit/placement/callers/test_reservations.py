@@ -13,7 +13,7 @@ from berth_server.api.requests import (
 )
 from berth_server.placement.callers.losses import LOSSES
 from berth_server.placement.cycle import validity
-from berth_server.state.reservations import End
+from berth_server.state.reservation_records import End
 from testkit.group_objects import member_pod
 from testkit.holders import (
     ME,

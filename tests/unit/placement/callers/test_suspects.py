@@ -6,7 +6,7 @@ With one hold, the check in turn would find the loss without any mark. So here t
 import pytest
 
 from berth_server.api.requests import Renewal, RenewBatchRequest, RenewRequest
-from berth_server.state.reservations import UNCHECKED
+from berth_server.state.reservation_records import UNCHECKED
 from testkit.devices import device_claim, device_class, device_slice, taint_rule, uses
 from testkit.group_objects import pod_group
 from testkit.holders import ME, MINE, Gang, OnePod, add, avoiding, hold_on, holding

@@ -9,7 +9,7 @@ from berth_server.api.ports import ConflictError, NotFoundError, OutcomeUnknownE
 from berth_server.api.requests import BindRequest, PlanRequest, ReleaseRequest, ReserveRequest
 from berth_server.api.results import PoppedItem, Reserved
 from berth_server.queue.key import KeyState
-from berth_server.state.reservations import State
+from berth_server.state.reservation_records import State
 from testkit.builders import ago, run, runtime_pod
 from testkit.harness import Harness
 from testkit.invariants import check_nothing_left

@@ -25,7 +25,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
 from berth_server.placement.preemption.search.budgets import BudgetAllowances
 from berth_server.state.cluster import ClusterState
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservation_records import Reservation
 from berth_server.state.view import View
 
 ITEM_LEVEL: Final = 0
