@@ -14,14 +14,13 @@ from typing import Final
 import numpy as np
 
 from berth.amounts import needed, of_item
-from berth_server.framework.contracts import Codes, Lack
+from berth_server.framework.contracts import FEASIBLE, Codes, Lack
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows
 
 MAX_HINTS: Final = 3
-_NO_REJECTION: Final = 0
 
 
 def hints(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
@@ -45,7 +44,7 @@ def candidate_held_for_nominees(state: ClusterState, cycle: Cycle) -> str | None
     nominee_uids = {nominee.uid for _, nominee in cycle.view.nominees}
     view_without_them = state.view(cycle.item, nominee_uids)
     codes = Cycle(cycle.profile, cycle.item, view_without_them).filter()
-    feasible_rows = np.flatnonzero(codes == _NO_REJECTION)
+    feasible_rows = np.flatnonzero(codes == FEASIBLE)
     if len(feasible_rows) == 0:
         return None
     first_row = int(feasible_rows[0])
@@ -95,7 +94,7 @@ class _RejectionHints:
         """Return one hint with a change for each filter that rejects a candidate, or none if a change is unknown."""
         phrases = []
         for code in verdicts[:, row].tolist():
-            if code == _NO_REJECTION:
+            if code == FEASIBLE:
                 continue
             hints_for_code = self._hints_for_code(np.array([row]), code)
             if not hints_for_code:

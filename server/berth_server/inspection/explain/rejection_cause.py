@@ -4,21 +4,17 @@
 `profile.reasons[n - 1]`.
 """
 
-from typing import Final
-
 import numpy as np
 
 from berth_server.api.verdict import Verdict
 from berth_server.framework.advice import Shortage
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import FEASIBLE, Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.inspection.explain.reserved import cause_of_kept_capacity
 from berth_server.inspection.explain.wait_cause import WaitCause
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.state.reservations import Reservations
-
-_NO_REJECTION: Final = 0
 
 
 def cause_of_rejection(
@@ -74,7 +70,7 @@ def _reasons_against_row(cycle: Cycle, verdicts: Codes, row: int) -> tuple[str, 
     """Return the reasons of all filters that reject one candidate."""
     reasons = []
     for code in verdicts[:, row].tolist():
-        if code != _NO_REJECTION:
+        if code != FEASIBLE:
             _plugin, reason = cycle.profile.reasons[code - 1]
             reasons.append(reason)
     return tuple(reasons)
@@ -84,7 +80,7 @@ def _fits_no_empty_cluster(cycle: Cycle, verdicts: Codes) -> bool:
     """Whether every candidate has a rejection that no eviction resolves, such as a taint."""
     code_count = len(cycle.profile.reasons) + 1
     is_resolvable_by_code = np.zeros(code_count, np.bool_)
-    is_resolvable_by_code[[_NO_REJECTION, *cycle.profile.resolvable]] = True
+    is_resolvable_by_code[[FEASIBLE, *cycle.profile.resolvable]] = True
 
     is_verdict_resolvable = is_resolvable_by_code[verdicts]
     is_candidate_usable = is_verdict_resolvable.all(axis=0)
