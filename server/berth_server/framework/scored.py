@@ -1,7 +1,7 @@
 """The cached total scores of one class of equal items, and their update when rows change.
 
-Placing a replica changes one Node, so the next replica needs new results only for that Node. `framework.classes` builds
-a `Scored` once, and calls `patch` with the changed rows before each later decision.
+Placing a replica changes one Node, so the next replica needs new results only for that Node. `framework.cached_class`
+builds a `Scored` once, and calls `patch` with the changed rows before each later decision.
 
 - *Moving* filters and scores depend on resource usage, as NodeResourcesFit does. They run again on the changed rows.
 - *Fixed* filters and scores depend only on labels and status, as NodeAffinity does. They run once.

@@ -2,7 +2,7 @@
 
 Backoff exists to limit the cost of keys that keep failing. But `queue.precedence` ends backoffs early and postpones
 other attempts, so a gang that never fits could be tried again and again. Such attempts therefore draw on an *allowance*
-of time, which works like a token bucket. While the allowance is spent, every key waits for its whole backoff.
+of time, which works like a token bucket. While it is spent, woken keys get no precedence.
 """
 
 from math import inf
