@@ -45,6 +45,7 @@ Validating:
 - `validate`: runs the checks below in order.
 - `tree`: the structure of the tree, and the API server's limits.
 - `freeze`: changes to immutable settings.
+- `structure`: the structure of each block.
 - `relations`: rules between an item and its ancestors.
 - `verdict`: what an API server would say about the compiled Workload.
 """

@@ -56,10 +56,13 @@ class SchedulingConfig:
 
     def with_min_count(self, count: int) -> "SchedulingConfig":
         """Return the config with `count` filled in, if its policy is a gang without a count; otherwise unchanged."""
-        if self.policy is None or self.policy.gang is None or self.policy.gang.min_count is not None:
+        policy = self.policy
+        if policy is None or policy.gang is None:
             return self
-        filled = GangSchedulingPolicy(min_count=count)
-        return replace(self, policy=PodGroupSchedulingPolicy(basic=self.policy.basic, gang=filled))
+        if policy.gang.min_count is not None:
+            return self
+        gang = GangSchedulingPolicy(min_count=count)
+        return replace(self, policy=PodGroupSchedulingPolicy(basic=policy.basic, gang=gang))
 
 
 Callback: TypeAlias = Callable[[SchedulingConfig], SchedulingConfig]
@@ -100,9 +103,9 @@ class WorkloadInput:
             block = getattr(self, name)
             if not isinstance(block, Block):
                 raise BuilderError(f"{name}: expected Block, not {describe(block)}; write Block(value, PATH)")
-        expect(
-            "policy", self.policy.data, (PodGroupSchedulingPolicy, CompositePodGroupSchedulingPolicy), self.policy.path
-        )
+
+        policy_types = (PodGroupSchedulingPolicy, CompositePodGroupSchedulingPolicy)
+        expect("policy", self.policy.data, policy_types, self.policy.path)
         expect("constraints", self.constraints.data, SchedulingConstraints, self.constraints.path)
         expect("disruption_mode", self.disruption_mode.data, DisruptionMode, self.disruption_mode.path)
         expect_claims("resource_claims", self.resource_claims.data, self.resource_claims.path)

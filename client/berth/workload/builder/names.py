@@ -8,10 +8,10 @@ that match, a trailing dot or dash left by truncation is not removed.
 from berth.workload.validation.formats import MAX_LONG_NAME
 
 # The offset basis and the prime of 32-bit FNV-1a.
-_OFFSET = 0x811C9DC5
-_PRIME = 0x01000193
+_FNV_OFFSET_BASIS = 0x811C9DC5
+_FNV_PRIME = 0x01000193
 # The alphabet of apimachinery's SafeEncodeString.
-_LETTERS = "bcdfghjklmnpqrstvwxz2456789"
+_SAFE_ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
 
 
 def generate_workload_name(owner_name: str, owner_uid: str) -> str:
@@ -22,7 +22,8 @@ def generate_workload_name(owner_name: str, owner_uid: str) -> str:
         owner_uid: part of the hash.
     """
     # Go's library hashes a debug dump of the UID, which starts with the name of the type.
-    return _joined(_hash(f"(types.UID){owner_uid}"), owner_name)
+    digest = _hash(f"(types.UID){owner_uid}")
+    return _join_names(digest, owner_name)
 
 
 def generate_pod_group_name(workload_name: str, template_name: str, owner_uid: str = "") -> str:
@@ -33,34 +34,38 @@ def generate_pod_group_name(workload_name: str, template_name: str, owner_uid: s
         template_name: the second part. If the two are too long together, each gets at least half of the length.
         owner_uid: the UID of the group's owner, for templates that several owners share. It is part of the hash.
     """
-    return _joined(_hash(f"{workload_name}\0{template_name}\0{owner_uid}"), workload_name, template_name)
+    digest = _hash(f"{workload_name}\0{template_name}\0{owner_uid}")
+    return _join_names(digest, workload_name, template_name)
 
 
-def _joined(digest: str, *names: str) -> str:
-    """Join the non-empty names and the hash with dashes, truncating the names to fit 253 characters."""
-    kept = [name for name in names if name]
-    max_length = MAX_LONG_NAME - len(digest) - len(kept)  # a dash follows each name
-    is_too_long = sum(map(len, kept)) > max_length
-    if is_too_long and len(kept) == 1:
-        kept = [kept[0][:max_length]]
-    elif is_too_long:
-        # A name that fits in its half stays whole, and the other name gets the rest. Otherwise each gets a half.
-        first, second = kept
-        half = max_length // 2
-        if len(first) <= half:
-            second = second[: max_length - len(first)]
-        elif len(second) <= half:
-            first = first[: max_length - len(second)]
-        else:
-            first = first[: max_length - half]
-            second = second[:half]
-        kept = [first, second]
-    return "-".join([*kept, digest])
+def _join_names(digest: str, *names: str) -> str:
+    """Join the non-empty names and then the hash with dashes, truncating the names to fit 253 characters."""
+    present_names = [name for name in names if name]
+    dash_count = len(present_names)
+    max_length = MAX_LONG_NAME - len(digest) - dash_count
+    return "-".join([*_truncate_names(present_names, max_length), digest])
+
+
+def _truncate_names(names: list[str], max_length: int) -> list[str]:
+    """Shorten up to two names, so that together they have at most `max_length` characters."""
+    if sum(len(name) for name in names) <= max_length:
+        return names
+    if len(names) == 1:
+        return [names[0][:max_length]]
+
+    # A name that fits in its half stays whole, and the other name gets the rest. Otherwise each gets a half.
+    first, second = names
+    half = max_length // 2
+    if len(first) <= half:
+        return [first, second[: max_length - len(first)]]
+    if len(second) <= half:
+        return [first[: max_length - len(second)], second]
+    return [first[: max_length - half], second[:half]]
 
 
 def _hash(text: str) -> str:
     """Return the 32-bit FNV-1a hash, with its decimal digits encoded by apimachinery's SafeEncodeString."""
-    value = _OFFSET
+    value = _FNV_OFFSET_BASIS
     for byte in text.encode():
-        value = (value ^ byte) * _PRIME & 0xFFFFFFFF
-    return "".join(_LETTERS[ord(digit) % len(_LETTERS)] for digit in str(value))
+        value = (value ^ byte) * _FNV_PRIME & 0xFFFFFFFF
+    return "".join(_SAFE_ALPHABET[ord(digit) % len(_SAFE_ALPHABET)] for digit in str(value))

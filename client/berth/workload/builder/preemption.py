@@ -25,12 +25,14 @@ def agreed_policy(class_name: str, policy: str | None, classes: PriorityClasses 
     if classes is None:
         return policy
     try:
-        resolved = classes.resolve(class_name)
-    except Forbidden as unknown:
-        raise BuilderError(str(unknown)) from None
-    wanted = resolved.preemption_policy or PREEMPT_LOWER_PRIORITY
-    if policy not in (None, wanted):
-        named = f"of PriorityClass {resolved.name!r}" if resolved.name else "where there is no PriorityClass"
-        raise BuilderError(f"preemptionPolicy {policy!r} contradicts {wanted!r}, the policy {named}")
-    # Without a name, `resolved` only stands in for "no class at all", so there is no policy to copy from it.
-    return wanted if resolved.name else policy
+        priority_class = classes.resolve(class_name)
+    except Forbidden as unknown_class:
+        raise BuilderError(str(unknown_class)) from None
+
+    # If no class is named and the cluster has no default class, `resolve` returns a placeholder without a name.
+    has_class = bool(priority_class.name)
+    class_policy = priority_class.preemption_policy or PREEMPT_LOWER_PRIORITY
+    if policy is not None and policy != class_policy:
+        origin = f"of PriorityClass {priority_class.name!r}" if has_class else "where there is no PriorityClass"
+        raise BuilderError(f"preemptionPolicy {policy!r} contradicts {class_policy!r}, the policy {origin}")
+    return class_policy if has_class else policy

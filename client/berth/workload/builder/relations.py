@@ -25,48 +25,64 @@ class Above(NamedTuple):
     all: str = ""
 
 
+class _ItemPriority(NamedTuple):
+    """The PriorityClass and the preemption policy that an item's template would get."""
+
+    class_name: str
+    preemption_policy: str | None
+
+
 def parents_of(root: WorkloadItem, above: Above | None = None) -> Mapping[str, Above]:
     """Return each item's nearest `gang` and `all` ancestors, by item name. The tree must have passed `check_tree`."""
-    here = above or Above()
+    above_root = above or Above()
     config = resolve(root)
-    is_gang = config.policy is not None and config.policy.gang is not None
-    is_all = config.disruption_mode is not None and config.disruption_mode.all is not None
-    below = Above(gang=root.name if is_gang else here.gang, all=root.name if is_all else here.all)
-    by_name = {root.name: here}
+    above_children = Above(
+        gang=root.name if _is_gang(config) else above_root.gang,
+        all=root.name if _has_mode_all(config) else above_root.all,
+    )
+
+    above_by_name = {root.name: above_root}
     for child in root.children:
-        by_name |= parents_of(child, below)
-    return by_name
+        above_by_name |= parents_of(child, above_children)
+    return above_by_name
 
 
 def unlike_parents(item: WorkloadItem, config: SchedulingConfig, above: Above) -> Iterator[FieldError]:
     """Yield an error for a policy or mode that an ancestor forbids. This applies on both create and update."""
-    # `item.at` gives the path at which the user wrote a setting. The None means that the error quotes no value.
-    if above.gang and (config.policy is None or config.policy.gang is None):
-        yield invalid(
-            item.at(item.input.policy), None, f"must be `gang`, because its ancestor {above.gang!r} is a gang"
-        )
-    if above.all and (config.disruption_mode is None or config.disruption_mode.all is None):
-        yield invalid(
-            item.at(item.input.disruption_mode),
-            None,
-            f"must be `all`, because its ancestor {above.all!r} has the mode `all`",
-        )
+    if above.gang and not _is_gang(config):
+        policy_path = item.at(item.input.policy)
+        yield invalid(policy_path, value=None, detail=f"must be `gang`, because its ancestor {above.gang!r} is a gang")
+
+    if above.all and not _has_mode_all(config):
+        mode_path = item.at(item.input.disruption_mode)
+        detail = f"must be `all`, because its ancestor {above.all!r} has the mode `all`"
+        yield invalid(mode_path, value=None, detail=detail)
+
+
+def _is_gang(config: SchedulingConfig) -> bool:
+    return config.policy is not None and config.policy.gang is not None
+
+
+def _has_mode_all(config: SchedulingConfig) -> bool:
+    return config.disruption_mode is not None and config.disruption_mode.all is not None
 
 
 def unlike_classes(root: WorkloadItem, options: BuildOptions) -> Iterator[FieldError]:
     """Yield an error if the items differ in class or preemption policy. Unset counts as a distinct value."""
-    priorities = {_priority(place.item, resolve(place.item), options) for place in walk_items(root)}
-    class_names = {class_name for class_name, _policy in priorities}
+    priorities = [_priority_of(place.item, options) for place in walk_items(root)]
+    class_names = {priority.class_name for priority in priorities}
+    policies = {priority.preemption_policy for priority in priorities}
+
     if len(class_names) > 1:
-        yield invalid(root.path, None, "the priority class must be the same in all items")
-    elif len(priorities) > 1:  # the class is the same, so the policies differ
-        yield invalid(root.path, None, "the preemption policy must be the same in all items, or in none")
+        yield invalid(root.path, value=None, detail="the priority class must be the same in all items")
+    elif len(policies) > 1:
+        yield invalid(root.path, value=None, detail="the preemption policy must be the same in all items, or in none")
 
 
-def _priority(item: WorkloadItem, config: SchedulingConfig, options: BuildOptions) -> tuple[str, str | None]:
-    """Return the name of the item's PriorityClass, and the preemption policy that its template would get."""
+def _priority_of(item: WorkloadItem, options: BuildOptions) -> _ItemPriority:
+    config = resolve(item)
     try:
         policy = preemption_policy_of(item, config, options.priority_classes)
-    except BuilderError:  # the conflict with the class is reported on the item
+    except BuilderError:  # the policy conflicts with the class, which another check reports on the item
         policy = config.preemption_policy
-    return config.priority_class_name, policy
+    return _ItemPriority(config.priority_class_name, policy)

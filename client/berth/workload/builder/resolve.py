@@ -29,7 +29,9 @@ def resolve(item: WorkloadItem) -> SchedulingConfig:
     Raises:
         BuilderError: a callback did not return a config.
     """
-    config = _overridden(item.default_config or SchedulingConfig(), user_config(item.input))
+    defaults = item.default_config or SchedulingConfig()
+    config = _override_defaults(defaults, user_config(item.input))
+
     for callback in item.callbacks:
         if callback is None:
             continue
@@ -41,21 +43,21 @@ def resolve(item: WorkloadItem) -> SchedulingConfig:
 
 def user_config(blocks: WorkloadInput) -> SchedulingConfig:
     """Return the config that the user's blocks specify, without defaults."""
+    claims = blocks.resource_claims.data or ()
     return SchedulingConfig(
         policy=policy_of(blocks.policy.data),
-        constraints=_constraints(blocks.constraints.data),
-        disruption_mode=_mode(blocks.disruption_mode.data),
-        resource_claims=tuple(_claim(item) for item in blocks.resource_claims.data or ()),
+        constraints=_copy_constraints(blocks.constraints.data),
+        disruption_mode=_normalise_mode(blocks.disruption_mode.data),
+        resource_claims=tuple(_copy_claim(claim) for claim in claims),
     )
 
 
-def _overridden(default: SchedulingConfig, user: SchedulingConfig) -> SchedulingConfig:
-    """Return the default config, with each block that the user has set in place of its default."""
-    policy = user.policy or default.policy
-    constraints = user.constraints or default.constraints
-    mode = user.disruption_mode or default.disruption_mode
-    claims = user.resource_claims or default.resource_claims
-    return replace(default, policy=policy, constraints=constraints, disruption_mode=mode, resource_claims=claims)
+def _override_defaults(defaults: SchedulingConfig, user: SchedulingConfig) -> SchedulingConfig:
+    policy = user.policy or defaults.policy
+    constraints = user.constraints or defaults.constraints
+    mode = user.disruption_mode or defaults.disruption_mode
+    claims = user.resource_claims or defaults.resource_claims
+    return replace(defaults, policy=policy, constraints=constraints, disruption_mode=mode, resource_claims=claims)
 
 
 def policy_of(data: PolicyData | None) -> PodGroupSchedulingPolicy | None:
@@ -63,29 +65,35 @@ def policy_of(data: PolicyData | None) -> PodGroupSchedulingPolicy | None:
 
     If both `basic` and `gang` are set, `basic` wins; validation reports that error.
     """
-    if data is None or (data.basic is None and data.gang is None):
+    if data is None:
         return None
-    if data.basic is not None or data.gang is None:  # the second test only tells mypy that `gang` is set below
+    if data.basic is not None:
         return basic()
+    if data.gang is None:
+        return None
     if isinstance(data, CompositePodGroupSchedulingPolicy):
         return gang(data.gang.min_group_count)
     return gang(data.gang.min_count)
 
 
-def _constraints(data: SchedulingConstraints | None) -> SchedulingConstraints | None:
+def _copy_constraints(data: SchedulingConstraints | None) -> SchedulingConstraints | None:
     if data is None or not data.topology:
         return None
     return SchedulingConstraints(topology=tuple(TopologyConstraint(key=item.key) for item in data.topology))
 
 
-def _mode(data: DisruptionMode | None) -> DisruptionMode | None:
+def _normalise_mode(data: DisruptionMode | None) -> DisruptionMode | None:
     """Normalise a disruption mode block. If both `single` and `all` are set, `single` wins."""
-    if data is None or (data.single is None and data.all is None):
+    if data is None:
         return None
-    return whole() if data.single is None else single()  # `whole()` is the mode `all`
+    if data.single is not None:
+        return single()
+    if data.all is not None:
+        return whole()
+    return None
 
 
-def _claim(data: PodGroupResourceClaim) -> PodGroupResourceClaim:
+def _copy_claim(data: PodGroupResourceClaim) -> PodGroupResourceClaim:
     return PodGroupResourceClaim(
         name=data.name,
         resource_claim_name=data.resource_claim_name,

@@ -44,9 +44,9 @@ def _walk(
 ) -> Iterator[TemplatePlace]:
     for leaf in leaves:
         yield TemplatePlace(leaf, parent)
-    for node in composites:
-        yield TemplatePlace(node, parent)
-        yield from _walk(node.pod_group_templates, node.composite_pod_group_templates, node.name)
+    for composite in composites:
+        yield TemplatePlace(composite, parent)
+        yield from _walk(composite.pod_group_templates, composite.composite_pod_group_templates, composite.name)
 
 
 def find_template(workload: Workload, kind: type[TemplateT], name: str) -> TemplateT:
@@ -55,13 +55,15 @@ def find_template(workload: Workload, kind: type[TemplateT], name: str) -> Templ
     Raises:
         BuilderError: there is no such template. The message lists the available ones.
     """
-    by_name = {
-        place.template.name: place.template for place in walk_templates(workload) if type(place.template) is kind
-    }
+    all_templates = [place.template for place in walk_templates(workload)]
+    by_name = {template.name: template for template in all_templates if type(template) is kind}
+
     template = by_name.get(name)
     if not isinstance(template, kind):
-        known = ", ".join(by_name) or "none"
-        raise BuilderError(f"Workload {workload.metadata.name!r} has no {kind.__name__} {name!r}; it has {known}")
+        available_names = ", ".join(by_name) or "none"
+        raise BuilderError(
+            f"Workload {workload.metadata.name!r} has no {kind.__name__} {name!r}; it has {available_names}"
+        )
     return template
 
 

@@ -4,7 +4,7 @@ A malformed tree is a bug in the controller, so it raises BuilderError. An excee
 at the item's path, because the user usually causes it, with too many roles or claims or an invalid role name.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from berth.workload.builder.errors import BuilderError
@@ -41,26 +41,26 @@ def check_tree(root: WorkloadItem) -> None:
     Raises:
         BuilderError: an item is None, has no name or a duplicate name, or mixes up leaf and composite blocks.
     """
-    for problem in _faults(root, names=set()):  # the first problem ends the loop
+    for problem in _structural_problems(root, seen_names=set()):  # only the first problem is reported
         raise BuilderError(problem, root.path if root is not None else "")
 
 
-def _faults(item: WorkloadItem | None, names: set[str]) -> Iterator[str]:
-    """Yield the problems of an item and its descendants. `names` collects the names that were seen so far."""
+def _structural_problems(item: WorkloadItem | None, seen_names: set[str]) -> Iterator[str]:
+    """Yield the problems of an item and its descendants. Their names are added to `seen_names`."""
     if item is None:
         yield "an item must not be None"
         return
     if not item.name:
         yield "an item has no name"
-    if item.name in names:
+    if item.name in seen_names:
         yield f"two items are named {item.name!r}; names are unique in the whole tree"
-    names.add(item.name)
-    yield from _mixed_blocks(item)
+    seen_names.add(item.name)
+    yield from _blocks_of_wrong_type(item)
     for child in item.children:
-        yield from _faults(child, names)
+        yield from _structural_problems(child, seen_names)
 
 
-def _mixed_blocks(item: WorkloadItem) -> Iterator[str]:
+def _blocks_of_wrong_type(item: WorkloadItem) -> Iterator[str]:
     """Yield an error if a leaf has a composite's policy, or a composite has a leaf's policy or resource claims.
 
     Constraints and disruption modes need no check, because leaves and composites use the same types for them.
@@ -78,27 +78,33 @@ def limits(item: WorkloadItem, level: int, config: SchedulingConfig) -> Iterator
     """Yield the errors that the API server would report for the template's name, children, depth and claims."""
     for problem in short_name(item.name):  # each way in which the name is not a DNS label
         yield invalid(item.path, item.name, f"as the name of a template, {problem}")
-    yield from _children(item, [child for child in item.children if not child.is_composite], "leaves")
-    yield from _children(item, [child for child in item.children if child.is_composite], "composites")
+    yield from _check_number_of_children(item)
+
     # A composite at the deepest allowed level has no level left for its children.
     if item.is_composite and level == NEWEST.max_tree_depth:
         yield invalid(item.path, item.name, too_deep(NEWEST.max_tree_depth))
-    yield from _claims(item, config)
+    yield from _check_claims(item, config)
 
 
-def _children(item: WorkloadItem, children: Sequence[WorkloadItem], sort: str) -> Iterator[FieldError]:
-    """Yield an error if there are too many children of one `sort`, which is "leaves" or "composites"."""
-    if len(children) > MAX_TEMPLATES:
-        detail = f"{item.name!r} must have at most {MAX_TEMPLATES} children that are {sort}"
-        yield FieldError(CauseType.TOO_MANY, item.path, detail, str(len(children)))
+def _check_number_of_children(item: WorkloadItem) -> Iterator[FieldError]:
+    """Leaves and composites go into separate lists of templates, and the limit applies to each list."""
+    leaves = [child for child in item.children if not child.is_composite]
+    composites = [child for child in item.children if child.is_composite]
+    for noun, children in (("leaves", leaves), ("composites", composites)):
+        if len(children) > MAX_TEMPLATES:
+            detail = f"{item.name!r} must have at most {MAX_TEMPLATES} children that are {noun}"
+            yield FieldError(CauseType.TOO_MANY, item.path, detail, str(len(children)))
 
 
-def _claims(item: WorkloadItem, config: SchedulingConfig) -> Iterator[FieldError]:
+def _check_claims(item: WorkloadItem, config: SchedulingConfig) -> Iterator[FieldError]:
+    claims = config.resource_claims
+    if not claims:
+        return
+
     path = item.at(item.input.resource_claims)
     if item.is_composite:
-        if config.resource_claims:
-            yield forbidden(path, "a group of groups has no resource claims")
-    elif len(config.resource_claims) > MAX_CLAIMS:
-        yield too_many(path, len(config.resource_claims), MAX_CLAIMS)
+        yield forbidden(path, "a group of groups has no resource claims")
+    elif len(claims) > MAX_CLAIMS:
+        yield too_many(path, len(claims), MAX_CLAIMS)
     else:
-        yield from unique((claim.name for claim in config.resource_claims), path)
+        yield from unique((claim.name for claim in claims), path)

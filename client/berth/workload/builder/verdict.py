@@ -16,7 +16,7 @@ from berth.workload.models import ObjectMeta, Workload
 from berth.workload.review import review
 
 # Any valid name serves, because only the templates are checked.
-_NAME = ObjectMeta(name="workload")
+_ANY_METADATA = ObjectMeta(name="workload")
 
 
 def server_errors(root: WorkloadItem, classes: PriorityClasses | None) -> Iterator[FieldError]:
@@ -26,44 +26,53 @@ def server_errors(root: WorkloadItem, classes: PriorityClasses | None) -> Iterat
     except BuilderError as error:
         yield FieldError(CauseType.REQUIRED, error.field, error.problem)
         return
-    answer = review("create", Workload(metadata=_NAME, spec=spec), version="v1beta1", rules="server")
-    items = dict(_template_paths(root, "spec"))
+
+    workload = Workload(metadata=_ANY_METADATA, spec=spec)
+    answer = review("create", workload, version="v1beta1", rules="server")
+    item_by_template_path = dict(_template_paths(root, "spec"))
     for cause in answer.causes:
-        yield replace(cause, field=_user_path(cause.field, items, root))
+        yield replace(cause, field=_user_path(cause.field, item_by_template_path, root))
 
 
 def _template_paths(item: WorkloadItem, parent_path: str, index: int = 0) -> Iterator[tuple[str, WorkloadItem]]:
-    """Yield each item with the field path of its template in the compiled Workload."""
-    path = f"{parent_path}.{'compositePodGroupTemplates' if item.is_composite else 'podGroupTemplates'}[{index}]"
+    """Yield the field path of each item's template in the compiled Workload, with the item."""
+    list_name = "compositePodGroupTemplates" if item.is_composite else "podGroupTemplates"
+    path = f"{parent_path}.{list_name}[{index}]"
     yield path, item
-    # Leaves and composites go into separate lists, so each sort has its own indexes.
-    for composite in (False, True):
-        children = [child for child in item.children if child.is_composite == composite]
+
+    # Leaves and composites go into separate lists, so each have their own indexes.
+    leaves = [child for child in item.children if not child.is_composite]
+    composites = [child for child in item.children if child.is_composite]
+    for children in (leaves, composites):
         for child_index, child in enumerate(children):
             yield from _template_paths(child, path, child_index)
 
 
-def _user_path(field: str, items: dict[str, WorkloadItem], root: WorkloadItem) -> str:
+def _user_path(field: str, item_by_template_path: dict[str, WorkloadItem], root: WorkloadItem) -> str:
     """Translate a field path in the compiled Workload to the path that the user wrote.
 
-    `items` has each item by the path of its template. For example, `spec.podGroupTemplates[0].schedulingPolicy.gang`
-    may become `spec.scheduling.policy.gang`. A field outside the blocks is reported at the item's path.
+    For example, `spec.podGroupTemplates[0].schedulingPolicy.gang` may become `spec.scheduling.policy.gang`.
     """
-    # Split the path into the innermost template and the rest.
-    template = field
-    rest = ""
-    while template and template not in items:
-        template, _, last = template.rpartition(".")
-        rest = f"{last}.{rest}" if rest else last
-    item = items.get(template, root)  # `template` is empty if the field is outside all templates
-    blocks = {
+    # Shorten the path until it names a template. That is the innermost template around the field.
+    template_path = field
+    while template_path and template_path not in item_by_template_path:
+        template_path, _, _ = template_path.rpartition(".")
+    if not template_path:
+        return root.path  # the field is outside all templates
+
+    path_in_template = field.removeprefix(template_path).removeprefix(".")
+    return _user_path_in_item(item_by_template_path[template_path], path_in_template)
+
+
+def _user_path_in_item(item: WorkloadItem, path_in_template: str) -> str:
+    """Return the user's path for a field of the item's template. A field outside the blocks gets the item's path."""
+    block_by_template_field = {
         "schedulingPolicy": item.input.policy,
         "schedulingConstraints": item.input.constraints,
         "disruptionMode": item.input.disruption_mode,
         "resourceClaims": item.input.resource_claims,
     }
-    for name, block in blocks.items():
-        if template and rest.startswith(name):
-            # `item.at` gives the path at which the user wrote the block.
-            return item.at(block) + rest.removeprefix(name)
+    for name, block in block_by_template_field.items():
+        if path_in_template.startswith(name):
+            return item.at(block) + path_in_template.removeprefix(name)
     return item.path

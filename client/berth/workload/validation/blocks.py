@@ -21,7 +21,7 @@ def validate_policy_block(policy: Policy, path: str) -> list[FieldError]:
 
     A count of 0 is reported as Invalid here, whereas a group or template reports it as Required.
     """
-    return list(_policy(policy, path))
+    return list(_policy_errors(policy, path))
 
 
 def validate_constraints_block(constraints: SchedulingConstraints, path: str) -> list[FieldError]:
@@ -31,17 +31,21 @@ def validate_constraints_block(constraints: SchedulingConstraints, path: str) ->
 
 def validate_disruption_mode_block(mode: DisruptionMode, path: str) -> list[FieldError]:
     """Require exactly one of `single` and `all`."""
-    return list(disruption_mode(mode, None, path, CREATION))
+    return list(disruption_mode(mode, old=None, path=path, case=CREATION))
 
 
 def validate_claim_blocks(claims: Sequence[PodGroupResourceClaim], path: str) -> list[FieldError]:
     """Require a DNS label as name and exactly one source in each claim. Count and duplicates are not checked."""
-    return [error for index, item in enumerate(claims) for error in resource_claim(item, f"{path}[{index}]", CREATION)]
+    errors: list[FieldError] = []
+    for index, claim in enumerate(claims):
+        errors += resource_claim(claim, f"{path}[{index}]", CREATION)
+    return errors
 
 
-def _policy(policy: Policy, path: str) -> Errors:
-    members = {"basic": policy.basic is not None, "gang": policy.gang is not None}
-    yield from exactly_one(members, None, path, CREATION)
-    name, count = min_count(policy)  # `name` is minCount or minGroupCount
+def _policy_errors(policy: Policy, path: str) -> Errors:
+    is_set = {"basic": policy.basic is not None, "gang": policy.gang is not None}
+    yield from exactly_one(is_set, old=None, path=path, case=CREATION)
+
+    count_field, count = min_count(policy)  # the field is minCount or minGroupCount
     if count is not None and count < 1:
-        yield invalid(f"{path}.gang.{name}", count, "must be greater than or equal to 1")
+        yield invalid(f"{path}.gang.{count_field}", count, "must be greater than or equal to 1")

@@ -26,9 +26,9 @@ def resource_claims(new: Claims, old: Claims, path: str, case: Case) -> Errors:
     if len(new) > MAX_CLAIMS:
         yield too_many(path, len(new), MAX_CLAIMS)
     elif not case.update:
-        yield from unique((item.name for item in new), path)
-        for index, item in enumerate(new):
-            yield from resource_claim(item, f"{path}[{index}]", case)
+        yield from unique((claim.name for claim in new), path)
+        for index, claim in enumerate(new):
+            yield from resource_claim(claim, f"{path}[{index}]", case)
 
 
 def resource_claim(new: PodGroupResourceClaim, path: str, case: Case) -> Errors:
@@ -51,16 +51,25 @@ def resource_claim(new: PodGroupResourceClaim, path: str, case: Case) -> Errors:
 def claim_statuses(new: Statuses, old: Statuses, claims: Claims, path: str) -> Errors:
     """Validate `status.resourceClaimStatuses`: at most 4, with unique names that are in `spec.resourceClaims`."""
     # As in the API server, only what an update has changed is checked for its length and format.
-    if new != old and len(new) > MAX_CLAIMS:
+    if new != old:
+        yield from _check_changed_statuses(new, old, path)
+
+    claim_names = {claim.name for claim in claims}
+    for index, status in enumerate(new):
+        if status.name not in claim_names:
+            detail = "must match the name of an entry in spec.resourceClaims"
+            yield invalid(f"{path}[{index}].name", status.name, detail)
+
+
+def _check_changed_statuses(new: Statuses, old: Statuses, path: str) -> Errors:
+    if len(new) > MAX_CLAIMS:
         yield too_many(path, len(new), MAX_CLAIMS)
-    elif new != old:
-        yield from unique((item.name for item in new), path)
-        # Of several stored entries with the same name, the first counts.
-        stored = {item.name: item for item in reversed(old)}
-        for index, item in enumerate(new):
-            if item != stored.get(item.name) and item.resource_claim_name is not None:
-                yield from formatted(item.resource_claim_name, f"{path}[{index}].resourceClaimName", long_name)
-    names = {claim.name for claim in claims}
-    for index, item in enumerate(new):
-        if item.name not in names:
-            yield invalid(f"{path}[{index}].name", item.name, "must match the name of an entry in spec.resourceClaims")
+        return
+    yield from unique((status.name for status in new), path)
+
+    # Of several stored entries with the same name, the first counts.
+    stored_by_name = {status.name: status for status in reversed(old)}
+    for index, status in enumerate(new):
+        has_changed = status != stored_by_name.get(status.name)
+        if has_changed and status.resource_claim_name is not None:
+            yield from formatted(status.resource_claim_name, f"{path}[{index}].resourceClaimName", long_name)

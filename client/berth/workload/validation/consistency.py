@@ -1,12 +1,13 @@
-"""Rules that compare fields: policy with disruption mode, a template with its children, and templates' priorities.
+"""Rules that compare fields: a policy with a disruption mode, a template with its parent, and templates' priorities.
 
-The rules that v1.38 added (KEP-6012) each have a switch in `Rules`. They also run on template lists that exceed the
-length limit, as the rules in `tree` do. They run on invalid policies and modes too, such as a policy with both `basic`
-and `gang`, because they only test whether `gang` or `all` is set.
+Kubernetes v1.38 added most of these rules (KEP-6012). So each of those has a switch in `case.rules`, which says whether
+the rule applies to this request.
+
+The rules also run on input that has other errors: on a list of templates that is too long, and on a policy with both
+`basic` and `gang`. They only test whether `gang` or `all` is set.
 """
 
 from collections.abc import Container, Iterator
-from itertools import chain
 
 from berth.workload.errors import FieldError, invalid
 from berth.workload.models import CompositePodGroupTemplate, DisruptionMode, PodGroupTemplate, WorkloadSpec
@@ -17,6 +18,7 @@ from berth.workload.validation.policy import Policy
 from berth.workload.validation.tree import priorities
 
 _Template = PodGroupTemplate | CompositePodGroupTemplate
+_TemplateHolder = WorkloadSpec | CompositePodGroupTemplate
 
 
 def all_needs_gang(policy: Policy, mode: DisruptionMode | None, path: str, case: Case) -> Errors:
@@ -24,8 +26,10 @@ def all_needs_gang(policy: Policy, mode: DisruptionMode | None, path: str, case:
 
     `path` is the path of the spec or template that has both fields.
     """
-    if case.rules.all_needs_gang and not case.update and is_all(mode) and policy.gang is None:
-        yield _refused("all_needs_gang", f"{path}.disruptionMode", "all", "needs the policy `gang`", case)
+    if not case.rules.all_needs_gang or case.update:
+        return
+    if is_all(mode) and policy.gang is None:
+        yield _error_of_rule("all_needs_gang", f"{path}.disruptionMode", "all", "needs the policy `gang`", case)
 
 
 def consistent_templates(spec: WorkloadSpec, path: str, case: Case) -> Errors:
@@ -33,35 +37,36 @@ def consistent_templates(spec: WorkloadSpec, path: str, case: Case) -> Errors:
 
     The comparison with the parent covers both the disruption mode and the policy.
     """
-    for item, where in _descendants(spec, path):
-        yield from all_needs_gang(item.scheduling_policy, item.disruption_mode, where, case)
-    yield from _parents(spec, path, case)
+    for template, template_path in _descendants(spec, path):
+        yield from all_needs_gang(template.scheduling_policy, template.disruption_mode, template_path, case)
+    yield from _check_all_against_parents(spec, path, case)
 
 
 def stuck(spec: WorkloadSpec, case: Case) -> FieldError | None:
     """Return the first error that would block every update of a stored Workload under `case`, or None."""
-    return next(_parents(spec, "spec", case), None)
+    errors = _check_all_against_parents(spec, "spec", case)
+    return next(errors, None)
 
 
-def _parents(spec: WorkloadSpec | CompositePodGroupTemplate, path: str, case: Case) -> Errors:
-    """Check every template below `spec` against its parent template."""
-    for index, item in enumerate(spec.composite_pod_group_templates):
-        where = f"{path}.compositePodGroupTemplates[{index}]"
-        for child, below in _children(item, where):
-            yield from _child(item, child, below, case)
-        yield from _parents(item, where, case)
+def _check_all_against_parents(holder: _TemplateHolder, path: str, case: Case) -> Errors:
+    for index, parent in enumerate(holder.composite_pod_group_templates):
+        parent_path = f"{path}.compositePodGroupTemplates[{index}]"
+        for child, child_path in _children(parent, parent_path):
+            yield from _check_against_parent(parent, child, child_path, case)
+        yield from _check_all_against_parents(parent, parent_path, case)
 
 
-def _child(parent: CompositePodGroupTemplate, child: _Template, path: str, case: Case) -> Errors:
+def _check_against_parent(parent: CompositePodGroupTemplate, child: _Template, path: str, case: Case) -> Errors:
     is_parent_gang = parent.scheduling_policy.gang is not None
     is_child_gang = child.scheduling_policy.gang is not None
     if case.rules.gang_needs_gang and is_parent_gang and not is_child_gang:
         problem = f"must be `gang`, because its parent {parent.name!r} is a gang"
-        yield _refused("gang_needs_gang", f"{path}.schedulingPolicy", None, problem, case)
+        yield _error_of_rule("gang_needs_gang", f"{path}.schedulingPolicy", None, problem, case)
+
     if case.rules.all_needs_all and is_all(parent.disruption_mode) and not is_all(child.disruption_mode):
         problem = f"must be `all`, because its parent {parent.name!r} has the mode `all`"
         child_mode = "single" if child.disruption_mode else None
-        yield _refused("all_needs_all", f"{path}.disruptionMode", child_mode, problem, case)
+        yield _error_of_rule("all_needs_all", f"{path}.disruptionMode", child_mode, problem, case)
 
 
 def one_priority(spec: WorkloadSpec, path: str, case: Case) -> Errors:
@@ -69,18 +74,25 @@ def one_priority(spec: WorkloadSpec, path: str, case: Case) -> Errors:
 
     A template that leaves one of these fields unset differs from a template that sets it.
     """
-    distinct = set(priorities(spec))  # each is (class name, priority, preemption policy)
-    without_policy = {(class_name, priority) for class_name, priority, _policy in distinct}
-    if len(without_policy) > 1:
+    templates = list(priorities(spec))
+    class_names = {template.class_name for template in templates}
+    values = {template.priority for template in templates}
+    if len(class_names) > 1 or len(values) > 1:
         yield invalid(path, None, "priority and priorityClassName must be the same in all templates")
-    elif case.rules.one_preemption_policy and not case.update and len(distinct) > 1:
+        return
+
+    if not case.rules.one_preemption_policy or case.update:
+        return
+    preemption_policies = {template.preemption_policy for template in templates}
+    if len(preemption_policies) > 1:
         problem = "preemptionPolicy must be the same in all templates, or in none"
-        yield _refused("one_preemption_policy", path, None, problem, case)
+        yield _error_of_rule("one_preemption_policy", path, None, problem, case)
 
 
 def unknown_classes(spec: WorkloadSpec, known: Container[str]) -> Iterator[str]:
     """Yield a warning for each unknown PriorityClass that a template names. Admission would reject its groups."""
-    for name in dict.fromkeys(name for name, _, _ in priorities(spec)):
+    distinct_names = dict.fromkeys(template.class_name for template in priorities(spec))
+    for name in distinct_names:
         if name and name not in known:
             yield f'spec: a template names the PriorityClass "{name[:MAX_LONG_NAME]}", which does not exist'
 
@@ -90,29 +102,27 @@ def is_all(mode: DisruptionMode | None) -> bool:
     return mode is not None and mode.all is not None
 
 
-def _children(item: WorkloadSpec | CompositePodGroupTemplate, path: str) -> Iterator[tuple[_Template, str]]:
-    """Return each direct child template with its field path, leaves first."""
-    leaves = enumerate(item.pod_group_templates)
-    composites = enumerate(item.composite_pod_group_templates)
-    return chain(
-        ((leaf, f"{path}.podGroupTemplates[{index}]") for index, leaf in leaves),
-        ((node, f"{path}.compositePodGroupTemplates[{index}]") for index, node in composites),
-    )
+def _children(holder: _TemplateHolder, path: str) -> Iterator[tuple[_Template, str]]:
+    """Yield each direct child template with its field path, leaves first."""
+    for index, leaf in enumerate(holder.pod_group_templates):
+        yield leaf, f"{path}.podGroupTemplates[{index}]"
+    for index, composite in enumerate(holder.composite_pod_group_templates):
+        yield composite, f"{path}.compositePodGroupTemplates[{index}]"
 
 
-def _descendants(item: WorkloadSpec | CompositePodGroupTemplate, path: str) -> Iterator[tuple[_Template, str]]:
-    for child, where in _children(item, path):
-        yield child, where
+def _descendants(holder: _TemplateHolder, path: str) -> Iterator[tuple[_Template, str]]:
+    for child, child_path in _children(holder, path):
+        yield child, child_path
         if isinstance(child, CompositePodGroupTemplate):
-            yield from _descendants(child, where)
+            yield from _descendants(child, child_path)
 
 
-def _refused(rule: str, field: str, value: str | None, problem: str, case: Case) -> FieldError:
+def _error_of_rule(rule: str, field: str, value: str | None, problem: str, case: Case) -> FieldError:
     """Return the rule's error. If the selected release does not enforce it, the message names the first that does.
 
     `rule` is the name of a switch in `Rules`. `value` is the value that the error quotes, or None.
     """
     if getattr(case.release.rules, rule):
         return invalid(field, value, problem)
-    since = next(release.name for release in RELEASES.values() if getattr(release.rules, rule))
-    return invalid(field, value, f"{problem}; Kubernetes {since} refuses it")
+    enforcing_releases = [release for release in RELEASES.values() if getattr(release.rules, rule)]
+    return invalid(field, value, f"{problem}; Kubernetes {enforcing_releases[0].name} refuses it")

@@ -46,10 +46,20 @@ def label_key(text: str) -> Iterator[str]:
     if "/" in prefix:
         yield "must be a name, or a DNS subdomain, one '/' and a name"
         return
-    if slash and not prefix:
+    if slash:
+        yield from _label_key_prefix(prefix)
+    yield from _label_key_name(name)
+
+
+def _label_key_prefix(prefix: str) -> Iterator[str]:
+    if not prefix:
         yield "the part before the '/' must not be empty"
-    elif slash:
-        yield from (f"the part before the '/' {problem}" for problem in long_name(prefix))
+        return
+    for problem in long_name(prefix):
+        yield f"the part before the '/' {problem}"
+
+
+def _label_key_name(name: str) -> Iterator[str]:
     if not name:
         yield "the name must not be empty"
     elif byte_length(name) > MAX_LABEL:

@@ -8,7 +8,6 @@ from berth.workload.errors import required
 from berth.workload.models import (
     CompositePodGroup,
     CompositePodGroupSpec,
-    ObjectMeta,
     PodGroup,
     PodGroupSpec,
     Workload,
@@ -27,21 +26,26 @@ from berth.workload.validation.status import conditions
 from berth.workload.validation.templates import composite_templates, leaf_templates
 from berth.workload.validation.tree import template_tree
 
+_Object = Workload | PodGroup | CompositePodGroup
+_GroupSpec = PodGroupSpec | CompositePodGroupSpec
+
 
 def workload(new: Workload, old: Workload | None, case: Case) -> Errors:
     """Validate a Workload's fields and its tree of templates. The tree is checked again on every update."""
-    yield from _metadata(new.metadata, old.metadata if old else None)
+    yield from _check_metadata(new, old)
+
     stored = old.spec if old else WorkloadSpec()
     if not case.same(new.spec, stored):  # an update that leaves the spec unchanged skips the rules for single fields
-        yield from _workload_spec(new.spec, stored, case)
+        yield from _check_workload_spec(new.spec, stored, case)
+
     yield from template_tree(new.spec, "spec", case.release.max_tree_depth)
     yield from one_priority(new.spec, "spec", case)
     yield from consistent_templates(new.spec, "spec", case)
 
 
-def _workload_spec(new: WorkloadSpec, old: WorkloadSpec, case: Case) -> Errors:
+def _check_workload_spec(new: WorkloadSpec, old: WorkloadSpec, case: Case) -> Errors:
     """Validate a WorkloadSpec. Exactly one of the two template lists must be non-empty."""
-    yield from exactly_one(_lists(new), _lists(old), "spec", case)
+    yield from exactly_one(_which_lists_are_set(new), _which_lists_are_set(old), "spec", case)
     yield from controller_ref(new.controller_ref, old.controller_ref, "spec.controllerRef", case)
     yield from leaf_templates(new.pod_group_templates, old.pod_group_templates, "spec.podGroupTemplates", case)
     yield from composite_templates(
@@ -53,7 +57,7 @@ def _workload_spec(new: WorkloadSpec, old: WorkloadSpec, case: Case) -> Errors:
     )
 
 
-def _lists(spec: WorkloadSpec) -> dict[str, bool]:
+def _which_lists_are_set(spec: WorkloadSpec) -> dict[str, bool]:
     """Return whether each of the two template lists is set, by its JSON name."""
     return {
         "podGroupTemplates": bool(spec.pod_group_templates),
@@ -63,7 +67,8 @@ def _lists(spec: WorkloadSpec) -> dict[str, bool]:
 
 def pod_group(new: PodGroup, old: PodGroup | None, case: Case) -> Errors:
     """Validate a PodGroup. In its spec, only `gang.minCount` may change."""
-    yield from _metadata(new.metadata, old.metadata if old else None)
+    yield from _check_metadata(new, old)
+
     spec = new.spec
     stored = old.spec if old else PodGroupSpec()
     yield from _parent_needs_workload(spec, old.spec if old else None, case)
@@ -75,13 +80,14 @@ def pod_group(new: PodGroup, old: PodGroup | None, case: Case) -> Errors:
         gated=True,  # forbidden while the feature gate CompositePodGroup is disabled
     )
     yield from workload_ref(spec.workload_ref, stored.workload_ref, "spec.workloadRef", case)
+
     stored_policy = old.spec.scheduling_policy if old else None
     yield from scheduling_policy(spec.scheduling_policy, stored_policy, "spec.schedulingPolicy", case)
     yield from pod_group_constraints(
         spec.scheduling_constraints, stored.scheduling_constraints, "spec.schedulingConstraints", case
     )
     yield from resource_claims(spec.resource_claims, stored.resource_claims, "spec.resourceClaims", case)
-    yield from _common(spec, stored, case)
+    yield from _check_shared_fields(spec, stored, case)
 
 
 def _parent_needs_workload(new: PodGroupSpec, old: PodGroupSpec | None, case: Case) -> Errors:
@@ -89,13 +95,17 @@ def _parent_needs_workload(new: PodGroupSpec, old: PodGroupSpec | None, case: Ca
 
     An update is exempt if the stored group already had a parent and no `workloadRef`. In v1.37, all updates are exempt.
     """
-    if new.parent_composite_pod_group_name is None or new.workload_ref is not None:
+    if not _has_parent_without_workload(new):
         return
-    if old is not None:
-        unchanged = old.parent_composite_pod_group_name is not None and old.workload_ref is None
-        if unchanged or not case.release.parent_needs_workload_always:
-            return
+    if old is not None and _has_parent_without_workload(old):
+        return
+    if old is not None and not case.release.parent_needs_workload_always:
+        return
     yield required("spec.workloadRef", "must be set when parentCompositePodGroupName is set")
+
+
+def _has_parent_without_workload(spec: PodGroupSpec) -> bool:
+    return spec.parent_composite_pod_group_name is not None and spec.workload_ref is None
 
 
 def composite_pod_group(new: CompositePodGroup, old: CompositePodGroup | None, case: Case) -> Errors:
@@ -103,7 +113,8 @@ def composite_pod_group(new: CompositePodGroup, old: CompositePodGroup | None, c
 
     Its spec is immutable, except that `gang.minGroupCount` may change in v1.38 and later.
     """
-    yield from _metadata(new.metadata, old.metadata if old else None)
+    yield from _check_metadata(new, old)
+
     spec = new.spec
     stored = old.spec if old else CompositePodGroupSpec()
     yield from parent(
@@ -114,12 +125,13 @@ def composite_pod_group(new: CompositePodGroup, old: CompositePodGroup | None, c
         gated=False,  # without its feature gate, the whole kind is not served
     )
     yield from required_workload_ref(spec.workload_ref, stored.workload_ref, "spec.workloadRef", case)
+
     stored_policy = old.spec.scheduling_policy if old else None
     yield from composite_group_policy(spec.scheduling_policy, stored_policy, "spec.schedulingPolicy", case)
     yield from composite_constraints(
         spec.scheduling_constraints, stored.scheduling_constraints, "spec.schedulingConstraints", case
     )
-    yield from _common(spec, stored, case)
+    yield from _check_shared_fields(spec, stored, case)
 
 
 def pod_group_status(new: PodGroup, old: PodGroup) -> Errors:
@@ -140,11 +152,13 @@ def composite_pod_group_status(new: CompositePodGroup, old: CompositePodGroup) -
     yield from conditions(new.status.conditions, "status.conditions")
 
 
-def _metadata(new: ObjectMeta, old: ObjectMeta | None) -> Errors:
-    return new_metadata(new) if old is None else changed_metadata(new, old)
+def _check_metadata(new: _Object, old: _Object | None) -> Errors:
+    if old is None:
+        return new_metadata(new.metadata)
+    return changed_metadata(new.metadata, old.metadata)
 
 
-def _common(new: PodGroupSpec | CompositePodGroupSpec, old: PodGroupSpec | CompositePodGroupSpec, case: Case) -> Errors:
+def _check_shared_fields(new: _GroupSpec, old: _GroupSpec, case: Case) -> Errors:
     """Validate the fields that the specs of PodGroups and CompositePodGroups share."""
     yield from disruption_mode(new.disruption_mode, old.disruption_mode, "spec.disruptionMode", case)
     yield from priority_class_name(new.priority_class_name, old.priority_class_name, "spec.priorityClassName", case)

@@ -21,13 +21,20 @@ def scheduling_policy(new: Policy, old: Policy | None, path: str, case: Case) ->
     """
     if case.same(new, old):
         return
-    yield from exactly_one(_members(new), _members(old) if old else None, path, case)
-    if case.update and old is not None and new.basic != old.basic:
-        yield frozen(f"{path}.basic")
-    if case.update and old is not None and _members(new)["gang"] != _members(old)["gang"]:
-        yield frozen(f"{path}.gang")
-    elif new.gang is not None:
-        yield from _count(new, old, path, case)
+    stored_choices = None if old is None else _which_choices_are_set(old)
+    yield from exactly_one(_which_choices_are_set(new), stored_choices, path, case)
+
+    if case.update and old is not None:
+        if new.basic != old.basic:
+            yield frozen(f"{path}.basic")
+        is_gang = new.gang is not None
+        was_gang = old.gang is not None
+        if is_gang != was_gang:
+            yield frozen(f"{path}.gang")
+            return
+
+    if new.gang is not None:
+        yield from _check_count(new, old, path, case)
 
 
 def composite_group_policy(new: Policy, old: Policy | None, path: str, case: Case) -> Errors:
@@ -38,19 +45,26 @@ def composite_group_policy(new: Policy, old: Policy | None, path: str, case: Cas
         yield frozen(path)
 
 
-def _count(new: Policy, old: Policy | None, path: str, case: Case) -> Errors:
+def _check_count(new: Policy, old: Policy | None, path: str, case: Case) -> Errors:
     """Require a `minCount` or `minGroupCount` of at least 1. A count of 0 is reported as missing."""
-    name, count = min_count(new)
-    stored = None
-    if old:
-        _, stored = min_count(old)
-    field = f"{path}.gang.{name}"
-    if case.same(count or 0, stored or 0):  # an unset count equals 0, as in Go
+    count = _count_or_zero(new)
+    if case.same(count, _count_or_zero(old)):
         return
-    if not count:
-        yield required(field)
+
+    field_name, _ = min_count(new)
+    count_path = f"{path}.gang.{field_name}"
+    if count == 0:
+        yield required(count_path)
     elif count < 1:
-        yield invalid(field, count, "must be greater than or equal to 1")
+        yield invalid(count_path, count, "must be greater than or equal to 1")
+
+
+def _count_or_zero(policy: Policy | None) -> int:
+    """Return a policy's count. An unset count equals 0, as in Go."""
+    if policy is None:
+        return 0
+    _, count = min_count(policy)
+    return count or 0
 
 
 def min_count(policy: Policy) -> tuple[str, int | None]:
@@ -60,6 +74,6 @@ def min_count(policy: Policy) -> tuple[str, int | None]:
     return "minGroupCount", policy.gang.min_group_count if policy.gang else None
 
 
-def _members(policy: Policy) -> dict[str, bool]:
+def _which_choices_are_set(policy: Policy) -> dict[str, bool]:
     """Return whether each of the two choices is set."""
     return {"basic": policy.basic is not None, "gang": policy.gang is not None}

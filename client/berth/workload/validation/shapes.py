@@ -19,10 +19,13 @@ def exactly_one(new: dict[str, bool], old: dict[str, bool] | None, path: str, ca
     """
     if case.update and new == old:
         return
-    chosen = [name for name, is_set in new.items() if is_set]
-    if len(chosen) != 1:
-        members = ", ".join(f"`{name}`" for name in new)
-        yield invalid(path, ", ".join(chosen) if chosen else None, f"must specify exactly one of: {members}")
+    set_members = [name for name, is_set in new.items() if is_set]
+    if len(set_members) == 1:
+        return
+
+    quoted_value = ", ".join(set_members) if set_members else None
+    all_members = ", ".join(f"`{name}`" for name in new)
+    yield invalid(path, quoted_value, f"must specify exactly one of: {all_members}")
 
 
 def unique(keys: Iterable[str], path: str) -> Errors:

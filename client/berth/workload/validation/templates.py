@@ -26,7 +26,7 @@ TemplateT = TypeVar("TemplateT", PodGroupTemplate, CompositePodGroupTemplate)
 
 def leaf_templates(new: Sequence[PodGroupTemplate], old: Sequence[PodGroupTemplate], path: str, case: Case) -> Errors:
     """Validate the `podGroupTemplates` of a Workload or composite template. At most 8 are allowed."""
-    yield from _templates(new, old, path, case, _leaf)
+    yield from _check_list(new, old, path, case, _check_leaf)
 
 
 def composite_templates(
@@ -44,63 +44,68 @@ def composite_templates(
     is_gated_off = gated and Gate.COMPOSITE not in case.gates and len(new) > 0
     if is_gated_off and not case.same(new, old):
         yield forbidden(path, f"may not be set while the feature gate {Gate.COMPOSITE} is disabled")
-    yield from _templates(new, old, path, case, _composite, skip_items=is_gated_off)
+    yield from _check_list(new, old, path, case, _check_composite, is_gated_off=is_gated_off)
 
 
-def _templates(
+def _check_list(
     new: Sequence[TemplateT],
     old: Sequence[TemplateT],
     path: str,
     case: Case,
-    check: Callable[[Any, Any, str, Case], Errors],
+    check_template: Callable[[Any, Any, str, Case], Errors],
     *,
-    skip_items: bool = False,
+    is_gated_off: bool = False,
 ) -> Errors:
-    """Validate a template list. Its items are skipped if it is too long, or if items were added or removed."""
+    """Validate a list, and then its templates. They are skipped if the list has an error, or its gate is disabled."""
     if case.same(new, old):
         return
-    if len(new) > MAX_TEMPLATES:
-        skip_items = True
-        yield too_many(path, len(new), MAX_TEMPLATES)
     # Of several stored templates with the same name, the first counts.
-    stored = {item.name: item for item in reversed(old)}
+    stored_by_name = {template.name: template for template in reversed(old)}
+
+    list_errors = []
+    if len(new) > MAX_TEMPLATES:
+        list_errors.append(too_many(path, len(new), MAX_TEMPLATES))
     if case.update:
-        for error in _fixed_names(new, stored, path):
-            skip_items = True
-            yield error
-    if skip_items:
+        list_errors.extend(_check_none_added_or_removed(new, stored_by_name, path))
+    yield from list_errors
+    if list_errors or is_gated_off:
         return
-    yield from unique((item.name for item in new), path)
-    for index, item in enumerate(new):
-        if not case.same(item, stored.get(item.name)):
-            yield from check(item, stored.get(item.name), f"{path}[{index}]", case)
+
+    yield from unique((template.name for template in new), path)
+    for index, template in enumerate(new):
+        stored = stored_by_name.get(template.name)
+        if not case.same(template, stored):
+            yield from check_template(template, stored, f"{path}[{index}]", case)
 
 
-def _fixed_names(new: Sequence[TemplateT], stored: dict[str, TemplateT], path: str) -> Errors:
+def _check_none_added_or_removed(new: Sequence[TemplateT], stored_by_name: dict[str, TemplateT], path: str) -> Errors:
     """Report each added item at its index, and each removed item at the list's path. A rename gets both errors."""
-    for index, item in enumerate(new):
-        if item.name not in stored:
+    for index, template in enumerate(new):
+        if template.name not in stored_by_name:
             yield forbidden(f"{path}[{index}]", "item may not be added")
-    names = {item.name for item in new}
-    for name in stored:
-        if name not in names:
+
+    new_names = {template.name for template in new}
+    for name in stored_by_name:
+        if name not in new_names:
             yield forbidden(path, f'item "{name[:MAX_LABEL]}" may not be removed')
 
 
-def _leaf(new: PodGroupTemplate, old: PodGroupTemplate | None, path: str, case: Case) -> Errors:
+def _check_leaf(new: PodGroupTemplate, old: PodGroupTemplate | None, path: str, case: Case) -> Errors:
     """Validate a PodGroupTemplate. Everything but `gang.minCount` is immutable."""
     stored = old or PodGroupTemplate()
-    yield from _common(new, old, stored, path, case)
+    yield from _check_shared_fields(new, old, stored, path, case)
     yield from leaf_template_constraints(
         new.scheduling_constraints, stored.scheduling_constraints, f"{path}.schedulingConstraints", case
     )
     yield from resource_claims(new.resource_claims, stored.resource_claims, f"{path}.resourceClaims", case)
 
 
-def _composite(new: CompositePodGroupTemplate, old: CompositePodGroupTemplate | None, path: str, case: Case) -> Errors:
+def _check_composite(
+    new: CompositePodGroupTemplate, old: CompositePodGroupTemplate | None, path: str, case: Case
+) -> Errors:
     """Validate a CompositePodGroupTemplate and its two lists of children."""
     stored = old or CompositePodGroupTemplate()
-    yield from _common(new, old, stored, path, case)
+    yield from _check_shared_fields(new, old, stored, path, case)
     yield from composite_constraints(
         new.scheduling_constraints, stored.scheduling_constraints, f"{path}.schedulingConstraints", case
     )
@@ -113,7 +118,7 @@ def _composite(new: CompositePodGroupTemplate, old: CompositePodGroupTemplate | 
     )
 
 
-def _common(new: TemplateT, old: TemplateT | None, stored: TemplateT, path: str, case: Case) -> Errors:
+def _check_shared_fields(new: TemplateT, old: TemplateT | None, stored: TemplateT, path: str, case: Case) -> Errors:
     """Validate the fields that leaves and composites share. `stored` is `old`, or an empty template if that is None."""
     if old is None:  # a stored template was matched by its name, so that name has not changed
         yield from required_name(new.name, f"{path}.name", short_name)

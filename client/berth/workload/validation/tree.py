@@ -4,44 +4,70 @@ Unlike the rules for single fields, these also run on lists that exceed the leng
 """
 
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from berth.workload.errors import duplicate, invalid
 from berth.workload.models import CompositePodGroupTemplate, PodGroupTemplate, WorkloadSpec
 from berth.workload.validation.case import Errors
 
 Composites = Sequence[CompositePodGroupTemplate]
+_Template = PodGroupTemplate | CompositePodGroupTemplate
+
+
+class TemplatePriority(NamedTuple):
+    """The three fields of a template that concern its priority. An unset priority is None, not 0."""
+
+    class_name: str
+    priority: int | None
+    preemption_policy: str | None
 
 
 def template_tree(spec: WorkloadSpec, path: str, max_depth: int) -> Errors:
     """Check unique names, depth, and that composites have children. `max_depth` includes the leaves."""
-    composites = f"{path}.compositePodGroupTemplates"
-    names = {leaf.name for leaf in spec.pod_group_templates}
-    yield from _names_across_lists(spec.composite_pod_group_templates, composites, names)
-    for index, item in enumerate(spec.composite_pod_group_templates):
-        if not _fits(item, max_depth):
-            yield invalid(f"{composites}[{index}]", None, too_deep(max_depth))
-    yield from _childless(spec.composite_pod_group_templates, composites)
+    composites = spec.composite_pod_group_templates
+    composites_path = f"{path}.compositePodGroupTemplates"
+
+    used_names = {leaf.name for leaf in spec.pod_group_templates}
+    yield from _check_names_across_lists(composites, composites_path, used_names)
+
+    for index, composite in enumerate(composites):
+        if not _fits_in_levels(composite, max_depth):
+            yield invalid(f"{composites_path}[{index}]", None, too_deep(max_depth))
+
+    yield from _check_each_has_children(composites, composites_path)
 
 
-def _names_across_lists(items: Composites, path: str, names: set[str]) -> Errors:
+def _check_names_across_lists(composites: Composites, path: str, used_names: set[str]) -> Errors:
     """Report template names that another list already uses, because names must be unique within a Workload.
 
     The order of traversal decides which of two equal names is reported. All names in a list of composites are recorded
-    before their children are visited, and a composite's leaves come before its nested composites. `unique` reports
-    duplicates within one list.
+    before their children are visited, and a composite's leaves come before its nested composites.
     """
-    for index, item in enumerate(items):
-        if item.name in names:
-            yield duplicate(f"{path}[{index}].name", item.name)
-    names.update(item.name for item in items)
-    for index, item in enumerate(items):
-        where = f"{path}[{index}]"
-        for position, leaf in enumerate(item.pod_group_templates):
-            if leaf.name in names:
-                yield duplicate(f"{where}.podGroupTemplates[{position}].name", leaf.name)
-        names.update(leaf.name for leaf in item.pod_group_templates)
-        nested = f"{where}.compositePodGroupTemplates"
-        yield from _names_across_lists(item.composite_pod_group_templates, nested, names)
+    yield from _record_names(composites, path, used_names)
+    for index, composite in enumerate(composites):
+        leaves_path = f"{path}[{index}].podGroupTemplates"
+        yield from _record_names(composite.pod_group_templates, leaves_path, used_names)
+
+        nested_path = f"{path}[{index}].compositePodGroupTemplates"
+        yield from _check_names_across_lists(composite.composite_pod_group_templates, nested_path, used_names)
+
+
+def _record_names(templates: Sequence[_Template], path: str, used_names: set[str]) -> Errors:
+    """Report the names of one list that are in `used_names`, and then add the list's names to that set.
+
+    A duplicate within the list is not reported here, because the rules for a single list do that.
+    """
+    for index, template in enumerate(templates):
+        if template.name in used_names:
+            yield duplicate(f"{path}[{index}].name", template.name)
+    used_names.update(template.name for template in templates)
+
+
+def _fits_in_levels(composite: CompositePodGroupTemplate, levels: int) -> bool:
+    # A composite needs one level for itself, and at least one for its children.
+    if levels <= 1:
+        return False
+    return all(_fits_in_levels(child, levels - 1) for child in composite.composite_pod_group_templates)
 
 
 def too_deep(max_depth: int) -> str:
@@ -49,30 +75,26 @@ def too_deep(max_depth: int) -> str:
     return f"templates may be at most {max_depth} levels deep, leaves included"
 
 
-def _fits(item: CompositePodGroupTemplate, levels: int) -> bool:
-    """Return whether a composite fits in `levels`. It needs one level for itself and at least one for its children."""
-    return levels > 1 and all(_fits(child, levels - 1) for child in item.composite_pod_group_templates)
+def _check_each_has_children(composites: Composites, path: str) -> Errors:
+    for index, composite in enumerate(composites):
+        composite_path = f"{path}[{index}]"
+        nested = composite.composite_pod_group_templates
+        if not composite.pod_group_templates and not nested:
+            yield invalid(composite_path, composite.name, "must have at least one child template")
+        yield from _check_each_has_children(nested, f"{composite_path}.compositePodGroupTemplates")
 
 
-def priorities(spec: WorkloadSpec) -> Iterator[tuple[str, int | None, str | None]]:
-    """Yield the class name, priority and preemption policy of every template. An unset priority is None, not 0."""
-    yield from (_priority(leaf) for leaf in spec.pod_group_templates)
+def priorities(spec: WorkloadSpec) -> Iterator[TemplatePriority]:
+    """Yield the class name, priority and preemption policy of every template."""
+    for template in _all_templates(spec):
+        yield TemplatePriority(template.priority_class_name, template.priority, template.preemption_policy)
+
+
+def _all_templates(spec: WorkloadSpec) -> Iterator[_Template]:
+    yield from spec.pod_group_templates
     unvisited = list(spec.composite_pod_group_templates)
     while unvisited:
-        item = unvisited.pop()
-        yield _priority(item)
-        yield from (_priority(leaf) for leaf in item.pod_group_templates)
-        unvisited.extend(item.composite_pod_group_templates)
-
-
-def _priority(item: PodGroupTemplate | CompositePodGroupTemplate) -> tuple[str, int | None, str | None]:
-    return item.priority_class_name, item.priority, item.preemption_policy
-
-
-def _childless(items: Composites, path: str) -> Errors:
-    """Report each composite that has no children."""
-    for index, item in enumerate(items):
-        where = f"{path}[{index}]"
-        if not item.pod_group_templates and not item.composite_pod_group_templates:
-            yield invalid(where, item.name, "must have at least one child template")
-        yield from _childless(item.composite_pod_group_templates, f"{where}.compositePodGroupTemplates")
+        composite = unvisited.pop()
+        yield composite
+        yield from composite.pod_group_templates
+        unvisited.extend(composite.composite_pod_group_templates)
