@@ -14,8 +14,8 @@ from prometheus_client import CollectorRegistry
 from berth_server.api import results
 from berth_server.api.ports import EventType, NoEvents, ObjectRef, Recorder, WatchEvent
 from berth_server.api.requests import BindRequest, ExistingItem, PlanRequest, ReserveRequest
+from berth_server.app.components import engines_of
 from berth_server.app.dump_records import RECORDS
-from berth_server.app.wiring import engines_of
 from berth_server.config.file import Config
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.queue import QueueConfig

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from berth_server.app.wiring import groups_of, kinds_of
+from berth_server.app.components import groups_of, kinds_of
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds

@@ -16,7 +16,8 @@ from typing import Any, NoReturn
 
 from berth.extras import missing
 
-# pip installs the script even without the extra. Another extra may have brought click and YAML, but none brings this.
+# pip installs this script even without the extra `server`. Only that extra brings grpc_health, so its absence shows
+# that the extra is missing. Other extras may have brought click and YAML.
 if find_spec("grpc_health") is None:
     sys.exit(f"error: {missing('berth-server', 'server')}")
 
@@ -36,7 +37,7 @@ def main() -> None:
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 
-class _Serve(click.Command):
+class _CommandWithPlay(click.Command):
     """A command with `--play`. Click would read `--play=-5s` as `--play` and an unknown option -5."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -52,38 +53,40 @@ Examples:
 """
 
 
-def _flags(settings: type[Any]) -> list[click.Parameter]:
-    return [
-        click.Option([flag_of(name)], default=None, **setting.click) for name, setting in options_of(settings).items()
-    ]
+def _options_for(settings_class: type[Any]) -> list[click.Parameter]:
+    """Return a command-line option for each setting. An option that is not given is None."""
+    options: list[click.Parameter] = []
+    for name, setting in options_of(settings_class).items():
+        options.append(click.Option([flag_of(name)], default=None, **setting.click))
+    return options
 
 
-@main.command(cls=_Serve, params=_flags(Settings), epilog=_EXAMPLES)
+@main.command(cls=_CommandWithPlay, params=_options_for(Settings), epilog=_EXAMPLES)
 def serve(**flags: Any) -> None:
     """Run the server until Ctrl-C."""
     _require_uvloop()
-    _run(flags, "serve")
+    _run_command(flags, "serve")
 
 
-@main.command(cls=_Serve, params=_flags(Settings))
+@main.command(cls=_CommandWithPlay, params=_options_for(Settings))
 def doctor(**flags: Any) -> None:
     """Check that `serve` would work with the same flags.
 
     Pass the flags and credentials that the server uses. Each problem comes with a suggested fix.
     """
-    _run(flags, "doctor")
+    _run_command(flags, "doctor")
 
 
-@main.command(cls=_Serve, params=_flags(Settings))
+@main.command(cls=_CommandWithPlay, params=_options_for(Settings))
 def untaint(**flags: Any) -> None:
     """Remove the taints that preemption has left on Nodes.
 
     A leader does that by itself. Run this if you uninstall Berth after a crash, with preemption.taintNodes set.
     """
-    _run(flags, "untaint")
+    _run_command(flags, "untaint")
 
 
-@main.command(params=_flags(drive_settings.DriveSettings))
+@main.command(params=_options_for(drive_settings.DriveSettings))
 def drive(**flags: Any) -> None:
     """Run the scheduling loop for a separate Berth server.
 
@@ -98,13 +101,13 @@ def drive(**flags: Any) -> None:
 
         run_driver(settings)
     except ConfigError as error:
-        _fail(error)
+        _exit_with_error(error)
 
 
-_FILE: dict[str, Any] = {"metavar": "FILE", "default": ""}
+_FILE_OPTION: dict[str, Any] = {"metavar": "FILE", "default": ""}
 
 
-@main.command("extender-config", cls=_Serve, params=_flags(Settings))
+@main.command("extender-config", cls=_CommandWithPlay, params=_options_for(Settings))
 @click.option(
     "--url", default="", metavar="URL", help="Where kube-scheduler reaches the extender (default: its address)."
 )
@@ -112,30 +115,38 @@ _FILE: dict[str, Any] = {"metavar": "FILE", "default": ""}
 @click.option(
     "--server-name", default="", metavar="NAME", help="The name in Berth's certificate (default: the URL's host)."
 )
-@click.option("--scheduler-ca-file", **_FILE, help="kube-scheduler's path to the CA of Berth's certificate.")
-@click.option("--scheduler-cert-file", **_FILE, help="kube-scheduler's path to its client certificate.")
-@click.option("--scheduler-key-file", **_FILE, help="kube-scheduler's path to the key of its client certificate.")
-@click.option("--scheduler-kubeconfig", **_FILE, help="kube-scheduler's path to its kubeconfig (default: in-cluster).")
+@click.option("--scheduler-ca-file", **_FILE_OPTION, help="kube-scheduler's path to the CA of Berth's certificate.")
+@click.option("--scheduler-cert-file", **_FILE_OPTION, help="kube-scheduler's path to its client certificate.")
+@click.option(
+    "--scheduler-key-file", **_FILE_OPTION, help="kube-scheduler's path to the key of its client certificate."
+)
+@click.option(
+    "--scheduler-kubeconfig", **_FILE_OPTION, help="kube-scheduler's path to its kubeconfig (default: in-cluster)."
+)
 def extender_config(**flags: Any) -> None:
     """Print kube-scheduler's configuration for the extender.
 
     Pass the flags of `serve`, including --extender-listen. The flags after --show describe kube-scheduler's side.
     """
-    scheduler_flags = {name: flags.pop(name) for name in list(flags) if name not in options_of(Settings)}
-    _run(flags, "extender_config", **scheduler_flags)
+    setting_names = options_of(Settings)
+    server_flags = {name: value for name, value in flags.items() if name in setting_names}
+    scheduler_flags = {name: value for name, value in flags.items() if name not in setting_names}
+    _run_command(server_flags, "extender_config", **scheduler_flags)
 
 
-def _run(flags: Mapping[str, Any], command: str, **more: Any) -> None:
+def _run_command(flags: Mapping[str, Any], command: str, **extra_arguments: Any) -> None:
     """Resolve the settings, and call the function `command` of the module `berth_server.app.<command>`.
 
-    `more` are further keyword arguments for that function. A problem that the operator can fix ends the process with 1.
+    A problem that the operator can fix ends the process with the exit code 1.
     """
     _end_at_once_on_signals()
     # numpy would start a thread for each core, which spins for a while. Berth does no linear algebra.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     gc.set_threshold(100_000)  # imports make little garbage; `serve` sets its own threshold once it has started
-    run = getattr(import_module(f"berth_server.app.{command}"), command)
-    from berth_server.app.wiring import StartError  # noqa: PLC0415
+
+    module = import_module(f"berth_server.app.{command}")
+    run = getattr(module, command)
+    from berth_server.app.errors import StartError  # noqa: PLC0415
     from berth_server.config.resolve import resolve  # noqa: PLC0415
 
     try:
@@ -143,9 +154,9 @@ def _run(flags: Mapping[str, Any], command: str, **more: Any) -> None:
         if command != "serve":  # `serve` writes the warnings to its log
             for warning in config.warnings:
                 click.echo(f"berth-server: warning: {warning}", err=True)
-        run(settings, config, **more)
+        run(settings, config, **extra_arguments)
     except (ConfigError, StartError) as error:
-        _fail(error)
+        _exit_with_error(error)
 
 
 def _require_uvloop() -> None:
@@ -153,7 +164,7 @@ def _require_uvloop() -> None:
         sys.exit("berth-server: needs uvloop, which runs on Linux and macOS; on Windows, use WSL")
 
 
-def _fail(error: Exception) -> NoReturn:
+def _exit_with_error(error: Exception) -> NoReturn:
     for line in str(error).splitlines():
         click.echo(f"berth-server: {line}", err=True)
     sys.exit(1)
@@ -167,10 +178,11 @@ def _end_at_once_on_signals() -> None:
     """
 
     def end(number: int, _frame: FrameType | None) -> None:
-        os._exit(128 + number)
+        os._exit(128 + number)  # the exit code that shells report for a signal
 
+    handler = end if os.getpid() == 1 else signal.SIG_DFL
     for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, end if os.getpid() == 1 else signal.SIG_DFL)
+        signal.signal(number, handler)
 
 
 if __name__ == "__main__":

@@ -145,7 +145,7 @@ class Replica(Harness):
         self.network.late.clear()
         elector: Any = SimpleNamespace(is_first=False)
         candidacy = Candidacy(elector, self.service.reader.replica, self._newest, self.clock, self.log)
-        candidacy._leads.set()
+        candidacy._lease_acquired.set()
         await candidacy._promote(self.service, self.driver.run)
 
     async def _newest(self, kind: str) -> int:

@@ -6,8 +6,8 @@ from unittest import mock
 
 from prometheus_client import CollectorRegistry
 
+from berth_server.app.components import engines_of, groups_of, kinds_of, metrics_of
 from berth_server.app.plugins import observe_plugins
-from berth_server.app.wiring import engines_of, groups_of, kinds_of, metrics_of
 from berth_server.config.file_parser import parse_config
 from berth_server.config.settings import Settings
 from berth_server.framework.custom import loading

@@ -8,7 +8,7 @@ from itertools import count
 from berth_server.api.ports import Listing
 from berth_server.api.requests import ExistingItem, FilterRequest, ScoreRequest
 from berth_server.api.results import Diagnosis, FilterResult, FilterRow, ScoreResult
-from berth_server.app.wiring import engines_of
+from berth_server.app.components import engines_of
 from berth_server.config.file import Config
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.eligibility import Ownership

@@ -9,10 +9,10 @@ import pytest
 import yaml
 from prometheus_client import CollectorRegistry, generate_latest
 
-from berth_server.app.doctor import KRUNTIMES_LEASE
+from berth_server.app.check_leases import KRUNTIMES_LEASE
+from berth_server.app.components import engines_of, groups_of, kinds_of, metrics_of
 from berth_server.app.kube_scheduler import rival_lease
 from berth_server.app.needs import needed_rights
-from berth_server.app.wiring import engines_of, groups_of, kinds_of, metrics_of
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings

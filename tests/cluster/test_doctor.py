@@ -11,9 +11,9 @@ import pytest
 import trustme
 
 from berth.cli.findings import State
+from berth_server.app.components import kinds_of
 from berth_server.app.doctor import examine
 from berth_server.app.needs import needed_rights
-from berth_server.app.wiring import kinds_of
 from berth_server.config.file import Config
 from berth_server.config.file_parser import parse_config
 from berth_server.config.groups import GroupsConfig
@@ -249,6 +249,6 @@ async def test_a_running_kube_scheduler_is_found(shared_cluster: Cluster, tmp_pa
 
 @pytest.mark.parametrize(("mebibytes", "want"), [(0, []), (200, [State.WARNING]), (4096, [])])
 async def test_a_memory_limit_that_is_too_low_for_the_cluster(shared_cluster, monkeypatch, mebibytes, want):
-    monkeypatch.setattr("berth_server.app.doctor.memory_limit", lambda: mebibytes * 2**20)
+    monkeypatch.setattr("berth_server.app.check_host.memory_limit", lambda: mebibytes * 2**20)
     findings = examine(Settings(kubeconfig=str(shared_cluster.kubeconfig())), Config(pods=PodsConfig("read")))
     assert [finding.state async for finding in findings if finding.check == "memory"] == want

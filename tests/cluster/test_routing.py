@@ -5,7 +5,7 @@ from itertools import product
 
 import pytest
 
-from berth_server.app.wiring import router_of
+from berth_server.app.components import router_of
 from berth_server.config.file_parser import parse_config
 from testkit.cli import berth
 from testkit.cluster.creating import DEFAULT_PODS, add_node

@@ -9,7 +9,7 @@ import pytest
 
 import berth
 from berth.errors import UnavailableError
-from berth_server.app.serve import GRACE_SECONDS
+from berth_server.app.running import GRACE_SECONDS
 from berth_server.config.file import Config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig

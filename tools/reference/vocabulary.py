@@ -6,7 +6,7 @@ from typing import Final
 from prometheus_client import CollectorRegistry, Metric
 
 from berth_server.api.errors import ALWAYS_PASSING, PlacementError, Reason
-from berth_server.app.wiring import engines_of, groups_of, kinds_of, metrics_of
+from berth_server.app.components import engines_of, groups_of, kinds_of, metrics_of
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.framework.eligibility import IneligibleReason

@@ -72,18 +72,23 @@ class Result(Frozen, gc=False):
 
     def __str__(self) -> str:
         diagnosis = self.diagnosis
-        placements = self.placements
-        if self.preemption is not None:
-            nominated = ", ".join(
-                f"{nomination.name} on {nomination.candidate}" for nomination in self.preemption.nominations
-            )
-            return f"preempts {len(self.preemption.victims)} victims for {nominated}"
-        if not placements:
+        preemption = self.preemption
+        if preemption is not None:
+            return f"preempts {len(preemption.victims)} victims for {_describe_placements(preemption.nominations)}"
+        if not self.placements:
             return f"unschedulable: {diagnosis.message}"
-        if not diagnosis.considered:  # a group, whose diagnosis has no counts
-            return ", ".join(f"{placement.name} on {placement.candidate}" for placement in placements)
-        rejected = "".join(f", {reason.count} {reason.reason}" for reason in diagnosis.reasons)
-        return f"on {placements[0].candidate} ({diagnosis.feasible}/{diagnosis.considered} feasible{rejected})"
+
+        is_group = not diagnosis.considered  # a group's diagnosis has no counts
+        if is_group:
+            return _describe_placements(self.placements)
+
+        counts = [f"{diagnosis.feasible}/{diagnosis.considered} feasible"]
+        counts += [f"{rejected.count} {rejected.reason}" for rejected in diagnosis.reasons]
+        return f"on {self.placements[0].candidate} ({', '.join(counts)})"
+
+
+def _describe_placements(placements: Sequence[Placement]) -> str:
+    return ", ".join(f"{placement.name} on {placement.candidate}" for placement in placements)
 
 
 class Decision(Frozen, gc=False):

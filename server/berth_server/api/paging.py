@@ -20,6 +20,8 @@ from berth_server.objects.selectors import EVERYTHING, Selector
 _SEPARATOR = "\x1f"
 T = TypeVar("T")
 DEFAULT_ROWS: Final = 100
+_NO_NEXT_PAGE: Final = ""
+"""The token that the last page has in place of the next page's."""
 
 
 class ListQuery(Frozen, kw_only=True):
@@ -53,8 +55,9 @@ class ListQuery(Frozen, kw_only=True):
     def scope(self, listing: str) -> str:
         """Return the scope of this query's page tokens in the named list."""
         # These fields can be long, so the token has only their hash.
-        chosen = "/".join([*sorted(self.phases), self.group, self.candidate, *sorted(self.names)])
-        return f"{listing}/{self.kind}/{self.namespace}/{self.pool}/{sha256(chosen.encode()).hexdigest()[:16]}"
+        long_fields = "/".join([*sorted(self.phases), self.group, self.candidate, *sorted(self.names)])
+        digest = sha256(long_fields.encode()).hexdigest()[:16]
+        return f"{listing}/{self.kind}/{self.namespace}/{self.pool}/{digest}"
 
 
 def encode(scope: str, after: str) -> str:
@@ -70,14 +73,14 @@ def decode(token: str, scope: str) -> str:
     if not token:
         return ""
     try:
-        prefix, separator, after = base64.b64decode(token, altchars=b"-_", validate=True).decode().partition(_SEPARATOR)
+        text = base64.b64decode(token, altchars=b"-_", validate=True).decode()
     except ValueError:  # not ASCII, base64 or UTF-8
-        separator = ""
-        prefix = ""
-        after = ""
+        raise _malformed_token_error() from None
+
+    token_scope, separator, after = text.partition(_SEPARATOR)
     if not separator:
         raise _malformed_token_error()
-    if prefix != scope:
+    if token_scope != scope:
         raise PlacementError(
             Reason.STALE_EPOCH,
             "the list has changed since page_token was issued: start again without a token.",
@@ -110,32 +113,40 @@ async def smallest(
     `things` may come in any order. Only the rows with the smallest keys after the token are kept, so the whole list is
     never sorted. `listing` names the list for the token's scope.
     """
-    size = query.page_size
+    page_size = query.page_size
     scope = query.scope(listing)
     after = decode(query.page_token, scope)
-    # One row more than fits tells whether another page follows.
-    best: list[tuple[str, T]] = []
+
+    # Keep one row more than the page takes, to learn whether another page follows.
+    kept: list[tuple[str, T]] = []
     async for thing in things:
         if not wants(thing):
             continue
-        name = key(thing)
-        if name <= after:  # on an earlier page
+        row_key = key(thing)
+        if row_key <= after:  # on an earlier page
             continue
-        # `best` has (key, thing) sorted by key, so `best[-1][0]` is the largest key that is kept.
-        if len(best) <= size or name < best[-1][0]:
-            insort(best, (name, thing), key=itemgetter(0))
-            del best[size + 1 :]
-    page_rows = best[:size]
-    rows = [thing for _, thing in page_rows]
-    if len(best) <= size:
-        return rows, ""
-    last_key, _ = page_rows[-1]
+        if len(kept) > page_size:
+            largest_key, _ = kept[-1]
+            if row_key >= largest_key:
+                continue
+            kept.pop()
+        insort(kept, (row_key, thing), key=itemgetter(0))
+
+    on_page = kept[:page_size]
+    rows = [thing for _, thing in on_page]
+    if len(kept) <= page_size:
+        return rows, _NO_NEXT_PAGE
+    last_key, _ = on_page[-1]
     return rows, encode(scope, after=last_key)
 
 
 def page(keys: Sequence[str], size: int, token: str, scope: str) -> tuple[range, str]:
-    """Return the indexes of one page of the sorted `keys`, and the next page's token ("" on the last page)."""
+    """Return the indexes of one page of the sorted `keys`, and the next page's token."""
     after = decode(token, scope)
     start = bisect_right(keys, after) if after else 0
     end = min(start + size, len(keys))
-    return range(start, end), encode(scope, keys[end - 1]) if end < len(keys) else ""
+
+    indexes = range(start, end)
+    if end == len(keys):
+        return indexes, _NO_NEXT_PAGE
+    return indexes, encode(scope, after=keys[end - 1])

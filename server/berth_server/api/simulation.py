@@ -242,21 +242,26 @@ class StepResult(Frozen):
     @property
     def fits(self) -> bool:
         """Whether the step succeeded. A `fill` step must place one copy; other steps must place all of them."""
-        return self.placed > 0 if self.step.fill else self.placed == self.step.requested
+        if self.step.fill:
+            return self.placed > 0
+        return self.placed == self.step.requested
 
     @property
     def verdict(self) -> Verdict:
-        """The verdict on the step. A `fill` step always ends with a copy that does not fit."""
-        if self.fits and self.forecast is not None:
-            if self.forecast.outcome is Completion.STUCK:
-                return self.forecast.verdict
-            if self.forecast.outcome is Completion.DEPENDS:
-                return Verdict(VerdictCode.NOT_JUDGED, "Depends", f"it depends on {self.forecast.depends_on}")
-        if self.fits and self.rollout is not None and not self.rollout.completes:
-            return self.rollout.verdict  # the Pods would fit in the end, but the rollout did not complete
-        if self.fits and self.last.is_negative:  # the copy that ended a `fill` step is no failure
-            return FITS
-        return self.last
+        """The verdict on the step. Even if its Pods fit in the end, a rollout or a drain can get stuck on the way."""
+        if not self.fits:
+            return self.last
+
+        forecast = self.forecast
+        if forecast is not None and forecast.outcome is Completion.STUCK:
+            return forecast.verdict
+        if forecast is not None and forecast.outcome is Completion.DEPENDS:
+            return Verdict(VerdictCode.NOT_JUDGED, "Depends", f"it depends on {forecast.depends_on}")
+        if self.rollout is not None and not self.rollout.completes:
+            return self.rollout.verdict
+
+        # A `fill` step always ends with a copy that does not fit, which is no failure.
+        return FITS if self.last.is_negative else self.last
 
     @property
     def obstacle(self) -> Verdict:

@@ -56,6 +56,8 @@ FITS: Final = Verdict(VerdictCode.FITS)
 PLACED: Final = Verdict(VerdictCode.PLACED)
 _NOT_NEGATIVE: Final = (VerdictCode.NOT_JUDGED, VerdictCode.FITS, VerdictCode.PLACED, VerdictCode.WITH_GROUP)
 """The codes that do not rule out a placement, from the worst to the best."""
+_NEGATIVE_RANK: Final = -1
+"""The rank of every negative verdict. It is below the positions in _NOT_NEGATIVE."""
 
 
 def worst(verdicts: Iterable[Verdict]) -> Verdict:
@@ -64,5 +66,7 @@ def worst(verdicts: Iterable[Verdict]) -> Verdict:
 
 
 def _rank(verdict: Verdict) -> int:
-    """Return a lower number for a worse verdict. All negative verdicts rank alike."""
-    return -1 if verdict.is_negative else _NOT_NEGATIVE.index(verdict.code)
+    """Return a lower number for a worse verdict."""
+    if verdict.is_negative:
+        return _NEGATIVE_RANK
+    return _NOT_NEGATIVE.index(verdict.code)

@@ -38,31 +38,42 @@ def drive(settings: DriveSettings) -> None:
 async def _drive(settings: DriveSettings, log: Log) -> bool:
     """Drive until a signal arrives. Return False if the server refuses the driver."""
     stopping = listen_for_signals()
-    async with berth.StreamClient(settings.target, credentials=_credentials(settings)) as client:
+    async with berth.StreamClient(settings.target, credentials=_read_credentials(settings)) as client:
         # `lease` is how long this driver may work on a popped item before the server queues the item again.
         placing = RemotePlacing(client, SystemClock(), log, lease=settings.lease)
         # A random owner name keeps our reservations apart from those of other drivers with the same credentials.
         driver = Driver(placing, log, owner=f"driver-{secrets.token_hex(4)}", pipelined=True)
         log.info("driving", target=settings.target)
-        driving = asyncio.create_task(driver.run(), name="driver")
-        waiting = asyncio.create_task(stopping.wait(), name="stopping")
-        await asyncio.wait((driving, waiting), return_when=asyncio.FIRST_COMPLETED)
-        waiting.cancel()
-        driving.cancel()
+
         try:
-            with suppress(asyncio.CancelledError):
-                await driving
+            await _run_until(stopping, driver)
         except PlacementError as error:
             log.error("the server refuses this driver", reason=error.reason.value, message=error.message)  # noqa: TRY400
             return False
-        with suppress(TimeoutError):
-            async with asyncio.timeout(SETTLE_SECONDS):
-                await driver.settle()  # waits for the binds in flight
+        await _wait_for_binds_in_flight(driver)
     log.info("stopped")
     return True
 
 
-def _credentials(settings: DriveSettings) -> grpc.ChannelCredentials | None:
+async def _run_until(stopping: asyncio.Event, driver: Driver) -> None:
+    """Run the driver until `stopping` is set, or until the driver raises."""
+    driving = asyncio.create_task(driver.run(), name="driver")
+    waiting = asyncio.create_task(stopping.wait(), name="stopping")
+    await asyncio.wait((driving, waiting), return_when=asyncio.FIRST_COMPLETED)
+
+    waiting.cancel()
+    driving.cancel()
+    with suppress(asyncio.CancelledError):
+        await driving
+
+
+async def _wait_for_binds_in_flight(driver: Driver) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(SETTLE_SECONDS):
+            await driver.settle()
+
+
+def _read_credentials(settings: DriveSettings) -> grpc.ChannelCredentials | None:
     if settings.tls_ca_file is None:
         return None
     try:

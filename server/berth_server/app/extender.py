@@ -19,6 +19,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.observability.exposition import Pair
 from berth_server.observability.log_setup import audit_log
 from berth_server.observability.logging import Log
+from berth_server.placement.context.replica import Replica
 from berth_server.placement.extender.guard import GuardFilters
 from berth_server.placement.extender.service import ExtenderService
 from berth_server.placement.service import PlacementService
@@ -46,26 +47,21 @@ def extender_of(service: PlacementService, profile: str = "") -> ExtenderService
     return ExtenderService(service, POD, custom, filters)
 
 
-def build_extension(settings: Settings, parts: Parts, limits: CallLimits, log: Log) -> ExtenderParts | None:
+def build_extender(settings: Settings, parts: Parts, limits: CallLimits, log: Log) -> ExtenderParts | None:
     """Return the extender with its port bound, or None if it is off. Raises ExtenderError."""
     if settings.extender_listen is None:
         return None
     service = extender_of(parts.service, settings.extender_profile)
-    replica = parts.service.reader.replica
 
-    # The URL to which a standby redirects kube-scheduler's calls, or "" for no redirect. `replica.extender` is the URL
-    # that the leader has published. `own_url` is set below, once the port is bound.
-    def leader_url() -> str:
-        # Sidecars on different machines publish the same loopback URL, and cannot reach each other.
-        return "" if replica.leader or replica.extender == own_url else replica.extender
+    def redirect_url() -> str:
+        return _redirect_url(parts.service.reader.replica, own_url)  # `own_url` is known once the port is bound
 
-    # `access` is None if authentication is off.
-    authenticator, authorizer = parts.access or (None, None)
+    authenticator = None if parts.access is None else parts.access.authenticator
+    authorizer = None if parts.access is None else parts.access.authorizer
     verbs = Verbs(service, authorizer, audit_log())
-    handler = Handler(verbs, limits, authenticator, leader_url, parts.metrics, parts.service.clock, log)
-    tls = settings.extender_tls
-    files = None if tls is None else Pair(tls.certificate, tls.key, tls.client_ca)  # the paths of the TLS files
-    server = ExtenderServer(handler, settings.extender_listen, files)
+    handler = Handler(verbs, limits, authenticator, redirect_url, parts.metrics, parts.service.clock, log)
+    server = ExtenderServer(handler, settings.extender_listen, _tls_files(settings))
+
     own_url = url_of(settings, server.address)
     # With leader election, the Lease tells the other replicas where to redirect to.
     if parts.candidacy is not None:
@@ -73,11 +69,32 @@ def build_extension(settings: Settings, parts: Parts, limits: CallLimits, log: L
     return ExtenderParts(service, server)
 
 
+def _redirect_url(replica: Replica, own_url: str) -> str:
+    """Return the URL to which a standby redirects kube-scheduler's calls, or an empty string for no redirect."""
+    if replica.leader:
+        return ""
+    leader_url = replica.extender
+    # Sidecars on different machines publish the same loopback URL, and cannot reach each other.
+    if leader_url == own_url:
+        return ""
+    return leader_url
+
+
+def _tls_files(settings: Settings) -> Pair | None:
+    tls = settings.extender_tls
+    if tls is None:
+        return None
+    return Pair(tls.certificate, tls.key, tls.client_ca)
+
+
 def url_of(settings: Settings, address: TcpAddress) -> str:
     """Return the URL of this replica's extender, or an empty string if its host is unknown."""
+    scheme = "http" if settings.tls is None else "https"
+    if not address.is_wildcard:
+        return f"{scheme}://{address}"
+
     # Nobody can connect to an address such as 0.0.0.0, so take the host from --advertise.
-    if address.is_wildcard:
-        if settings.advertise is None:
-            return ""
-        address = TcpAddress(settings.advertise.host, address.port)
-    return f"{'http' if settings.tls is None else 'https'}://{address}"
+    if settings.advertise is None:
+        return ""
+    advertised = TcpAddress(settings.advertise.host, address.port)
+    return f"{scheme}://{advertised}"

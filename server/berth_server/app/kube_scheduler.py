@@ -5,7 +5,7 @@ Lease. If Berth elects its leader with that same Lease, only one of the two sche
 """
 
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.api.ports import KubeError
 from berth_server.config.file import Config
@@ -18,51 +18,80 @@ from berth_server.observability.logging import Log
 CHECK_SECONDS: Final = 15.0
 """The default duration of kube-scheduler's Lease. It renews the Lease every two seconds."""
 RACE: Final = f"kube-scheduler is still running, and Berth also schedules the Pods of {KUBE_SCHEDULER_NAME}"
+_NEVER_RENEWED: Final = ""
+"""Stands for the renewTime of a Lease that does not exist."""
+
+ReadLease = Callable[[float], Awaitable[LeaseRecord | None]]
+"""Takes a timeout in seconds. Returns the Lease, or None if it does not exist."""
 
 
-def rival_lease(settings: Settings, config: Config, own_namespace: str) -> tuple[str, str] | None:
-    """Return the namespace and name of kube-scheduler's Lease, or None if kube-scheduler cannot compete with Berth."""
-    takes_over = config.pods.mode == "schedule" and KUBE_SCHEDULER_NAME in config.pods.scheduler_names
+class RivalLease(NamedTuple):
+    """Names the Lease of a kube-scheduler that would compete with Berth."""
+
+    namespace: str
+    name: str
+
+    @property
+    def title(self) -> str:
+        """The name for messages."""
+        return f"{self.namespace}/{self.name}"
+
+    @property
+    def remedy(self) -> str:
+        """How to end the race."""
+        return f"Stop kube-scheduler, or share its Lease: --lease-name {self.name} --lease-namespace {self.namespace}."
+
+
+def rival_lease(settings: Settings, config: Config, own_namespace: str) -> RivalLease | None:
+    """Return kube-scheduler's Lease, or None if kube-scheduler cannot compete with Berth."""
+    schedules_pods = settings.role == "scheduler" and config.pods.mode == "schedule"
+    if not schedules_pods or KUBE_SCHEDULER_NAME not in config.pods.scheduler_names:
+        return None
+
     namespace, _, name = config.scheduler_lease.partition("/")
-    is_shared = settings.leader_elect and (own_namespace, settings.lease_name) == (namespace, name)
-    return (namespace, name) if takes_over and settings.role == "scheduler" and not is_shared else None
+    is_own_lease = namespace == own_namespace and name == settings.lease_name
+    if settings.leader_elect and is_own_lease:
+        return None
+    return RivalLease(namespace, name)
 
 
 def preemption_warnings(settings: Settings, config: Config) -> list[str]:
-    """Return a warning if the imported profiles preempt, and nobody has decided whether Berth may evict."""
-    # An imported profile has scheduler names, and `preemption` if it has the plugin DefaultPreemption.
-    preempting = (profile for profile in config.profiles if profile.scheduler_names and profile.preemption)
+    """Return a warning if kube-scheduler's imported profiles preempt, and nobody has said whether Berth may evict."""
     is_undecided = config.pods.mode == "schedule" and config.preemption.enabled is None
-    if settings.scheduler_config is None or not is_undecided or not any(preempting):
+    if settings.scheduler_config is None or not is_undecided:
+        return []
+
+    imported_profiles = [profile for profile in config.profiles if profile.scheduler_names]
+    if not any(profile.preemption for profile in imported_profiles):
         return []
     return [f"{settings.scheduler_config} has DefaultPreemption, but Berth evicts only with preemption.enabled: true"]
 
 
-def remedy_of(namespace: str, name: str) -> str:
-    """Return how to end the race."""
-    return f"Stop kube-scheduler, or share its Lease: --lease-name {name} --lease-namespace {namespace}."
+async def watch_rival(read_lease: ReadLease, lease: RivalLease, clock: Clock, log: Log) -> None:
+    """Log an error for every check that finds the Lease renewed. It runs until it is cancelled.
 
-
-async def watch_rival(
-    read: Callable[[float], Awaitable[LeaseRecord | None]], lease: tuple[str, str], clock: Clock, log: Log
-) -> None:
-    """Log an error for every check that finds the Lease renewed. It runs until it is cancelled."""
-    title = "/".join(lease)
-    # The Lease's renewTime at the previous check: "" if there was no Lease, and None if that is unknown.
-    last_renewed = None
-    has_failed = False
+    Each check compares the Lease's renewTime with the previous one, so it needs no clock that agrees with
+    kube-scheduler's.
+    """
+    previous_renew_time: str | None = None  # None while it is unknown
+    is_failing = False
     while True:
         try:
-            record = await read(CHECK_SECONDS)  # the argument is the timeout
+            record = await read_lease(CHECK_SECONDS)
         except KubeError as error:
-            if not has_failed:
-                log.warning("cannot tell whether kube-scheduler still runs", lease=title, problem=str(error))
-            last_renewed = None
-            has_failed = True
+            if not is_failing:
+                log.warning("cannot tell whether kube-scheduler still runs", lease=lease.title, problem=str(error))
+            previous_renew_time = None
+            is_failing = True
         else:
-            # Comparing two readings needs no clock that agrees with kube-scheduler's.
-            if record is not None and record.holder and last_renewed not in (None, record.renewed):
-                log.error(RACE, lease=title, holder=record.holder, fix=remedy_of(*lease))
-            last_renewed = "" if record is None else record.renewed
-            has_failed = False
+            if record is not None and _was_renewed(record, previous_renew_time):
+                log.error(RACE, lease=lease.title, holder=record.holder, fix=lease.remedy)
+            previous_renew_time = _NEVER_RENEWED if record is None else record.renewed
+            is_failing = False
         await sleep(clock, CHECK_SECONDS)
+
+
+def _was_renewed(record: LeaseRecord, previous_renew_time: str | None) -> bool:
+    if not record.holder or previous_renew_time is None:
+        return False
+    return record.renewed != previous_renew_time

@@ -18,45 +18,72 @@ from berth_server.objects.reports import CORE_EVENTS, CRON_JOBS, DEPLOYMENTS, KU
 
 def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namespace: str) -> Iterator[NeededRight]:
     """Yield every right that is used, in the order of docs/reference/permissions.md."""
-    is_scheduler = settings.role == "scheduler"
-    # The watched resources. A scheduler also reads single items, to learn the outcome of a write.
-    for followed in kinds.followed.values():
-        verbs = ("get", "list", "watch") if followed.role is Role.ITEM and is_scheduler else ("list", "watch")
-        yield from (NeededRight(verb, followed.api) for verb in verbs)
-    # These resources are not watched. They are listed on demand, to explain why a Pod waits.
-    if "Pod" in kinds:
-        yield from (NeededRight("list", api) for api in (CORE_EVENTS, KUEUE_WORKLOADS, DEPLOYMENTS, CRON_JOBS))
-    if is_scheduler:
-        yield from _writes(settings, config, kinds)
+    yield from _rights_to_read(settings, kinds)
+    if settings.role == "scheduler":
+        yield from _rights_to_write(settings, config, kinds)
     if settings.leader_elect:
-        for verb in ("get", "create", "update") if is_scheduler else ("get",):
-            # RBAC cannot restrict `create` with resourceNames.
-            name = "" if verb == "create" else settings.lease_name
-            # Without the right to update the Lease, Berth patches it.
-            fallback = "patch" if verb == "update" else ""
-            yield NeededRight(verb, LEASES, namespace=lease_namespace, name=name, fallback=fallback)
+        yield from _rights_on_lease(settings, lease_namespace)
     if settings.reviews_callers:  # the API server authenticates and authorizes Berth's callers
         yield NeededRight("create", TOKEN_REVIEWS)
         yield NeededRight("create", ACCESS_REVIEWS)
 
 
-def _writes(settings: Settings, config: Config, kinds: Kinds) -> Iterator[NeededRight]:
-    """Yield the rights that a scheduler needs, and a reader does not."""
+def _rights_to_read(settings: Settings, kinds: Kinds) -> Iterator[NeededRight]:
+    for watched in kinds.followed.values():
+        # A scheduler also reads single items, to learn the outcome of a write.
+        if watched.role is Role.ITEM and settings.role == "scheduler":
+            yield NeededRight("get", watched.api)
+        yield NeededRight("list", watched.api)
+        yield NeededRight("watch", watched.api)
+
+    # These resources are not watched. They are listed on demand, to explain why a Pod waits.
+    if "Pod" in kinds:
+        for api in (CORE_EVENTS, KUEUE_WORKLOADS, DEPLOYMENTS, CRON_JOBS):
+            yield NeededRight("list", api)
+
+
+def _rights_to_write(settings: Settings, config: Config, kinds: Kinds) -> Iterator[NeededRight]:
     if "Run" in kinds:
         yield NeededRight("patch", kinds.followed["Run"].api, "status")
-    if config.pods.mode == "schedule" or settings.extender_listen is not None:
+
+    schedules_pods = config.pods.mode == "schedule"
+    has_extender = settings.extender_listen is not None
+    if schedules_pods or has_extender:
         yield NeededRight("patch", kinds.followed["Pod"].api, "status")
         yield NeededRight("create", kinds.followed["Pod"].api, "binding")
-    if config.pods.mode == "schedule":
-        if config.preemption.enabled:
-            yield NeededRight("delete", kinds.followed["Pod"].api)
-            if config.preemption.taint_nodes:
-                yield NeededRight("patch", kinds.followed["Node"].api)
-        # The writes that prepare a bind, such as those to a Pod's claims.
-        for resource in kinds.followed.values():
-            yield from (NeededRight(verb, resource.api, subresource) for verb, subresource in resource.writes)
-    for followed in kinds.followed.values():
-        if followed.role is Role.GROUP:
-            yield NeededRight("patch", followed.api, "status")
+    if schedules_pods:
+        yield from _rights_to_preempt(config, kinds)
+        yield from _rights_to_prepare_binds(kinds)
+
+    for watched in kinds.followed.values():
+        if watched.role is Role.GROUP:
+            yield NeededRight("patch", watched.api, "status")
     if settings.events:
-        yield from (NeededRight(verb, EVENTS) for verb in ("create", "patch"))
+        yield NeededRight("create", EVENTS)
+        yield NeededRight("patch", EVENTS)
+
+
+def _rights_to_preempt(config: Config, kinds: Kinds) -> Iterator[NeededRight]:
+    if not config.preemption.enabled:
+        return
+    yield NeededRight("delete", kinds.followed["Pod"].api)
+    if config.preemption.taint_nodes:
+        yield NeededRight("patch", kinds.followed["Node"].api)
+
+
+def _rights_to_prepare_binds(kinds: Kinds) -> Iterator[NeededRight]:
+    """Yield the rights for the writes that come before a bind, such as those to a Pod's claims."""
+    for watched in kinds.followed.values():
+        for verb, subresource in watched.writes:
+            yield NeededRight(verb, watched.api, subresource)
+
+
+def _rights_on_lease(settings: Settings, namespace: str) -> Iterator[NeededRight]:
+    yield NeededRight("get", LEASES, namespace=namespace, name=settings.lease_name)
+    if settings.role != "scheduler":
+        return  # a reader never leads
+
+    # This right has no name, because RBAC cannot restrict `create` with resourceNames.
+    yield NeededRight("create", LEASES, namespace=namespace)
+    # Without the right to update the Lease, Berth patches it.
+    yield NeededRight("update", LEASES, namespace=namespace, name=settings.lease_name, fallback="patch")

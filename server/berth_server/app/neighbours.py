@@ -10,33 +10,63 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from berth.cli.findings import SHARED_NODES_REMEDY, Finding, State
-from berth_server.app.wiring import engines_of, router_of
+from berth_server.app.components import engines_of, router_of
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
+from berth_server.framework.profile import Profile
 from berth_server.kinds.pod.plugins.node_affinity import NodeAffinity
+from berth_server.kinds.pod.router import Router
 from berth_server.kube.checkup import Checkup, NeededRight
 
-_RUNNING: Final = "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Failed"
-_PER_NODE: Final = ("DaemonSet", "Node")
+_RUNNING_PODS: Final = "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Failed"
+_PER_NODE_OWNERS: Final = ("DaemonSet", "Node")
 """The owners of the Pods that every Node has, where `Node` owns static Pods. Such Pods rarely wait for capacity."""
-_NAMED: Final = 3
-"""The most Nodes or pools that a warning names."""
+_MAX_NAMES_IN_WARNING: Final = 3
 
 
 @dataclass(slots=True)
-class _Use:
-    """The Nodes, or the device pools, that Berth's Pods and those of other schedulers use."""
+class _Usage:
+    """The names of the Nodes, or of the device pools, that Berth's Pods and those of other schedulers use."""
 
-    own: set[str] = field(default_factory=set)
-    foreign: set[str] = field(default_factory=set)
+    by_berth: set[str] = field(default_factory=set)
+    by_others: set[str] = field(default_factory=set)
 
-    def add(self, names: Iterable[str], *, is_ours: bool) -> None:
-        (self.own if is_ours else self.foreign).update(names)
+    def add(self, names: Iterable[str], *, is_berths: bool) -> None:
+        if is_berths:
+            self.by_berth.update(names)
+        else:
+            self.by_others.update(names)
 
-    def shared(self) -> list[str]:
-        """Return the names that both use. While Berth uses none, it may come to share any that the others use."""
-        return sorted(self.foreign & self.own if self.own else self.foreign)
+    def shared_names(self) -> list[str]:
+        if not self.by_berth:
+            return sorted(self.by_others)  # Berth uses none yet, so it may come to share any of these
+        return sorted(self.by_others & self.by_berth)
+
+
+@dataclass(slots=True)
+class _RunningPods:
+    """Which scheduler each running Pod counts for, and which Nodes the Pods use."""
+
+    is_berths_by_uid: dict[str, bool] = field(default_factory=dict)
+    nodes: _Usage = field(default_factory=_Usage)
+
+    def add(self, pod: dict[str, Any], router: Router, config: Config) -> None:
+        metadata = pod["metadata"]
+        spec = pod["spec"]
+        scheduler_name = spec.get("schedulerName", "")
+        namespace = metadata["namespace"]
+        priority = spec.get("priority", 0)
+        labels = metadata.get("labels") or {}
+
+        # A Pod counts for the scheduler that its replacement would get, after Berth's routing policy.
+        next_scheduler = router.scheduler_of(scheduler_name, namespace, priority, labels)
+        is_berths = next_scheduler in config.pods.scheduler_names
+        self.is_berths_by_uid[metadata["uid"]] = is_berths
+
+        # Routing leaves some Pods to kube-scheduler on purpose, such as those of kube-system. Their Nodes do not count.
+        if not router.is_exempt(scheduler_name, namespace, priority):
+            self.nodes.add([spec["nodeName"]], is_berths=is_berths)
 
 
 async def neighbours(settings: Settings, config: Config, kinds: Kinds, checkup: Checkup) -> AsyncIterator[Finding]:
@@ -45,85 +75,92 @@ async def neighbours(settings: Settings, config: Config, kinds: Kinds, checkup: 
         return
     if not await checkup.may(NeededRight("list", kinds.followed["Pod"].api)):
         return
-    nodes, is_ours = await _use_of_nodes(config, kinds, checkup)
-    pools = await _use_of_device_pools(config, kinds, checkup, is_ours)
+
+    pods = await _read_running_pods(config, kinds, checkup)
+    pools = await _read_usage_of_device_pools(config, kinds, checkup, pods)
+    nodes = pods.nodes
     # If Berth has no Pods yet, every Node of the others counts, except those that its profiles rule out.
-    if nodes.shared() and not nodes.own:
-        nodes.foreign -= await _avoided_nodes(config, kinds, checkup)
+    if nodes.by_others and not nodes.by_berth:
+        nodes.by_others -= await _read_nodes_ruled_out(config, kinds, checkup)
 
     # Only the extender counts as a guard here. `preemption.taintNodes` protects a Node only during a preemption.
-    if nodes.shared() and settings.extender_listen is None:
-        remedy = f"Either {SHARED_NODES_REMEDY}."
-        yield Finding("neighbours", State.WARNING, _unguarded("Nodes", nodes.shared()), remedy)
+    shared_nodes = nodes.shared_names()
+    if shared_nodes and settings.extender_listen is None:
+        yield _unguarded_warning("Nodes", shared_nodes, f"Either {SHARED_NODES_REMEDY}.")
+
     # No guard covers devices: the other scheduler allocates them before the extender sees its bind.
-    if pools.shared():
+    shared_pools = pools.shared_names()
+    if shared_pools:
         remedy = "Let one scheduler allocate from each pool, or a device can be given twice."
-        yield Finding("neighbours", State.WARNING, _unguarded("device pools", pools.shared()), remedy)
+        yield _unguarded_warning("device pools", shared_pools, remedy)
 
 
-async def _use_of_nodes(config: Config, kinds: Kinds, checkup: Checkup) -> tuple[_Use, dict[str, bool]]:
-    """Return which schedulers use which Nodes, and for the UID of each running Pod whether the Pod is Berth's."""
-    nodes = _Use()
-    is_ours: dict[str, bool] = {}
+async def _read_running_pods(config: Config, kinds: Kinds, checkup: Checkup) -> _RunningPods:
+    pods = _RunningPods()
     router = router_of(config)
-    async for pod in checkup.objects(kinds.followed["Pod"].api, fieldSelector=_RUNNING):
-        metadata = pod["metadata"]
-        spec = pod["spec"]
-        if any(owner["kind"] in _PER_NODE for owner in metadata.get("ownerReferences", ())):
-            continue
-        named = spec.get("schedulerName", "")
-        namespace = metadata["namespace"]
-        priority = spec.get("priority", 0)
-        # A Pod counts for the scheduler that its replacement would get, after Berth's routing policy.
-        next_scheduler = router.scheduler_of(named, namespace, priority, metadata.get("labels") or {})
-        is_ours[metadata["uid"]] = next_scheduler in config.pods.scheduler_names
-        # Routing leaves some Pods to kube-scheduler on purpose, such as those of kube-system. They do not count.
-        if not router.is_exempt(named, namespace, priority):
-            nodes.add([spec["nodeName"]], is_ours=is_ours[metadata["uid"]])
-    return nodes, is_ours
+    async for pod in checkup.objects(kinds.followed["Pod"].api, fieldSelector=_RUNNING_PODS):
+        owners = pod["metadata"].get("ownerReferences", ())
+        if not any(owner["kind"] in _PER_NODE_OWNERS for owner in owners):
+            pods.add(pod, router, config)
+    return pods
 
 
-async def _use_of_device_pools(config: Config, kinds: Kinds, checkup: Checkup, is_ours: dict[str, bool]) -> _Use:
-    """Return which schedulers use which device pools. `is_ours` says by UID whether a Pod is Berth's."""
-    pools = _Use()
-    claims = kinds.followed["ResourceClaim"].api
-    if not config.pods.allocate_devices or not await checkup.may(NeededRight("list", claims)):
+async def _read_usage_of_device_pools(config: Config, kinds: Kinds, checkup: Checkup, pods: _RunningPods) -> _Usage:
+    pools = _Usage()
+    claims_api = kinds.followed["ResourceClaim"].api
+    if not config.pods.allocate_devices or not await checkup.may(NeededRight("list", claims_api)):
         return pools
-    async for claim in checkup.objects(claims):
+
+    async for claim in checkup.objects(claims_api):
         status = claim.get("status", {})
-        for user in status.get("reservedFor", ()):
-            if user["uid"] in is_ours:
-                pools.add(_pools(status), is_ours=is_ours[user["uid"]])
+        for consumer in status.get("reservedFor", ()):
+            uid = consumer["uid"]
+            if uid in pods.is_berths_by_uid:
+                pools.add(_allocated_pools(status), is_berths=pods.is_berths_by_uid[uid])
     return pools
 
 
-async def _avoided_nodes(config: Config, kinds: Kinds, checkup: Checkup) -> set[str]:
-    """Return the Nodes that the `addedAffinity` of each of Berth's scheduler names rules out."""
-    profiles = [of_kinds["Pod"].profile for of_kinds in engines_of(config, kinds).values()]
-    by_name = {name: profile for profile in profiles for name in profile.scheduler_names}
-    # A scheduler name that no profile lists uses the first profile.
-    used = [by_name.get(name, profiles[0]) for name in config.pods.scheduler_names]
-    filters = [plugin for profile in used for plugin in profile.filters]
-    affinities = [plugin for plugin in filters if isinstance(plugin, NodeAffinity)]
-    api = kinds.followed["Node"].api
-    # A profile without the NodeAffinity filter may use any Node.
-    if len(affinities) < len(used) or not await checkup.may(NeededRight("list", api)):
-        return set()
-    avoided = set()
-    async for node in checkup.objects(api):
-        name = node["metadata"]["name"]
-        labels = node["metadata"].get("labels") or {}
-        if all(affinity.rules_out(name, labels) for affinity in affinities):
-            avoided.add(name)
-    return avoided
-
-
-def _pools(status: dict[str, Any]) -> list[str]:
+def _allocated_pools(status: dict[str, Any]) -> list[str]:
     """Return the pool of each device in a ResourceClaim's status, as `driver/pool`."""
     results = status.get("allocation", {}).get("devices", {}).get("results", ())
     return [f"{result['driver']}/{result['pool']}" for result in results]
 
 
-def _unguarded(what: str, names: list[str]) -> str:
-    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-    return f"Berth shares {what} with another scheduler, and has no guard: {', '.join(names[:_NAMED])}{more}"
+async def _read_nodes_ruled_out(config: Config, kinds: Kinds, checkup: Checkup) -> set[str]:
+    """Return the Nodes that Berth never uses, because the `addedAffinity` of each profile in use rules them out."""
+    profiles = _profiles_in_use(config, kinds)
+    affinity_filters: list[NodeAffinity] = []
+    for profile in profiles:
+        affinity_filters += [plugin for plugin in profile.filters if isinstance(plugin, NodeAffinity)]
+    if len(affinity_filters) < len(profiles):
+        return set()  # a profile without that filter may use any Node
+
+    nodes_api = kinds.followed["Node"].api
+    if not await checkup.may(NeededRight("list", nodes_api)):
+        return set()
+
+    ruled_out = set()
+    async for node in checkup.objects(nodes_api):
+        name = node["metadata"]["name"]
+        labels = node["metadata"].get("labels") or {}
+        if all(affinity.rules_out(name, labels) for affinity in affinity_filters):
+            ruled_out.add(name)
+    return ruled_out
+
+
+def _profiles_in_use(config: Config, kinds: Kinds) -> list[Profile]:
+    """Return the profile for each of Berth's scheduler names. A name that no profile lists uses the first profile."""
+    profiles = [engine_by_kind["Pod"].profile for engine_by_kind in engines_of(config, kinds).values()]
+    profile_by_scheduler_name = {}
+    for profile in profiles:
+        for name in profile.scheduler_names:
+            profile_by_scheduler_name[name] = profile
+    return [profile_by_scheduler_name.get(name, profiles[0]) for name in config.pods.scheduler_names]
+
+
+def _unguarded_warning(what: str, names: list[str], remedy: str) -> Finding:
+    listed = ", ".join(names[:_MAX_NAMES_IN_WARNING])
+    if len(names) > _MAX_NAMES_IN_WARNING:
+        listed += f" and {len(names) - _MAX_NAMES_IN_WARNING} more"
+    message = f"Berth shares {what} with another scheduler, and has no guard: {listed}"
+    return Finding("neighbours", State.WARNING, message, remedy)

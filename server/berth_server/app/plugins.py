@@ -1,4 +1,7 @@
-"""Wires the custom plugins that profiles name into the kinds, the engines, the metrics and the log."""
+"""Builds the profiles with the custom plugins that they name, and connects those plugins to the metrics and the log.
+
+A profile of the configuration file becomes one `Profile` for each kind, because Pods and Runs have different plugins.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -20,70 +23,101 @@ from berth_server.observability.metrics import Metrics
 
 def profiles_of(config: Config, kinds: Sequence[Kind]) -> dict[str, dict[str, Profile]]:
     """Build the profiles with their custom plugins, by profile name and then by kind. Raises ProfileError."""
-    profiles = {profile.name: _of_kinds(profile, kinds) for profile in config.profiles}
+    profiles = {profile.name: _build_for_each_kind(profile, kinds) for profile in config.profiles}
+
     # All profiles share one queue, so only the first may have a plugin that orders it.
-    for later in config.profiles[1:]:
-        # A choice is one entry of a profile's `plugins` in the configuration file.
-        for choice in later.plugins:
-            if any(
-                isinstance(profile.custom.get(choice.name), QueueOrder) for profile in profiles[later.name].values()
-            ):
-                first = config.profiles[0].name
-                raise ProfileError(f"{choice.path}: only the first profile orders the queue; move it to {first}")
+    for later_profile in config.profiles[1:]:
+        for entry in later_profile.plugins:
+            if _orders_queue(entry.name, profiles[later_profile.name]):
+                first_name = config.profiles[0].name
+                raise ProfileError(f"{entry.path}: only the first profile orders the queue; move it to {first_name}")
     return profiles
 
 
-def _of_kinds(config: ProfileConfig, kinds: Sequence[Kind]) -> dict[str, Profile]:
-    """Build one profile for each kind, by the kind's name."""
-    custom = {kind.name: [plugin for plugin in _load(config, kinds) if kind.name in plugin.kinds] for kind in kinds}
+def _orders_queue(plugin_name: str, profile_by_kind: dict[str, Profile]) -> bool:
+    return any(isinstance(profile.custom.get(plugin_name), QueueOrder) for profile in profile_by_kind.values())
+
+
+def _build_for_each_kind(config: ProfileConfig, kinds: Sequence[Kind]) -> dict[str, Profile]:
+    built_in_by_kind = {kind.name: kind.plugins for kind in kinds}
+    custom_by_kind = {}
+    for kind in kinds:
+        loaded = _load_custom_plugins(config, kinds)  # each kind gets instances of its own
+        custom_by_kind[kind.name] = [plugin for plugin in loaded if kind.name in plugin.kinds]
+
     # Drop the entries for custom plugins that are disabled, or whose kinds are off. Such an entry is no error.
-    used = {*_built_in(kinds), *(plugin.NAME for of_kind in custom.values() for plugin in of_kind)}
-    choices = [choice for choice in config.plugins if choice.name in used]
-    profiles = build_all(config.name, choices, {kind.name: kind.plugins for kind in kinds}, custom)
-    return {
-        kind: replace(
-            profile,
-            scheduler_names=config.scheduler_names,
-            preempts=config.preemption,
-            preempts_to_resize=config.resize_preemption,
-        )
-        for kind, profile in profiles.items()
-    }
+    available_names = set(_built_in_names(kinds))
+    for plugins in custom_by_kind.values():
+        available_names.update(plugin.NAME for plugin in plugins)
+    entries = [entry for entry in config.plugins if entry.name in available_names]
+
+    profile_by_kind = build_all(config.name, entries, built_in_by_kind, custom_by_kind)
+    return {kind: _with_profile_settings(profile, config) for kind, profile in profile_by_kind.items()}
+
+
+def _with_profile_settings(profile: Profile, config: ProfileConfig) -> Profile:
+    return replace(
+        profile,
+        scheduler_names=config.scheduler_names,
+        preempts=config.preemption,
+        preempts_to_resize=config.resize_preemption,
+    )
+
+
+def _load_custom_plugins(config: ProfileConfig, kinds: Sequence[Kind]) -> list[Adapter]:
+    """Import and create the custom plugins that a profile names. Raises ProfileError."""
+    return load(config.plugins, _built_in_names(kinds))
+
+
+def _built_in_names(kinds: Sequence[Kind]) -> list[str]:
+    return [factory.NAME for kind in kinds for factory in kind.plugins]  # type: ignore[attr-defined]  # a plugin class
+
+
+def keep_metadata(config: Config, kinds: Sequence[Kind]) -> None:
+    """Make each kind keep the labels and annotations that a custom plugin reads. Raises ProfileError.
+
+    Decoding drops most others, to save memory.
+    """
+    plugins: list[Adapter] = []
+    for profile in config.profiles:
+        plugins += _load_custom_plugins(profile, kinds)
+    for kind in kinds:
+        kind.decoding.kept = KeptMetadata(plugin.reads for plugin in plugins if kind.name in plugin.kinds)
+
+
+def profiles_in(engines: Engines) -> list[Profile]:
+    """Return the profile of each engine."""
+    return [engine.profile for engine_by_kind in engines.values() for engine in engine_by_kind.values()]
 
 
 def filter_warnings(engines: Engines) -> list[str]:
     """Return a warning for each profile that turns a built-in filter off."""
-    return [
-        f"profile {profile.name} does not filter by {', '.join(profile.disabled_filters)},"
-        " so it can choose a place that they would reject"
-        for profile in _profiles(engines)
-        if profile.disabled_filters
-    ]
+    warnings = []
+    for profile in profiles_in(engines):
+        if profile.disabled_filters:
+            filters = ", ".join(profile.disabled_filters)
+            problem = f"profile {profile.name} does not filter by {filters}"
+            warnings.append(f"{problem}, so it can choose a place that they would reject")
+    return warnings
 
 
-def keep_metadata(config: Config, kinds: Sequence[Kind]) -> None:
-    """Make each kind keep the metadata that the custom plugins of any profile read. Raises ProfileError."""
-    plugins = [plugin for profile in config.profiles for plugin in _load(profile, kinds)]
-    for kind in kinds:
-        # `reads` names the labels and annotations that a plugin needs. Decoding drops most others, to save memory.
-        kind.decoding.kept = KeptMetadata(plugin.reads for plugin in plugins if kind.name in plugin.kinds)
-
-
-def names_in(engines: Engines) -> set[str]:
-    """Return the names of the custom plugins."""
-    return {name for profile in _profiles(engines) for name in profile.custom}
+def custom_plugin_names(engines: Engines) -> set[str]:
+    """Return the names of the custom plugins of all profiles."""
+    return {name for profile in profiles_in(engines) for name in profile.custom}
 
 
 def reads_in(engines: Engines) -> list[tuple[str, Reads]]:
-    """Return the name of each custom plugin, with the labels and annotations that it reads."""
-    plugins = (plugin for profile in _profiles(engines) for plugin in profile.custom.values())
-    return list(dict.fromkeys((plugin.NAME, plugin.reads) for plugin in plugins))
+    """Return the name of each custom plugin, with the labels and annotations that it reads. No pair is repeated."""
+    pairs: list[tuple[str, Reads]] = []
+    for profile in profiles_in(engines):
+        pairs += [(plugin.NAME, plugin.reads) for plugin in profile.custom.values()]
+    return list(dict.fromkeys(pairs))
 
 
 def observe_plugins(engines: Engines, metrics: Metrics, log: Log) -> None:
     """Report the running time and the failures of the custom plugins from now on."""
-    observers = {name: _Observer(name, metrics, log) for name in names_in(engines)}
-    for profile in _profiles(engines):
+    observers = {name: _Observer(name, metrics, log) for name in custom_plugin_names(engines)}
+    for profile in profiles_in(engines):
         for name, plugin in profile.custom.items():
             plugin.observe(observers[name])
 
@@ -103,20 +137,7 @@ class _Observer(PluginObserver):
     def failed(self, error: BaseException) -> None:
         self._metrics.plugin_errors[self._name].inc()
         # A broken plugin fails for every item, so a repeated traceback is logged only once.
-        if (problem := problem_of(error)) != self._logged_problem:
+        problem = problem_of(error)
+        if problem != self._logged_problem:
             self._logged_problem = problem
             self._log.exception("a plugin failed", plugin=self._name, problem=problem)
-
-
-def _load(config: ProfileConfig, kinds: Sequence[Kind]) -> list[Adapter]:
-    """Import and create the custom plugins that a profile names. Raises ProfileError."""
-    return load(config.plugins, _built_in(kinds))
-
-
-def _built_in(kinds: Sequence[Kind]) -> list[str]:
-    """Return the names of the built-in plugins."""
-    return [factory.NAME for kind in kinds for factory in kind.plugins]  # type: ignore[attr-defined]  # a plugin class
-
-
-def _profiles(engines: Engines) -> list[Profile]:
-    return [engine.profile for of_kinds in engines.values() for engine in of_kinds.values()]

@@ -14,6 +14,11 @@ class Stopping(asyncio.Event):
 
     failed = False
 
+    def fail(self) -> None:
+        """Shut down because of a failure."""
+        self.failed = True
+        self.set()
+
 
 def listen_for_signals() -> Stopping:
     """Return an event that SIGINT and SIGTERM set. Needs a running event loop."""
@@ -28,3 +33,10 @@ def listen_for_signals() -> Stopping:
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stop)
     return stopping
+
+
+async def cancel_and_wait(tasks: list[asyncio.Task[None]]) -> None:
+    """Cancel the tasks, and wait until all have ended. Their exceptions are not raised."""
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)

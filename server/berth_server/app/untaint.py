@@ -7,7 +7,8 @@ import click
 from kubernetes_asyncio.client import CoreV1Api
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
-from berth_server.app.wiring import StartError, user_agent
+from berth_server.app.cluster_access import user_agent
+from berth_server.app.errors import StartError
 from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.kinds.pod.model.objects import NODE
@@ -36,21 +37,30 @@ def untaint(settings: Settings, _config: Config) -> None:
 async def _untaint_all(source: Source) -> None:
     async with Connection(source, user_agent()) as connection, LibraryClient(connection) as client:
         for _ in range(_PASSES):
-            are_done = [await _untaint(client, node) async for node in Checkup(client).objects(_NODES)]
-            if all(are_done):
+            if await _untaint_in_one_pass(client):
                 return
     raise StartError("some Nodes keep changing: run the command again")
 
 
-async def _untaint(client: LibraryClient, node: dict[str, Any]) -> bool:
+async def _untaint_in_one_pass(client: LibraryClient) -> bool:
+    """List the Nodes and untaint each. Return False if some Node needs another pass."""
+    is_complete = True
+    async for node in Checkup(client).objects(_NODES):
+        if not await _untaint_node(client, node):
+            is_complete = False
+    return is_complete
+
+
+async def _untaint_node(client: LibraryClient, node: dict[str, Any]) -> bool:
     """Remove the taint with the key PREEMPTING. Return False if the Node has changed since it was listed."""
     metadata = node["metadata"]
     taints = node.get("spec", {}).get("taints", [])
-    others = [taint for taint in taints if taint["key"] != PREEMPTING]
-    if others == taints:
+    other_taints = [taint for taint in taints if taint["key"] != PREEMPTING]
+    if other_taints == taints:
         return True
+
     # The resourceVersion makes the patch conditional. None removes the field when no taint is left.
-    patch = {"metadata": {"resourceVersion": metadata["resourceVersion"]}, "spec": {"taints": others or None}}
+    patch = {"metadata": {"resourceVersion": metadata["resourceVersion"]}, "spec": {"taints": other_taints or None}}
     try:
         await CoreV1Api(client).patch_node(metadata["name"], patch, _content_type=MERGE_PATCH)  # type: ignore[call-arg] # not in the stubs
     except (ConflictError, NotFoundError):

@@ -5,7 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from berth_server.app.kube_scheduler import CHECK_SECONDS, RACE, preemption_warnings, rival_lease, watch_rival
+from berth_server.app.kube_scheduler import (
+    CHECK_SECONDS,
+    RACE,
+    RivalLease,
+    preemption_warnings,
+    rival_lease,
+    watch_rival,
+)
 from berth_server.config.settings import Settings
 from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.election.election import LeaseRecord
@@ -14,7 +21,7 @@ from testkit.fakes.log import NullLog
 from testkit.property.scheduler_configs import config_of
 
 SCHEDULE = "kinds: {pod: {mode: schedule}}\n"
-LEASE = ("kube-system", "kube-scheduler")
+LEASE = RivalLease("kube-system", "kube-scheduler")
 UNKNOWN = "cannot tell whether kube-scheduler still runs"
 
 

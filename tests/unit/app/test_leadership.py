@@ -8,8 +8,9 @@ import pytest
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import Listing, WatchEvent
-from berth_server.app import leadership
-from berth_server.app.leadership import Candidacy, drive
+from berth_server.app import catch_up
+from berth_server.app.leadership import Candidacy
+from berth_server.app.running import drive_while_leader
 from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
 from berth_server.kube.election.elector import Elector
@@ -26,7 +27,7 @@ from testkit.pods import stage
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the wait for a lagging watch, because the watches in these tests never deliver events."""
-    monkeypatch.setattr(leadership, "PATIENCE_SECONDS", 0.05)
+    monkeypatch.setattr(catch_up, "PATIENCE_SECONDS", 0.05)
 
 
 class Silent:
@@ -54,7 +55,7 @@ class Silent:
         return 0.0
 
     async def newest(self, _kind: str) -> int:
-        """See leadership.Newest."""
+        """See catch_up.Newest."""
         if self.outages:
             self.outages -= 1
             raise UnavailableError("not now")
@@ -118,7 +119,7 @@ async def test_nothing_is_decided_on_a_view_that_is_behind() -> None:
 
 async def test_a_large_resource_is_listed_again_only_if_it_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
     """The write of the Lease raises the version of every list, also in a quiet cluster."""
-    monkeypatch.setattr(leadership, "_LISTED_PER_SECOND", 1)
+    monkeypatch.setattr(catch_up, "_LISTED_PER_SECOND", 1)
     harness, store = await started()
     async with candidate(harness, FakeLease(), store) as (_, led):
         await _until_led(harness, led)
@@ -256,7 +257,7 @@ async def test_a_driver_that_leads_no_more_ends_without_a_fault(*, other: bool) 
     """Losing the Lease is not a driver error."""
     harness = await Harness(runtime_pod(), run("a"), leader=False).start()
     harness.service.reader.replica.elects, harness.service.reader.replica.other = True, other
-    await drive(harness.driver)
+    await drive_while_leader(harness.driver)
 
 
 async def test_a_driver_that_fails_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -268,4 +269,4 @@ async def test_a_driver_that_fails_is_a_fault(monkeypatch: pytest.MonkeyPatch) -
 
     monkeypatch.setattr(harness.driver, "step", broken)
     with pytest.raises(PlacementError):
-        await drive(harness.driver)
+        await drive_while_leader(harness.driver)

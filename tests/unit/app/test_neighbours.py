@@ -5,8 +5,8 @@ import json
 import pytest
 import yaml
 
+from berth_server.app.components import kinds_of
 from berth_server.app.neighbours import neighbours
-from berth_server.app.wiring import kinds_of
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
 from berth_server.config.file_parser import parse_config

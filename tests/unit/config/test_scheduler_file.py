@@ -8,8 +8,9 @@ from unittest import mock
 import pytest
 import yaml
 
+from berth_server.app.components import engines_of, kinds_of
+from berth_server.app.errors import StartError
 from berth_server.app.plugins import filter_warnings
-from berth_server.app.wiring import StartError, engines_of, kinds_of
 from berth_server.config import scheduler_profile
 from berth_server.config.faults import ConfigError
 from berth_server.config.file_parser import parse_config

@@ -12,9 +12,9 @@ import yaml
 
 from berth_server.__main__ import serve
 from berth_server.api.errors import Reason
+from berth_server.app.components import groups_of, kinds_of
 from berth_server.app.embedded import helm_rules, routing
 from berth_server.app.needs import needed_rights
-from berth_server.app.wiring import groups_of, kinds_of
 from berth_server.config.file import Config
 from berth_server.config.file_parser import parse_config
 from berth_server.config.groups import GroupsConfig

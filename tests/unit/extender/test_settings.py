@@ -3,8 +3,9 @@
 import pytest
 import yaml
 
+from berth_server.app.components import kinds_of
+from berth_server.app.errors import StartError
 from berth_server.app.extender_config import SchedulerSide, scheduler_configuration
-from berth_server.app.wiring import StartError, kinds_of
 from berth_server.config.faults import ConfigError
 from berth_server.config.resolve import resolve
 

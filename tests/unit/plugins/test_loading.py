@@ -7,7 +7,8 @@ from typing import Literal
 import pytest
 
 from berth.plugins import ArrayFilter, Filter, QueueSort, Reads, Score
-from berth_server.app.wiring import StartError, engines_of, kinds_of
+from berth_server.app.components import engines_of, kinds_of
+from berth_server.app.errors import StartError
 from berth_server.config.file_parser import parse_config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds

@@ -17,9 +17,11 @@ from berth.manifests.limits import OUT_OF_MEMORY
 from berth.manifests.sources import File, files
 from berth_server.api.decisions import Result
 from berth_server.api.errors import PlacementError
+from berth_server.app.components import engines_of, groups_of, kinds_of, metrics_of
 from berth_server.app.dump_records import RECORDS
+from berth_server.app.errors import StartError
 from berth_server.app.plugins import observe_plugins, reads_in
-from berth_server.app.wiring import Parts, StartError, engines_of, groups_of, kinds_of, metrics_of
+from berth_server.app.wiring import Parts
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import Config, ProfileConfig
 from berth_server.config.kinds import PodsConfig

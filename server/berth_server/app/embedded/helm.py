@@ -13,7 +13,7 @@ from berth_server.app.embedded.helm_history import read_last_revision
 from berth_server.app.embedded.helm_pods import PodChecks
 from berth_server.app.embedded.helm_upgrade import HelmUpgrade
 from berth_server.app.embedded.kubernetes import USER_AGENT
-from berth_server.app.wiring import StartError
+from berth_server.app.errors import StartError
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.retrying import RetryingConnection
 from berth_server.kube.dry_run import DryRunClient

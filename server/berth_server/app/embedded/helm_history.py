@@ -15,7 +15,7 @@ import msgspec
 
 from berth.application.helm import HelmRelease
 from berth.application.values import JSON, mapping, sequence, text
-from berth_server.app.wiring import StartError
+from berth_server.app.errors import StartError
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects.timestamps import micros
 

@@ -17,14 +17,17 @@ from typing import Any, Final
 
 from berth_server.api.ports import KubeError, RefusedError
 from berth_server.api.server_info import ClusterInfo
+from berth_server.app.cluster_access import ClusterAccess
+from berth_server.app.components import groups_of, kinds_of
 from berth_server.app.embedded.dumps import read_config
 from berth_server.app.embedded.gaps import GapError, Gaps
 from berth_server.app.embedded.listing import list_all_namespaces, try_namespace_only
 from berth_server.app.embedded.question import Question
 from berth_server.app.embedded.routing import with_routing
 from berth_server.app.embedded.server import listening
+from berth_server.app.errors import StartError
 from berth_server.app.plugins import filter_warnings
-from berth_server.app.wiring import ClusterAccess, Parts, StartError, build_parts, groups_of, kinds_of
+from berth_server.app.wiring import Parts, build_parts
 from berth_server.config.file import Config
 from berth_server.config.groups import OFF, VERSIONS, GroupsConfig
 from berth_server.config.settings import Settings

@@ -12,10 +12,13 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from berth.manifests.faults import FileWarning
+from berth_server.app.cluster_access import ClusterAccess
+from berth_server.app.components import groups_of, kinds_of
 from berth_server.app.embedded.cluster import EmbeddedCluster
 from berth_server.app.embedded.dumps import read_config, restored_parts
+from berth_server.app.errors import StartError
 from berth_server.app.plugins import filter_warnings
-from berth_server.app.wiring import ClusterAccess, Parts, StartError, build_parts, groups_of, kinds_of
+from berth_server.app.wiring import Parts, build_parts
 from berth_server.config.addresses import UnixAddress
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.driver.loop import Driver

@@ -8,7 +8,7 @@ import pytest
 from berth.application import InputError
 from berth.application.helm import ReleaseInfo, of_upgrade
 from berth.application.values import put
-from berth_server.app.wiring import StartError
+from berth_server.app.errors import StartError
 from berth_server.kube.client.exchange import Response
 from testkit.fakes.helm import HelmCluster, history, release_secret, revision, thing
 from testkit.forecasting.releases import DATA, release

@@ -7,9 +7,9 @@ import pytest
 from berth import embedded
 from berth.cli.watch import COLUMNS
 from berth_server.api.decisions import DecisionsRequest
+from berth_server.app.components import kinds_of, preemption_of
 from berth_server.app.demo.console_changes import describe_preemptions
 from berth_server.app.needs import needed_rights
-from berth_server.app.wiring import kinds_of, preemption_of
 from berth_server.config.faults import ConfigError
 from berth_server.config.file_parser import parse_config
 from berth_server.config.preemption import PreemptionConfig

@@ -1,0 +1,94 @@
+"""Builds the access to a real cluster: the connection, leader election, the store and the sender of Events.
+
+Nothing is opened or started here. Import this module late: it loads aiohttp, which is slow to import, and a command
+that answers from files does not need it.
+"""
+
+import socket
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from berth_server.app.cluster_access import EVENTS_TASK, ClusterAccess, lease_namespace, user_agent
+from berth_server.app.leadership import Candidacy
+from berth_server.config.settings import Settings
+from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.credentials import Source
+from berth_server.kube.cluster import KubernetesStore
+from berth_server.kube.election.election import Election
+from berth_server.kube.election.elector import Elector
+from berth_server.kube.election.lease import LeaseClient
+from berth_server.kube.lookup import ClusterLookup
+from berth_server.kube.recorder import EventRecorder
+from berth_server.kube.scheme import Scheme
+from berth_server.kube.write_timeout import WriteTimeout
+from berth_server.objects.clock import Clock, SinceBoot
+from berth_server.observability.logging import Log
+from berth_server.observability.metrics import Metrics
+from berth_server.observability.outage_log import OutageLog
+from berth_server.observability.tracing import OtelTracer
+from berth_server.placement.context.replica import Replica
+
+
+def access_real_cluster(
+    settings: Settings,
+    scheme: Scheme,
+    metrics: Metrics,
+    clock: Clock,
+    replica: Replica,
+    server_log: Log,
+    tracer: OtelTracer | None,
+) -> ClusterAccess:
+    """Build the access to the cluster that the kubeconfig of `settings` names."""
+    source = Source(settings.kubeconfig, settings.context)
+    log = OutageLog.of(server_log)
+    is_reader = settings.role == "reader"
+
+    # The host name is the Pod's name, so operators can find the leader from the Lease.
+    identity = f"{socket.gethostname()}_{replica.instance}"
+    election = Election(identity, settings.lease_timing, candidate=not is_reader)
+    election_clock = SinceBoot()  # keeps running while the machine is suspended
+
+    def may_write(extra_seconds: float) -> bool:
+        """Whether a write may be sent, which needs this replica to lead until the write ends. This is the fence."""
+        if replica.elects:
+            return election.may_write(election_clock.monotonic(), extra_seconds)
+        return not is_reader
+
+    trace_headers = dict if tracer is None else tracer.headers  # `dict()` gives no headers
+    connection = Connection(source, user_agent(), trace_headers, may_write=may_write)
+
+    if replica.elects:
+        lease = LeaseClient(connection, lease_namespace(settings, source), settings.lease_name)
+        elector, write_timeout = _build_elector_and_write_timeout(lease, election, election_clock, clock, log)
+        store = KubernetesStore(connection, scheme, metrics, log, clock, write_timeout=write_timeout)
+        candidacy = Candidacy(elector, replica, store.newest, election_clock, log, store.last_change)
+    else:
+        store = KubernetesStore(connection, scheme, metrics, log, clock, write_timeout=None)
+        candidacy = None
+
+    origin = f"the cluster of {source}"
+    access = ClusterAccess(store, origin, connection=connection, candidacy=candidacy, lookup=ClusterLookup(connection))
+    if not settings.events or is_reader:
+        return access
+
+    recorder = EventRecorder(
+        connection, scheme, metrics, replica.instance, lambda: datetime.now(UTC), clock.monotonic, store.busy
+    )
+    return replace(access, recorder=recorder, background={EVENTS_TASK: recorder.run})
+
+
+def _build_elector_and_write_timeout(
+    lease: LeaseClient, election: Election, election_clock: Clock, clock: Clock, log: Log
+) -> tuple[Elector, WriteTimeout]:
+    """Build the elector, which renews the Lease, and the timeout of writes. Each needs the other.
+
+    The Lease must outlast every write. If slow webhooks make writes need a longer timeout, the elector renews the Lease
+    at once with a longer duration. Until that is confirmed, writes get only the time that the Lease already covers.
+    """
+
+    def renew_lease() -> None:
+        elector.renew_now()  # `elector` is assigned below, before the first call
+
+    write_timeout = WriteTimeout(clock.monotonic, election.covered, grown=renew_lease)
+    elector = Elector(lease, election, election_clock, log, wanted_extra=write_timeout.wanted)
+    return elector, write_timeout
