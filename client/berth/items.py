@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from google.protobuf.struct_pb2 import Struct
 
-from berth.manifests.exact import half_of_a_pair, is_deeper
+from berth.manifests.exact import find_lone_surrogate, is_deeper
 from berth.manifests.models import Model, as_json, is_snake_case
 from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
@@ -153,7 +153,7 @@ def _item_from_json(content: Mapping[str, Any]) -> pb.Item:
     try:
         _fill_struct(item.manifest, content)
     except UnicodeEncodeError:
-        path_of_bad_string = half_of_a_pair(content)
+        path_of_bad_string = find_lone_surrogate(content)
         raise ValueError(f"{path_of_bad_string}: a lone surrogate is not a valid character") from None
     except OverflowError as error:
         raise ValueError("a number in the manifest is too large; write it as a string") from error

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from berth_server.api.ports import ConflictError, NotFoundError
-from berth_server.objects.conditions import OwnCondition, with_own
+from berth_server.objects.conditions import OwnCondition, with_own_conditions
 from berth_server.objects.timestamps import format_time
 from testkit.cluster.api import JSON, Api
 
@@ -111,7 +111,9 @@ async def beating(
 async def write_status(api: Api, run: JSON, status: JSON, *own: OwnCondition) -> JSON | None:
     """Patch a Run's status at the version that was read. Return None if it has since changed or been deleted."""
     metadata = run["metadata"]
-    conditions = with_own(msgspec.json.encode(run.get("status", {}).get("conditions")), own, datetime.now(UTC))
+    conditions = with_own_conditions(
+        msgspec.json.encode(run.get("status", {}).get("conditions")), own, datetime.now(UTC)
+    )
     body = {
         "metadata": {"resourceVersion": metadata["resourceVersion"]},
         "status": {**status, "conditions": conditions},

@@ -7,7 +7,7 @@ from typing import Final
 from berth import items, whatif
 from berth.cli.candidate_specs import CandidateSpec
 from berth.cli.groups import Named, look_up
-from berth.cli.lookup import means_node
+from berth.cli.lookup import is_name_of_node
 from berth.cli.options import ANY_GROUP, ANY_KIND
 from berth.cli.session import Session
 from berth.client import Client
@@ -60,7 +60,7 @@ class RequestedChanges:
         if isinstance(target, CandidateSpec):
             return self._key_of(target)
         kind, name = target
-        if kind == ANY_KIND and await means_node(client, self.session, name):
+        if kind == ANY_KIND and await is_name_of_node(client, self.session, name):
             return whatif.node(name)
         return await resolve_name(client, self.session, target)
 

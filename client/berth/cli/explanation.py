@@ -1,8 +1,8 @@
 """Makes the calls behind `berth why`, and joins the responses into one `Explanation`.
 
 - `explained` is for one Pod, Run or group.
-- `explained_name` is for a bare name, whose kind must be found first.
-- `explained_pending` is for a workload, or for everything that is Pending.
+- `explain_bare_name` is for a bare name, whose kind must be found first.
+- `explain_pending_items` is for a workload, or for everything that is Pending.
 
 If the subject does not fit, a further call previews whether preemption would help.
 
@@ -99,14 +99,16 @@ async def _explain_item_alone(
     return Explanation(lines, data, verdict_of(answer), answer, preview)
 
 
-async def explained_name(client: Client, session: Session, name: str, profile: str) -> Explanation:
+async def explain_bare_name(client: Client, session: Session, name: str, profile: str) -> Explanation:
     """Explain the Run, else the Pod, the group or the workload with this name. Raises ServerError UNKNOWN_ITEM."""
 
     async def explain_as(kind: str) -> Explanation:
         if kind in _WORKLOAD_KINDS:
             namespace = session.settings.namespace
             workload = f"{kind}/{name}"
-            return await explained_pending(client, session, namespace, selector="", workload=workload, profile=profile)
+            return await explain_pending_items(
+                client, session, namespace, selector="", workload=workload, profile=profile
+            )
         if kind == ANY_GROUP:
             return await explained(client, session, (kind, name), profile)
         return await explained(client, session, session.item_ref(kind, name), profile)
@@ -114,7 +116,7 @@ async def explained_name(client: Client, session: Session, name: str, profile: s
     return await try_each_kind(client, session, name, ("Run", "Pod", ANY_GROUP), explain_as, _WORKLOAD_KINDS)
 
 
-async def explained_pending(
+async def explain_pending_items(
     client: Client, session: Session, namespace: str, selector: str, workload: str, profile: str
 ) -> Explanation:
     """Explain all Pending items of a namespace ("" for all), or those of a workload (`Kind/name`), by cause."""

@@ -98,7 +98,7 @@ def _place_if_any(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
 def _rejections(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
     diagnosis = answer.plan.diagnosis
     yield f"No {_candidate_noun(answer)} fits: {diagnosis.considered} considered"
-    yield from reasons_of(diagnosis)
+    yield from rejection_lines(diagnosis)
     if not _first_rejection_covers_nearest(answer):
         yield from nearest(answer)
 
@@ -179,7 +179,7 @@ def caveat(text: str) -> str:
     return Line(f"Not evaluated: {text.removeprefix(CAVEAT_PREFIX)}", "caveat")
 
 
-def reasons_of(diagnosis: "pb.Diagnosis") -> Iterator[str]:
+def rejection_lines(diagnosis: "pb.Diagnosis") -> Iterator[str]:
     """Yield a line for each rejection reason, with its number of candidates and the one that came closest."""
     count_width = max((len(str(reason.count)) for reason in diagnosis.reasons), default=0)
     reason_width = max((len(reason.reason) for reason in diagnosis.reasons), default=0)

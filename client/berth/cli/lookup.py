@@ -73,7 +73,7 @@ def _name_searched_kinds(kinds: Sequence[str], watched: set[str], *, searched_wo
     return f"{', '.join(others)} or {last}" if others else last
 
 
-async def means_node(client: "Client", session: Session, name: str) -> bool:
+async def is_name_of_node(client: "Client", session: Session, name: str) -> bool:
     """Return whether a bare name is that of a Node, and of no Run."""
     from berth.errors import PermissionDeniedError  # noqa: PLC0415 - imports gRPC
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from berth.cli import inputs, options
-from berth.cli.item_text import caveat, reasons_of
+from berth.cli.item_text import caveat, rejection_lines
 from berth.cli.one_item import OneItem
 from berth.cli.printing import print_data, print_lines, to_json_dict
 from berth.cli.session import Session
@@ -200,7 +200,7 @@ def _print_table_and_diagnosis(table: Table, diagnosis: "pb.Diagnosis") -> None:
         print_lines(table.lines())
     if not diagnosis.feasible:
         click.echo(f"No candidate fits: {diagnosis.considered} considered")
-        print_lines(reasons_of(diagnosis))
+        print_lines(rejection_lines(diagnosis))
 
 
 def _print_caveats(diagnosis: "pb.Diagnosis") -> None:

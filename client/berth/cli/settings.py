@@ -79,7 +79,7 @@ def _check_credentials(settings: Settings) -> None:
         raise CliError("ca-file: client certificates and tokens need TLS; set the CA file of the server")
 
 
-def names_server(environment: Mapping[str, str], context: str | None) -> bool:
+def has_configured_server(environment: Mapping[str, str], context: str | None) -> bool:
     """Return whether the user has configured a Berth server. Raises CliError.
 
     That is the case if the environment or the configuration file selects a server, or if the file defines `context`.

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from berth.cli import advice_text, group_text, preemption_text
-from berth.cli.item_text import caveat, reasons_of
+from berth.cli.item_text import caveat, rejection_lines
 from berth.cli.lines import Line, bullets, indented
 from berth.v1 import simulation_pb2 as pb
 
@@ -125,7 +125,7 @@ def _reason_lines(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
     elif result.diagnosis.reasons:
         problem = "No candidate fits the next copy" if result.placed else "No candidate fits"
         yield f"{problem}: {result.diagnosis.considered} considered"
-        yield from reasons_of(result.diagnosis)
+        yield from rejection_lines(result.diagnosis)
     elif result.reason:
         yield f"{result.reason}: {result.message}"
     elif wide and result.requested == 1 and result.group.HasField("root"):

@@ -65,7 +65,7 @@ class Target:
 
     def _names_source(self, environment: Mapping[str, str]) -> bool:
         """Whether the user has chosen a cluster or a server, by an option, a variable or the configuration file."""
-        return bool(self.cluster or self.server or settings.names_server(environment, self.context))
+        return bool(self.cluster or self.server or settings.has_configured_server(environment, self.context))
 
     def _flag_for_direct_read(self) -> str | None:
         """Return the flag that asks to read the cluster of a kubeconfig, if there is one."""

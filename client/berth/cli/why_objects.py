@@ -85,13 +85,13 @@ class ObjectExplainer:
         return _join_explanations(explanations), errors
 
     async def _explain_one(self, client: "Client", argument: Argument) -> "Explanation":
-        from berth.cli.explanation import explained, explained_name  # noqa: PLC0415 - imports gRPC
+        from berth.cli.explanation import explain_bare_name, explained  # noqa: PLC0415 - imports gRPC
 
         kind, name = argument
         if subjects.is_workload(argument):
             return await self._explain_workload(client, argument)
         if kind == options.ANY_KIND:
-            return await explained_name(client, self.session, name, self.profile)
+            return await explain_bare_name(client, self.session, name, self.profile)
         group_or_item = argument if options.is_group(argument) else self.session.item_ref(kind, name)
         return await explained(client, self.session, group_or_item, self.profile)
 
@@ -107,9 +107,9 @@ class ObjectExplainer:
 
     async def _explain_pending(self, client: "Client", workload: str = "") -> "Explanation":
         """Group all Pending items by cause, or only the Pods of a `workload`, such as "Deployment/web"."""
-        from berth.cli.explanation import explained_pending  # noqa: PLC0415 - imports gRPC
+        from berth.cli.explanation import explain_pending_items  # noqa: PLC0415 - imports gRPC
 
-        return await explained_pending(client, self.session, self.namespace, self.selector, workload, self.profile)
+        return await explain_pending_items(client, self.session, self.namespace, self.selector, workload, self.profile)
 
 
 def _names_to_read(arguments: Sequence[Argument]) -> list[Argument]:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
-from berth.manifests.exact import half_of_a_pair
+from berth.manifests.exact import find_lone_surrogate
 from berth.manifests.faults import NO_LINE, Fault, UnreadableError, shown
 from berth.manifests.json_values import DuplicateKeyError, NotJsonError, json_values
 from berth.manifests.limits import OUT_OF_MEMORY, TOO_DENSE, is_dense
@@ -168,7 +168,7 @@ class _SourceParser:
         value = yaml_value(text, self._aliases)
         # libyaml rejects an escape for half of a surrogate pair, such as "\ud800". PyYAML's own parser does not.
         if "\\u" in text or "\\U" in text:
-            surrogate_path = half_of_a_pair(value)
+            surrogate_path = find_lone_surrogate(value)
             if surrogate_path is not None:
                 raise UnreadableError(1, f"{surrogate_path}: a lone surrogate is not a valid character")
         return value

@@ -30,7 +30,7 @@ def plain(value: Any, path: str = "") -> Any:
     return value if _is_plain(value) else _convert_to_plain(value, path)
 
 
-def half_of_a_pair(value: Any) -> str | None:
+def find_lone_surrogate(value: Any) -> str | None:
     """Return the path of a string or key that has a lone surrogate, or None. UTF-8 cannot encode such a string."""
     pending: list[tuple[str, Any]] = [("", value)]
     while pending:

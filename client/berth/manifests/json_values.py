@@ -5,7 +5,7 @@ import math
 import re
 from typing import Any, Final
 
-from berth.manifests.exact import half_of_a_pair, is_deeper
+from berth.manifests.exact import find_lone_surrogate, is_deeper
 from berth.manifests.faults import NO_LINE, UnreadableError
 from berth.manifests.scalars import shortened, whole
 from berth.manifests.yaml_values import MAX_DEPTH, too_deep
@@ -64,7 +64,7 @@ def _reject_lone_surrogates(value: Any, text: str, start: int, end: int) -> None
     has_unicode_escape = text.find("\\u", start, end) >= 0
     if not has_unicode_escape:  # only an escape can give a lone surrogate
         return
-    path = half_of_a_pair(value)
+    path = find_lone_surrogate(value)
     if path is not None:
         raise UnreadableError(_line_at(text, start), f"{path}: a lone surrogate is not a valid character")
 

@@ -6,7 +6,7 @@ from typing import Any, Final
 _STRING_MAP_FIELDS: Final = ("labels", "annotations")
 
 
-def with_texts(metadata: dict[str, Any]) -> dict[str, Any]:
+def with_nulls_as_empty_strings(metadata: dict[str, Any]) -> dict[str, Any]:
     """Return the metadata with each null label or annotation replaced by "". The input is not modified."""
     changed: dict[str, Any] = {}
     for name in _STRING_MAP_FIELDS:
@@ -16,7 +16,7 @@ def with_texts(metadata: dict[str, Any]) -> dict[str, Any]:
     return {**metadata, **changed} if changed else metadata
 
 
-def no_texts(metadata: dict[str, Any]) -> Iterator[tuple[str, Any]]:
+def non_string_entries(metadata: dict[str, Any]) -> Iterator[tuple[str, Any]]:
     """Yield the path, such as `labels[version]`, and the value of each label or annotation that is not a string.
 
     For example, `version: 1.5` without quotes is a number in YAML. Null is not reported.

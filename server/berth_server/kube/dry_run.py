@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from berth_server.kube.client.about import json_object
+from berth_server.kube.client.about import decode_json_response
 from berth_server.kube.client.connection import (
     JSON_TYPE,
     MERGE_PATCH,
@@ -126,7 +126,7 @@ def warnings_of(answer: Response) -> list[str]:
 
 def _body_or_empty(answer: Response) -> JSON:
     """Return the body of a response, or an empty dict for a 404."""
-    return {} if answer.code == HTTPStatus.NOT_FOUND else json_object(answer)
+    return {} if answer.code == HTTPStatus.NOT_FOUND else decode_json_response(answer)
 
 
 def _api_root(manifest: JSON) -> str:

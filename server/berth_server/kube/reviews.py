@@ -10,7 +10,7 @@ import msgspec
 
 from berth_server.kube.client.api_errors import UnavailableError, read_failure
 from berth_server.kube.client.connection import Connection
-from berth_server.kube.client.readiness import Start, start_of
+from berth_server.kube.client.readiness import Start, read_start_state
 from berth_server.objects.access import Right, User
 from berth_server.objects.followed import Api
 
@@ -76,7 +76,7 @@ class Reviews:
 
         # Start.RUNNING means that the start is still in progress. A forbidden /readyz is no sign of that here: the API
         # server has allowed Berth's review, so it has read its roles.
-        if await start_of(self._connection) is Start.RUNNING:
+        if await read_start_state(self._connection) is Start.RUNNING:
             raise UnavailableError("the API server is still starting")
         return await review()  # the API server may have finished starting only after the denial
 

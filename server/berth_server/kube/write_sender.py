@@ -17,7 +17,7 @@ from berth_server.api.ports import KubeError, ObjectRef, OutcomeUnknownError, Re
 from berth_server.kube.client.api_errors import DEFAULT_RETRY_AFTER, UnavailableError, write_failure
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.exchange import Response
-from berth_server.kube.client.readiness import Start, start_of
+from berth_server.kube.client.readiness import Start, read_start_state
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.write_timeout import SHORT_SECONDS, WriteTimeout
 from berth_server.objects.repair import unfolded
@@ -136,7 +136,7 @@ class WriteSender:
         if not isinstance(failure, RefusedError) or _LACKS_RIGHT not in str(failure):
             return False
         try:
-            return await start_of(self._connection) is not Start.FINISHED
+            return await read_start_state(self._connection) is not Start.FINISHED
         except KubeError:
             return False
 

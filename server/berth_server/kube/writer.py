@@ -17,7 +17,7 @@ import msgspec
 from typing_extensions import override
 
 from berth_server.api.ports import ConflictError, KubeError, OutcomeUnknownError, Outgoing, Store, Writer
-from berth_server.objects.conditions import with_own
+from berth_server.objects.conditions import with_own_conditions
 from berth_server.objects.decode import version_of
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.resources import Resource
@@ -190,8 +190,8 @@ class StatusWriter(Writer):
         changed = {key: format_time(now) if value is NOW else value for key, value in what.status.items()}
         if what.conditions:
             newest = slot.newest_conditions(item)
-            # `with_own` sets Berth's conditions, and keeps those of other components.
-            changed["conditions"] = with_own(newest, what.conditions, now, item.generation)
+            # `with_own_conditions` sets Berth's conditions, and keeps those of other components.
+            changed["conditions"] = with_own_conditions(newest, what.conditions, now, item.generation)
         return changed
 
 

@@ -1,7 +1,8 @@
 """Carries what a real API server has made of a Pod to the simulation, in an annotation of the Pod's workload.
 
 `berth simulate --helm` sends a Pod of a workload to the API server as a dry run. A webhook may add a sidecar to that
-Pod, whose requests the simulation must count. `annotated` stores such changes, and `admitted_spec` applies them.
+Pod, whose requests the simulation must count. `annotate_with_admitted_pod` stores such changes, and `admitted_spec`
+applies them.
 
 The template itself stays as it is. Its controller compares it with the stored templates, and a DaemonSet selects its
 Nodes by it, before any webhook has added a sidecar or a toleration.
@@ -24,7 +25,7 @@ _CONTAINER_FIELDS: Final = ("name", "image", "resources", "ports", "restartPolic
 """The fields that are kept of each admitted container."""
 
 
-def annotated(workload: JSON, *, sent: JSON, returned: JSON) -> JSON:
+def annotate_with_admitted_pod(workload: JSON, *, sent: JSON, returned: JSON) -> JSON:
     """Return the workload with an annotation that has the parts of the admitted Pod which affect placement.
 
     `sent` is the Pod of the dry run, and `returned` is the API server's version of that Pod. A bare Pod gets no

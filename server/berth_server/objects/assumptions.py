@@ -45,7 +45,7 @@ class ReservedDevice(Frozen):
         return self.driver, self.pool, self.name
 
 
-def of_copy(assumed: Assumptions, copy: int) -> Assumptions:
+def assumptions_of_copy(assumed: Assumptions, copy: int) -> Assumptions:
     """Return the assumptions with the number `copy` appended to the name of each simulated claim of a group.
 
     A simulation may place several copies of one group. Under equal names, all copies would share the first one's

@@ -90,7 +90,7 @@ def transition_time(raw: bytes, of: str, status: str) -> int | None:
     return None
 
 
-def with_own(
+def with_own_conditions(
     raw: bytes, own: Iterable[OwnCondition], now: datetime, generation: int | None = None
 ) -> list[dict[str, Any]]:
     """Return all conditions of `raw` (a JSON list, null or empty), with Berth's `own` conditions set.

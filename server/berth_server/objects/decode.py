@@ -13,7 +13,7 @@ from typing import Any, Final, Generic, Literal, TypeVar
 
 import msgspec
 
-from berth.manifests.metadata import no_texts
+from berth.manifests.metadata import non_string_entries
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.nesting import MAX_DEPTH, containers, is_too_deep, without
 from berth_server.objects.remains import Remains, salvage
@@ -149,7 +149,7 @@ def _describe_unquoted_value(data: bytes | msgspec.Raw) -> str:
         metadata = msgspec.json.decode(data, type=_AnyMetadata).metadata
     except REJECTED:
         return ""
-    for field, _ in no_texts(metadata):
+    for field, _ in non_string_entries(metadata):
         return f"metadata.{field} must be a string: write its value in quotes"
     return ""
 

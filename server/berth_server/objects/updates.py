@@ -111,7 +111,7 @@ _UPGRADE_HOOKS: Final = ("pre-upgrade", "post-upgrade")
 REPLICA_SETS: Final = ("ReplicaSet", "ReplicationController")
 
 
-def update_of(owner: JSON, field: str, complain: Complain) -> UpdatePolicy:
+def read_update_policy(owner: JSON, field: str, complain: Complain) -> UpdatePolicy:
     """Return the policy of a workload's manifest. `field` is the manifest's path, which begins each complaint."""
     kind = str(owner.get("kind"))
     spec = at(owner, "spec")

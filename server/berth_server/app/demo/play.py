@@ -18,7 +18,7 @@ from berth_server.api.ports import GoneError, NotFoundError, ObjectRef
 from berth_server.kinds.run.objects import RUNTIMED_READY, Run
 from berth_server.kube.memory.store import JSON, EmbeddedStore
 from berth_server.objects.clock import Clock
-from berth_server.objects.conditions import OwnCondition, with_own
+from berth_server.objects.conditions import OwnCondition, with_own_conditions
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.resources import BasePod, Resource
 from berth_server.objects.timestamps import format_time, parse_time
@@ -187,7 +187,7 @@ def _succeeded_status(status: JSON, now: datetime) -> JSON:
 
 def _with_own(status: JSON, now: datetime, *own: OwnCondition) -> list[JSON]:
     """Return the conditions of `status`, with the conditions `own` set at the time `now`."""
-    return with_own(msgspec.json.encode(status.get("conditions")), own, now)
+    return with_own_conditions(msgspec.json.encode(status.get("conditions")), own, now)
 
 
 def _assignment(attempt: int | None, pod_uid: str | None) -> _Assignment:

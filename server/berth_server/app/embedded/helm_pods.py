@@ -31,7 +31,7 @@ from berth_server.app.embedded.helm_pod_requests import (
 )
 from berth_server.app.embedded.helm_rules import AdmissionStage
 from berth_server.app.embedded.helm_unchecked import Unchecked
-from berth_server.kube.client.about import json_object
+from berth_server.kube.client.about import decode_json_response
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects import admitted_pods
 
@@ -129,7 +129,7 @@ class PodChecks:
                 response = await dry_run_pod(self._client, sent_pod)
 
         if not is_refusal(response):
-            return await self._attach_admitted_pod(workload, pod, sent_pod, json_object(response), changes)
+            return await self._attach_admitted_pod(workload, pod, sent_pod, decode_json_response(response), changes)
         refused_pod = RefusedPod(
             client=self._client,
             unchecked=self._unchecked,
@@ -157,7 +157,9 @@ class PodChecks:
             gap = f"what webhooks and policies change in its Pods is unknown, as {cause}"
             return await self._unchecked.report_gap(workload, pod, changes, gap, [AdmissionStage.MUTATION])
 
-        return replace(workload, body=admitted_pods.annotated(workload.body, sent=pod, returned=admitted_pod))
+        return replace(
+            workload, body=admitted_pods.annotate_with_admitted_pod(workload.body, sent=pod, returned=admitted_pod)
+        )
 
     async def _is_daemon_set_without_nodes(self, workload: TriedObject, pod: JSON) -> bool:
         """Whether the workload is a DaemonSet that selects no Node. False if the Nodes cannot be listed."""

@@ -11,7 +11,7 @@ from typing import Final
 from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, get, mapping, sequence
 from berth_server.kinds.pod.model.revisions import RESTARTED
-from berth_server.kube.client.about import json_object
+from berth_server.kube.client.about import decode_json_response
 from berth_server.kube.client.api_errors import status_of
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.dry_run import warnings_of
@@ -29,7 +29,7 @@ def interpret_response(response: Response, manifest: JSON, live: JSON) -> TriedO
     if response.code in INVALID_CODES or response.code in NOT_ADMITTED_CODES:
         return TriedObject(manifest, refusal=describe_refusal(response, manifest))
 
-    stored = json_object(response)
+    stored = decode_json_response(response)
     is_unchanged = _has_same_content(stored, live)
     stored.pop("status", None)
     stored["metadata"].pop("managedFields", None)

@@ -15,7 +15,7 @@ from berth_server.kinds.pod.model.controllers import NOT_CREATED
 from berth_server.objects.advice import Cause
 from berth_server.objects.reports import WORKLOAD_APIS, WorkloadObject
 from berth_server.objects.template import no_complaint
-from berth_server.objects.updates import REPLICA_SETS, Strategy, UpdatePolicy, update_of
+from berth_server.objects.updates import REPLICA_SETS, Strategy, UpdatePolicy, read_update_policy
 
 COMPLETE: Final = "Complete"
 
@@ -43,7 +43,7 @@ class NamedWorkload:
         self._kind = kind
         self._stored = stored
         # The update strategy. An invalid field is ignored, so no path is needed for an error message.
-        self.policy = update_of({"kind": kind, "spec": stored.spec}, "", no_complaint)
+        self.policy = read_update_policy({"kind": kind, "spec": stored.spec}, "", no_complaint)
         self._pods = _count_pods(kind, stored)
 
     def state(self, *, has_cause: bool) -> WorkloadState:

@@ -24,7 +24,7 @@ from berth_server.groups.model.tree import leaves
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.limits import LimitReachedError, SimulationLimits, limit_reached
 from berth_server.inspection.simulate.preemptor import Preemptor
-from berth_server.objects.assumptions import of_copy
+from berth_server.objects.assumptions import assumptions_of_copy
 from berth_server.objects.group import Group
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.describer import MAX_DOMAINS
@@ -194,7 +194,7 @@ class TreePlacer:
         async for member in self._limits.pause.each(outcome.placed):
             if as_copy:
                 # The count of placed items makes the names of this copy's claims differ from those of other copies.
-                assumed = of_copy(member.assumed, self._limits.placed)
+                assumed = assumptions_of_copy(member.assumed, self._limits.placed)
                 self._fork.place_copy(presence_of(member.item), member.candidate, assumed)
             else:
                 self._fork.place(member.item, member.candidate, member.assumed)

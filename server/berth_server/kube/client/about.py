@@ -17,7 +17,7 @@ _SECONDS: Final = 5.0
 async def version_and_clock(connection: Connection) -> tuple[str, int | None]:
     """Return the API server's version, and its wall clock in microseconds or None if it sends no Date header."""
     answer = await connection.request("GET", "/version", seconds=_SECONDS)
-    version = str(json_object(answer).get("gitVersion"))
+    version = str(decode_json_response(answer).get("gitVersion"))
     if answer.date is None:
         return version, None
     return version, micros(parsedate_to_datetime(answer.date).isoformat())
@@ -26,10 +26,10 @@ async def version_and_clock(connection: Connection) -> tuple[str, int | None]:
 async def cluster_uid(connection: Connection) -> str:
     """Return the UID of the namespace kube-system, which identifies the cluster."""
     answer = await connection.request("GET", "/api/v1/namespaces/kube-system", seconds=_SECONDS)
-    return str(json_object(answer)["metadata"]["uid"])
+    return str(decode_json_response(answer)["metadata"]["uid"])
 
 
-def json_object(answer: Response) -> dict[str, Any]:
+def decode_json_response(answer: Response) -> dict[str, Any]:
     """Return the body of a successful response."""
     if answer.code not in {200, 201}:
         raise read_failure(answer.code, answer.body, answer.retry_after)

@@ -12,7 +12,7 @@ from kubernetes_asyncio.client import ApiClient, Configuration
 from kubernetes_asyncio.client.rest import RESTResponse
 from typing_extensions import override
 
-from berth_server.kube.client.about import json_object
+from berth_server.kube.client.about import decode_json_response
 from berth_server.kube.client.connection import JSON_TYPE, Connection
 
 _SECONDS: Final = 30.0
@@ -42,8 +42,8 @@ class LibraryClient(ApiClient):
         )
         # Raise unless the answer is a successful JSON object. The library would turn a proxy's page into an empty
         # model.
-        content = json_object(answer)
+        content = decode_json_response(answer)
         # This stands in for aiohttp's response, from which the library reads only these attributes.
         head: Any = SimpleNamespace(status=answer.code, reason="", headers={})
-        # Encode the content anew, because `json_object` has repaired invalid UTF-8, which the library would reject.
+        # Encode the content anew, because decoding has repaired invalid UTF-8, which the library would reject.
         return RESTResponse(head, msgspec.json.encode(content))

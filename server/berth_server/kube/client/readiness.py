@@ -25,7 +25,7 @@ class Start(Enum):
     """/readyz was denied, which the default roles never do. So the roles are not read yet, or they were removed."""
 
 
-async def start_of(connection: Connection) -> Start:
+async def read_start_state(connection: Connection) -> Start:
     """Ask the API server whether it has finished starting. Raises a KubeError if it does not answer."""
     answer = await connection.request("GET", "/readyz", accept="*/*", seconds=_SECONDS)
     if answer.code == HTTPStatus.FORBIDDEN:

@@ -16,7 +16,7 @@ from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.objects.timestamps import format_time, parse_time
 
 
-def brought_to(cluster: LoadedCluster, now: datetime) -> LoadedCluster:
+def shift_cluster_to(cluster: LoadedCluster, now: datetime) -> LoadedCluster:
     """Return the cluster with its timestamps shifted so that its time is `now`, and with a running clock."""
     offset = now - cluster.as_of
     origin = f"its timestamps were moved from {format_time(cluster.as_of)} to the present"

@@ -13,7 +13,7 @@ import msgspec
 
 from berth.manifests.exact import InexactError, plain
 from berth.manifests.faults import shown
-from berth.manifests.metadata import with_texts
+from berth.manifests.metadata import with_nulls_as_empty_strings
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifest_object import DEFAULT_NAMESPACE, JSON, ManifestObject, object_title
 from berth_server.kube.memory.misspellings import fix_for_misspelled_type
@@ -78,7 +78,7 @@ def _normalize(subject: str, manifest: JSON, namespace: str) -> JSON:
     if namespace:
         metadata = {**metadata, "namespace": namespace}
     try:
-        normalized: JSON = plain({**manifest, "metadata": with_texts(metadata)})
+        normalized: JSON = plain({**manifest, "metadata": with_nulls_as_empty_strings(metadata)})
     except InexactError as error:  # JSON cannot hold some value exactly
         raise ManifestError(f"{subject}: {shown(str(error))}") from None
     return normalized

@@ -19,7 +19,7 @@ import msgspec
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.declared import membership_of
 from berth_server.groups.model.run_names import RUN_INFIX
-from berth_server.objects.conditions import OwnCondition, with_own
+from berth_server.objects.conditions import OwnCondition, with_own_conditions
 from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.gang_owners import JOB, WATCHED_KINDS, progress_of
 from berth_server.objects.group import POD_GROUP, Group
@@ -272,6 +272,6 @@ class DeclaredGroups:
         group = self._state.groups.get(uid)
         if group is None:
             return
-        encoded = msgspec.json.encode(with_own(group.conditions, conditions, now))
+        encoded = msgspec.json.encode(with_own_conditions(group.conditions, conditions, now))
         self._state.put_group(replace(group, conditions=encoded))
         self._publisher.publish(group=uid)

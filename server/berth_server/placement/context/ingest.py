@@ -31,11 +31,8 @@ from berth_server.placement.context.listings import KindView, assigned_first
 from berth_server.placement.context.object_applier import ObjectApplier
 from berth_server.placement.context.related_objects import RelatedObjects
 from berth_server.placement.context.timers import Timed
-from berth_server.placement.context.updates import Subscriber, Update, UpdatePublisher
+from berth_server.placement.context.updates import Subscriber, UpdatePublisher
 from berth_server.state.cluster import ClusterState
-
-# Subscribers import `Update` together with `Ingest`.
-__all__ = ["OPTIONAL_SECONDS", "RESTORED_LISTS", "Ingest", "Update"]
 
 RELIST_PAUSE_SECONDS: Final = 1.0
 OPTIONAL_SECONDS: Final = 10.0

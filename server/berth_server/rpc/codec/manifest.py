@@ -11,7 +11,7 @@ from typing import Any, Final
 import msgspec
 from google.protobuf.struct_pb2 import Struct
 
-from berth.manifests.metadata import no_texts, with_texts
+from berth.manifests.metadata import non_string_entries, with_nulls_as_empty_strings
 from berth_server.api.requests import HypotheticalItem
 from berth_server.objects import template
 from berth_server.objects.template import JSON, TEMPLATES, pod_of
@@ -111,9 +111,9 @@ def _complete_metadata(metadata: Any, field: str, check: Violations) -> JSON:
     )
 
     # Labels and annotations must be strings. A null is accepted, and becomes "".
-    for path_of_non_string, _ in no_texts(metadata):
+    for path_of_non_string, _ in non_string_entries(metadata):
         check.add(f"{field}.{path_of_non_string}", "must be a string: write its value in quotes")
-    return with_texts(metadata)
+    return with_nulls_as_empty_strings(metadata)
 
 
 def _name_or_default(name: Any, default: str, max_length: int, field: str, check: Violations) -> Any:

@@ -14,7 +14,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.template import JSON, TEMPLATES, at
-from berth_server.objects.updates import update_of
+from berth_server.objects.updates import read_update_policy
 from berth_server.rpc.codec import parts
 from berth_server.rpc.codec.cluster_changes import check_sizes_of_changes, decode_change
 from berth_server.rpc.codec.controller_pods import expand_controller
@@ -140,7 +140,7 @@ def _decode_manifest_step(step: pb.SimulationStep, field: str, check: Violations
     manifest = decode_manifest(step.item.manifest, manifest_field, check)
     manifest.pop("status", None)  # the API server drops it on create
     applied = _apply_manifest(manifest, manifest_field, check)
-    update = update_of(manifest, manifest_field, check.add) if is_update else None
+    update = read_update_policy(manifest, manifest_field, check.add) if is_update else None
 
     # A DaemonSet has no number of replicas: it places one Pod on each candidate.
     if manifest.get("kind") == "DaemonSet":

@@ -9,7 +9,7 @@ from berth.v1.simulation_pb2 import SimulateRequest
 from berth_server.api.ports import RefusedError
 from berth_server.inspection.simulate.forecast.forecaster import Forecaster
 from berth_server.kube.memory.lookup import FileLookup
-from berth_server.objects.admitted_pods import annotated
+from berth_server.objects.admitted_pods import annotate_with_admitted_pod
 from berth_server.rpc.codec.simulation import simulate_request
 from testkit.cli import Cluster
 from testkit.fakes.clock import no_pause
@@ -159,7 +159,7 @@ async def test_the_admitted_pod_is_placed(manifest, sidecar_cpu, want_fits):
     sent = template("1")
     sidecar = template(sidecar_cpu)["spec"]["containers"][0] | {"name": "proxy"}
     (returned,) = changed([sent], "spec.containers", [*sent["spec"]["containers"], sidecar])
-    (result,) = (await ask(annotated(manifest, sent=sent, returned=returned), update=True)).results
+    (result,) = (await ask(annotate_with_admitted_pod(manifest, sent=sent, returned=returned), update=True)).results
     assert (result.fits, result.caveats) == (want_fits, [])
 
 

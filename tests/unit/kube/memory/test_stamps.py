@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from berth_server.kube.memory.manifests import LoadedCluster
-from berth_server.kube.memory.stamps import brought_to
+from berth_server.kube.memory.stamps import shift_cluster_to
 
 THEN = datetime(2026, 1, 1, tzinfo=UTC)
 NOW = THEN + timedelta(days=1, microseconds=5)
@@ -61,12 +61,12 @@ def test_moves_stamps_and_nothing_else(raw: dict[str, Any], want: dict[str, Any]
     """All timestamps shift by exactly the same amount, so ages are preserved. The input is not modified."""
     before = repr(raw)
     cluster = LoadedCluster([raw], THEN, "--as-of", live=False)
-    assert brought_to(cluster, NOW).objects == [want]
+    assert shift_cluster_to(cluster, NOW).objects == [want]
     assert repr(raw) == before
 
 
 def test_the_moment_is_now_and_says_what_it_was() -> None:
     """The cluster becomes live, and `as_of_origin` records the original time."""
-    cluster = brought_to(LoadedCluster([], THEN, "the last heartbeat of Pod n/p", live=False), NOW)
+    cluster = shift_cluster_to(LoadedCluster([], THEN, "the last heartbeat of Pod n/p", live=False), NOW)
     assert (cluster.as_of, cluster.live) == (NOW, True)
     assert cluster.as_of_origin == "its timestamps were moved from 2026-01-01T00:00:00Z to the present"

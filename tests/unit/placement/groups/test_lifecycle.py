@@ -5,7 +5,7 @@ import pytest
 from berth_server.groups.model import succeeded
 from berth_server.groups.model.objects import group_of
 from berth_server.groups.model.seats import counted_seat
-from berth_server.objects.conditions import with_own
+from berth_server.objects.conditions import with_own_conditions
 from berth_server.objects.timestamps import instant
 from berth_server.placement.queueing.completeness import RELEASE_SECONDS
 from berth_server.placement.queueing.tree_reports import REPORT_SECONDS
@@ -128,7 +128,7 @@ async def test_a_finished_child_counts(kind, key, collected):
 async def test_the_record_fits_in_a_condition():
     group = group_of((await stage(pod_group(minimum=999))).seen["PodGroup"]["ns", "g"])
     condition = succeeded.condition_for(group, {f"{number:0253}" for number in range(2000)})
-    assert len(with_own(b"", [condition], instant(NOW))[0]["message"]) <= 32_768
+    assert len(with_own_conditions(b"", [condition], instant(NOW))[0]["message"]) <= 32_768
     assert condition.message.startswith("999 succeeded: ")
 
 

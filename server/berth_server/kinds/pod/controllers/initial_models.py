@@ -18,7 +18,7 @@ from berth_server.kinds.pod.controllers.plain import PlainModel
 from berth_server.kinds.pod.controllers.stateful_set import StatefulSetModel
 from berth_server.kinds.pod.model.stored import StoredController
 from berth_server.objects.template import at, no_complaint
-from berth_server.objects.updates import REPLICA_SETS, IntOrPercent, Strategy, UpdatePolicy, update_of
+from berth_server.objects.updates import REPLICA_SETS, IntOrPercent, Strategy, UpdatePolicy, read_update_policy
 
 MAX_REPLICAS: Final = 50_001
 """A model wants no more Pods than this, which is more than a simulation places."""
@@ -36,7 +36,7 @@ def build_direct_owner_model(
     if controller is None:
         policy, replicas = _infer_spec_from_pods(kind, active_pods)
     else:
-        policy = update_of(controller.manifest(namespace=""), field="", complain=no_complaint)
+        policy = read_update_policy(controller.manifest(namespace=""), field="", complain=no_complaint)
         replicas = controller.replicas
     wanted = min(replicas, MAX_REPLICAS)
 
