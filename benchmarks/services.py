@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from prometheus_client import CollectorRegistry
 
 from benchmarks.worlds import KINDS, STAMP
-from berth_server.app.components import engines_of, metrics_of
+from berth_server.app.components import build_metrics, engines_of
 from berth_server.app.dump_records import RECORDS
 from berth_server.config.file import Config
 from berth_server.framework.kinds import Kinds
@@ -45,7 +45,7 @@ def service_of(store: EmbeddedStore, kinds: Kinds = KINDS, *, standing: bool = T
             kinds=kinds,
             engines=engines,
             clock=SystemClock(),
-            metrics=metrics_of(CollectorRegistry(), kinds, engines),
+            metrics=build_metrics(CollectorRegistry(), kinds, engines),
             log=Silent(),
             jitter=lambda: 0.0,
             replica=Replica("bench"),

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from berth_server.app.components import groups_of, kinds_of
+from berth_server.app.components import build_kinds, groups_of
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
@@ -10,7 +10,7 @@ from berth_server.kube.memory.manifests import LoadedCluster
 from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.scheme import Scheme
 
-SERVER_KINDS = Kinds(kinds_of(Settings(cluster="-"), Config()), groups_of(Settings(cluster="-"), Config()))
+SERVER_KINDS = Kinds(build_kinds(Settings(cluster="-"), Config()), groups_of(Settings(cluster="-"), Config()))
 SERVER_SCHEME = Scheme(SERVER_KINDS.followed, SERVER_KINDS.decoder)
 
 

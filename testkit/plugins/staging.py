@@ -6,7 +6,7 @@ from unittest import mock
 
 from prometheus_client import CollectorRegistry
 
-from berth_server.app.components import engines_of, groups_of, kinds_of, metrics_of
+from berth_server.app.components import build_kinds, build_metrics, engines_of, groups_of
 from berth_server.app.plugins import observe_plugins
 from berth_server.config.file_parser import parse_config
 from berth_server.config.settings import Settings
@@ -30,13 +30,13 @@ def wired(*classes, config=None, **settings):
     """Return the kinds and the engines of a server with these plugins."""
     parsed, flags = parse_config(json.dumps(config or config_of(*classes, **settings))), Settings(cluster="-")
     with installed(*classes):
-        kinds = Kinds(kinds_of(flags, parsed), groups_of(flags, parsed))
+        kinds = Kinds(build_kinds(flags, parsed), groups_of(flags, parsed))
         return kinds, engines_of(parsed, kinds)
 
 
 async def stage(classes, *objects, **settings):
     kinds, engines = wired(*classes, **settings)
-    metrics = metrics_of(CollectorRegistry(), kinds, engines)
+    metrics = build_metrics(CollectorRegistry(), kinds, engines)
     harness = Harness(*objects, kinds=kinds, engines=engines["default"], metrics=metrics)
     observe_plugins(engines, metrics, harness.log)
     return await harness.start()

@@ -10,7 +10,7 @@ import yaml
 from prometheus_client import CollectorRegistry, generate_latest
 
 from berth_server.app.check_leases import KRUNTIMES_LEASE
-from berth_server.app.components import engines_of, groups_of, kinds_of, metrics_of
+from berth_server.app.components import build_kinds, build_metrics, engines_of, groups_of
 from berth_server.app.kube_scheduler import rival_lease
 from berth_server.app.needs import needed_rights
 from berth_server.config.addresses import TcpAddress
@@ -57,7 +57,7 @@ def test_the_rights_are_those_that_the_server_uses(chart: Chart, values: Json, t
     """The roles grant exactly the verbs that are needed, restrict the Lease by name, and have no wildcards."""
     rendered = chart.render(values)
     settings, config = understood(rendered, tmp_path)
-    kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
+    kinds = Kinds(build_kinds(settings, config), groups_of(settings, config))
     needed: dict[str, set[tuple[str, str, str]]] = {}
     for right in needed_rights(settings, config, kinds, settings.lease_namespace):
         verbs = filter(None, (right.verb, right.fallback))
@@ -128,8 +128,8 @@ def test_the_rest_of_the_file_is_the_users(chart: Chart, tmp_path: Path) -> None
 def test_every_metric_that_is_named_is_in_a_scrape(file: str) -> None:
     """The server exports every metric, label and label value that the queries use."""
     config, registry = Config(), CollectorRegistry()
-    kinds = Kinds(kinds_of(Settings(), config))
-    metrics = metrics_of(registry, kinds, engines_of(config, kinds))
+    kinds = Kinds(build_kinds(Settings(), config))
+    metrics = build_metrics(registry, kinds, engines_of(config, kinds))
     metrics.create_all_series()
     metrics.call_observer("berth.v1.PlacementService", "Score")("INTERNAL", 0.1)
     scrape = generate_latest(registry).decode()

@@ -11,7 +11,7 @@ import pytest
 import trustme
 
 from berth.cli.findings import State
-from berth_server.app.components import kinds_of
+from berth_server.app.components import build_kinds
 from berth_server.app.doctor import examine
 from berth_server.app.needs import needed_rights
 from berth_server.config.file import Config
@@ -63,7 +63,7 @@ async def test_what_is_well(shared_cluster: Cluster) -> None:
     assert f"{namespace}/berth is held by berth-0_uuid, renewed " in said
     assert [line.split()[1] for line in lines] == ["connection", "clock", "lease", "served", "rights"]
     settings = Settings(auth="kubernetes")
-    rights = list(needed_rights(settings, Config(), Kinds(kinds_of(settings, Config())), namespace))
+    rights = list(needed_rights(settings, Config(), Kinds(build_kinds(settings, Config())), namespace))
     assert lines[-1].endswith(f"needs and has: {len(rights)}")
 
 
@@ -194,7 +194,7 @@ async def test_the_rights_are_enough(shared_cluster: Cluster) -> None:
     settings = Settings()
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
-        kinds = Kinds(kinds_of(settings, Config()))
+        kinds = Kinds(build_kinds(settings, Config()))
         rules = [
             {"apiGroups": [each.api.group], "resources": [each.resource], "verbs": [each.verb]}
             | ({"resourceNames": [each.name]} if each.name else {})

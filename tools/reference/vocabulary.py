@@ -6,7 +6,7 @@ from typing import Final
 from prometheus_client import CollectorRegistry, Metric
 
 from berth_server.api.errors import ALWAYS_PASSING, PlacementError, Reason
-from berth_server.app.components import engines_of, groups_of, kinds_of, metrics_of
+from berth_server.app.components import build_kinds, build_metrics, engines_of, groups_of
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.framework.eligibility import IneligibleReason
@@ -18,7 +18,7 @@ from berth_server.rpc import errors
 from tools.reference.markdown import code, table
 
 _SETTINGS: Final = Settings(cluster="-")
-_KINDS: Final = Kinds(kinds_of(_SETTINGS, Config()), groups_of(_SETTINGS, Config()))
+_KINDS: Final = Kinds(build_kinds(_SETTINGS, Config()), groups_of(_SETTINGS, Config()))
 _ENGINES: Final = engines_of(Config(), _KINDS)
 _UNLISTED: Final = ("grpc_", "berth_build_info", "kruntimes_scheduler_filter_rejections")
 """Families whose label values depend on the calls or the build, or have a page of their own."""
@@ -68,7 +68,7 @@ def reasons() -> Iterator[str]:
 def metrics() -> Iterator[str]:
     """Yield every family of metrics with its label values and buckets."""
     registry = CollectorRegistry()
-    built = metrics_of(registry, _KINDS, _ENGINES)
+    built = build_metrics(registry, _KINDS, _ENGINES)
     built.create_all_series()
     built.set_build("")
     built.call_observer("", "")("OK", 0.0)

@@ -105,7 +105,7 @@ def _malformed_token_error() -> PlacementError:
     )
 
 
-async def smallest(
+async def page_of_unsorted(
     things: AsyncIterable[T], key: Callable[[T], str], wants: Callable[[T], bool], query: ListQuery, listing: str
 ) -> tuple[list[T], str]:
     """Return one page of the `things` that match `wants`, sorted by their unique `key`, and the next page's token.

@@ -39,7 +39,7 @@ _NOT_WATCHED: Final = ""
 """What `follows` takes in place of an API version for a resource that is off."""
 
 
-def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
+def build_kinds(settings: Settings, config: Config) -> tuple[Kind, ...]:
     """Return the enabled adapters, for Runs, Pods or both.
 
     Raises StartError if both are off, or if a custom plugin cannot be loaded.
@@ -148,7 +148,7 @@ def _build_engine(profile: Profile, tracer: Tracer | None) -> Engine:
     return TracedEngine(profile, tracer)
 
 
-def metrics_of(registry: "CollectorRegistry | None", kinds: Kinds, engines: Engines) -> Metrics:
+def build_metrics(registry: "CollectorRegistry | None", kinds: Kinds, engines: Engines) -> Metrics:
     """Build the metrics, with a series for each watched resource and each rejection reason of a filter plugin."""
     rejections: set[tuple[str, str]] = set()  # pairs of a plugin and a reason
     for profile in profiles_in(engines):

@@ -17,7 +17,7 @@ from berth_server.app.check_apis import ApiChecks
 from berth_server.app.check_host import check_certificates, check_clock, check_memory
 from berth_server.app.check_leases import LeaseChecks
 from berth_server.app.cluster_access import lease_namespace, user_agent
-from berth_server.app.components import engines_of, groups_of, kinds_of
+from berth_server.app.components import build_kinds, engines_of, groups_of
 from berth_server.app.errors import StartError
 from berth_server.app.kube_scheduler import preemption_warnings
 from berth_server.app.needs import needed_rights
@@ -78,7 +78,7 @@ async def examine(settings: Settings, config: Config, *, now: int | None = None)
 
 def _check_profiles(settings: Settings, config: Config) -> Iterator[Finding]:
     """Build the profiles as `serve` does. Raises StartError."""
-    engines = engines_of(config, Kinds(kinds_of(settings, config)))
+    engines = engines_of(config, Kinds(build_kinds(settings, config)))
     for warning in filter_warnings(engines):
         yield Finding("profiles", State.WARNING, warning, "To turn off only a score, leave the plugin's filter on.")
     for warning in preemption_warnings(settings, config):
@@ -90,7 +90,7 @@ async def _check_cluster(
 ) -> AsyncIterator[Finding]:
     """Run the checks that need the API server. A failed request ends them."""
     connection = client.connection
-    kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
+    kinds = Kinds(build_kinds(settings, config), groups_of(settings, config))
     try:
         version, server_time = await version_and_clock(connection)
     except KubeError as error:

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import yaml
 
-from berth_server.app.components import engines_of, kinds_of
+from berth_server.app.components import build_kinds, engines_of
 from berth_server.app.errors import StartError
 from berth_server.app.extender import url_of
 from berth_server.config.file import Config
@@ -104,7 +104,7 @@ def _main_entry(settings: Settings, config: Config, side: SchedulerSide, url: st
 
 
 def _total_weight_of_custom_scores(settings: Settings, config: Config) -> int:
-    engines = engines_of(config, Kinds(kinds_of(settings, config)))
+    engines = engines_of(config, Kinds(build_kinds(settings, config)))
     first_profile_name = next(iter(engines))
     profile = engines[settings.extender_profile or first_profile_name][POD].profile
     custom_profile = profile.only_custom()  # kube-scheduler runs its own built-in plugins

@@ -14,7 +14,7 @@ from berth_server.config.settings import Settings
 from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.lookup import FileLookup
 from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
-from berth_server.kube.memory.stamps import brought_to
+from berth_server.kube.memory.stamps import shift_cluster_to
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.clock import Clock
@@ -55,7 +55,7 @@ def _load_files(settings: Settings, scheme: Scheme, log: Log) -> LoadedCluster:
     if settings.play is None:
         return loaded
     # `--play` runs in real time. Shift all timestamps by the same amount, so that stale heartbeats stay stale.
-    return brought_to(loaded, datetime.now(UTC))
+    return shift_cluster_to(loaded, datetime.now(UTC))
 
 
 def _describe_origin(settings: Settings, loaded: LoadedCluster) -> str:

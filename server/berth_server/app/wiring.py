@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from berth_server.app.cluster_access import Background, ClusterAccess, lease_namespace
-from berth_server.app.components import engines_of, groups_of, kinds_of, metrics_of, preemption_of
+from berth_server.app.components import build_kinds, build_metrics, engines_of, groups_of, preemption_of
 from berth_server.app.decision_log import log_decisions
 from berth_server.app.dump_records import RECORDS
 from berth_server.app.errors import StartError
@@ -91,13 +91,13 @@ def build_parts(
     preemption turned off, so it evicts nothing. A forecast can still show a preemption.
     """
     tracer = _build_tracer(settings)
-    kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
+    kinds = Kinds(build_kinds(settings, config), groups_of(settings, config))
     engines = engines_of(config, kinds, tracer)
     for warning in (*filter_warnings(engines), *preemption_warnings(settings, config)):
         log.warning(warning)
 
     registry = _new_registry() if has_metrics else None
-    metrics = metrics_of(registry, kinds, engines)
+    metrics = build_metrics(registry, kinds, engines)
     observe_plugins(engines, metrics, log)
     if has_metrics:
         metrics.set_build(version_of("berth-scheduler"), revision)

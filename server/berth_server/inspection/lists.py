@@ -55,7 +55,7 @@ class StateLister:
             return item.kind == query.kind and query.selects(item.namespace, item.name, item.labels)
 
         items = self._members_of_group(query) if query.group else self._service.state.items.values()
-        page, next_token = await paging.smallest(self._scan(items), _by_name, is_wanted, query, "items")
+        page, next_token = await paging.page_of_unsorted(self._scan(items), _by_name, is_wanted, query, "items")
         rows = [_summarize_item(item) async for item in self._scan(page)]
         return results.Page(rows, next_token)
 
@@ -77,7 +77,7 @@ class StateLister:
             return query.selects(group.namespace, group.name, group.labels)
 
         groups = self._scan(self._service.state.groups)
-        page, next_token = await paging.smallest(groups, _by_name_and_kind, is_wanted, query, "groups")
+        page, next_token = await paging.page_of_unsorted(groups, _by_name_and_kind, is_wanted, query, "groups")
         return results.Page(await summarize_groups(self._service.reader, page), next_token)
 
     async def list_candidates(self, query: ListQuery) -> results.Page[results.CandidateSummary]:
@@ -90,7 +90,7 @@ class StateLister:
             return is_in_pool and query.selects(candidate.namespace, candidate.name, candidate.labels)
 
         scanned = self._scan(candidates.values())
-        page, next_token = await paging.smallest(scanned, _by_name, is_wanted, query, "candidates")
+        page, next_token = await paging.page_of_unsorted(scanned, _by_name, is_wanted, query, "candidates")
 
         rows = []
         async for listed in self._scan(page):
@@ -111,7 +111,9 @@ class StateLister:
 
         standing = standing_rows(service.state, query.namespace, query.selector)
         all_rows: list[_ReservationRow] = [*service.reservations, *standing]
-        page, next_token = await paging.smallest(self._scan(all_rows), _by_age, is_wanted, query, "reservations")
+        page, next_token = await paging.page_of_unsorted(
+            self._scan(all_rows), _by_age, is_wanted, query, "reservations"
+        )
         rows = [reservation_info(service.clock, row) if isinstance(row, Reservation) else row for row in page]
         return results.Page(rows, next_token)
 

@@ -5,7 +5,7 @@ import json
 import pytest
 import yaml
 
-from berth_server.app.components import kinds_of
+from berth_server.app.components import build_kinds
 from berth_server.app.neighbours import neighbours
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
@@ -58,7 +58,7 @@ async def test_what_is_shared_without_a_guard(stored, guard, want):
     settings = Settings(extender_listen=TcpAddress("127.0.0.1", 8888) if guard == "extender" else None)
     preemption = PreemptionConfig(enabled=True, taint_nodes=guard == "taint")
     config = Config(pods=PodsConfig(mode="schedule", allocate_devices=True), preemption=preemption)
-    findings = neighbours(settings, config, Kinds(kinds_of(settings, config)), Listed(stored))
+    findings = neighbours(settings, config, Kinds(build_kinds(settings, config)), Listed(stored))
     assert [finding.says.rpartition(": ")[2] async for finding in findings] == want
 
 
@@ -77,7 +77,7 @@ async def test_what_is_shared_without_a_guard(stored, guard, want):
 async def test_both_doctors_and_preemption_know_what_is_routed(fields, want_warnings, want_evicted):
     web = pod_json("web", cpu="2", on="n1", **{"scheduler": "default-scheduler", "namespace": "shop"} | fields)
     stored = [owned(web, "ReplicaSet"), pod_json("ours", cpu="0", on="n1")]
-    kinds = Kinds(kinds_of(Settings(), ROUTED))
+    kinds = Kinds(build_kinds(Settings(), ROUTED))
     assert len([finding async for finding in neighbours(Settings(), ROUTED, kinds, Listed(stored))]) == want_warnings
     harness = await Preempting(node_json("n1"), *stored, pod_json("urgent", cpu="2", priority=9), kinds=kinds).start()
     assert (await harness.inspector.server_info()).counts["unguarded_candidates"] == want_warnings
@@ -99,5 +99,5 @@ async def test_an_added_affinity_shows_which_nodes_berth_keeps_away_from(pods, n
         json.dumps(values["config"] | {"kinds": {"pod": {"mode": "schedule", "schedulerNames": names}}})
     )
     stored = Listed([node_json("n1", labels={"dedicated": "berth"}), node_json("n2"), *pods])
-    findings = neighbours(Settings(), config, Kinds(kinds_of(Settings(), config)), stored)
+    findings = neighbours(Settings(), config, Kinds(build_kinds(Settings(), config)), stored)
     assert [finding.says.rpartition(": ")[2] async for finding in findings] == want

@@ -8,7 +8,7 @@ from unittest import mock
 import pytest
 import yaml
 
-from berth_server.app.components import engines_of, kinds_of
+from berth_server.app.components import build_kinds, engines_of
 from berth_server.app.errors import StartError
 from berth_server.app.plugins import filter_warnings
 from berth_server.config import scheduler_profile
@@ -39,7 +39,7 @@ def write(tmp_path, monkeypatch):
 
 
 def engines(config):
-    return engines_of(config, Kinds(kinds_of(Settings(cluster="-"), config)))
+    return engines_of(config, Kinds(build_kinds(Settings(cluster="-"), config)))
 
 
 def built(**profile):
@@ -158,7 +158,7 @@ def test_the_profiles_name_the_pods_to_schedule(own, want):
     config = config_of({"schedulerName": "a"}, {"schedulerName": "default"}, own=own)
     assert config.pods.scheduler_names == want
     assert len(engines(config)) == 3
-    assert "Pod" in Kinds(kinds_of(Settings(), config))
+    assert "Pod" in Kinds(build_kinds(Settings(), config))
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ import yaml
 
 from berth_server.__main__ import serve
 from berth_server.api.errors import Reason
-from berth_server.app.components import groups_of, kinds_of
+from berth_server.app.components import build_kinds, groups_of
 from berth_server.app.embedded import helm_rules, routing
 from berth_server.app.needs import needed_rights
 from berth_server.config.file import Config
@@ -195,12 +195,12 @@ def test_the_rights_on_the_api_server_are_described() -> None:
         groups=GroupsConfig("v1beta1", "v1beta1"),
         preemption=PreemptionConfig(enabled=True, taint_nodes=True),
     )
-    needed = needed_rights(settings, config, Kinds(kinds_of(settings, config), groups_of(settings, config)), "")
+    needed = needed_rights(settings, config, Kinds(build_kinds(settings, config), groups_of(settings, config)), "")
     assert found == {(each.api.group, each.resource, each.verb) for each in needed}
     always = {
         (group.strip('"'), resource) for group, resource, _, when in rows if when.startswith(("always", "with --"))
     }
-    of_runs = needed_rights(settings, Config(), Kinds(kinds_of(settings, Config())), "")
+    of_runs = needed_rights(settings, Config(), Kinds(build_kinds(settings, Config())), "")
     assert {(each.api.group, each.resource) for each in of_runs} - {("kruntimes.io", "runs/status")} == always
 
 
@@ -240,7 +240,7 @@ def test_the_role_for_why_lists_what_a_snapshot_reads() -> None:
     }
     settings = Settings(cluster="-")
     config = Config(groups=GroupsConfig("v1beta1", "v1beta1"))
-    followed = Kinds(kinds_of(settings, config), groups_of(settings, config)).followed.values()
+    followed = Kinds(build_kinds(settings, config), groups_of(settings, config)).followed.values()
     on_demand = [CORE_EVENTS, KUEUE_WORKLOADS, *WORKLOAD_APIS.values(), *INTERMEDIATE_APIS.values()]
     assert {api.name for api in on_demand} == LIMITATIONS.keys()  # whatever is read on demand needs an entry there
     apis = [*(kind.api for kind in followed), *on_demand, routing.POLICIES]

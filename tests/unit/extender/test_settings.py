@@ -3,7 +3,7 @@
 import pytest
 import yaml
 
-from berth_server.app.components import kinds_of
+from berth_server.app.components import build_kinds
 from berth_server.app.errors import StartError
 from berth_server.app.extender_config import SchedulerSide, scheduler_configuration
 from berth_server.config.faults import ConfigError
@@ -49,7 +49,7 @@ def test_flags_that_cannot_work(flags, want, tmp_path):
     ],
 )
 def test_the_extender_makes_the_server_read_pods(flags, want):
-    assert ("Pod" in [kind.name for kind in kinds_of(*resolve(flags, {}))]) is want
+    assert ("Pod" in [kind.name for kind in build_kinds(*resolve(flags, {}))]) is want
 
 
 @pytest.mark.parametrize(

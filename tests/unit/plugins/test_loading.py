@@ -7,7 +7,7 @@ from typing import Literal
 import pytest
 
 from berth.plugins import ArrayFilter, Filter, QueueSort, Reads, Score
-from berth_server.app.components import engines_of, kinds_of
+from berth_server.app.components import build_kinds, engines_of
 from berth_server.app.errors import StartError
 from berth_server.config.file_parser import parse_config
 from berth_server.config.settings import Settings
@@ -137,9 +137,9 @@ def test_entry_points(named, problem, tmp_path, monkeypatch):
     config = parse_config(f"profiles: [{{name: default, plugins: {{{named}: }}}}]")
     if problem:
         with pytest.raises(StartError, match=problem):
-            kinds_of(Settings(cluster="-"), config)
+            build_kinds(Settings(cluster="-"), config)
     else:
-        engines = engines_of(config, Kinds(kinds_of(Settings(cluster="-"), config)))
+        engines = engines_of(config, Kinds(build_kinds(Settings(cluster="-"), config)))
         assert list(engines["default"]["Pod"].profile.custom) == ["Fine"]
 
 

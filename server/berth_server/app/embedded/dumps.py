@@ -17,7 +17,7 @@ from berth.manifests.limits import OUT_OF_MEMORY
 from berth.manifests.sources import File, files
 from berth_server.api.decisions import Result
 from berth_server.api.errors import PlacementError
-from berth_server.app.components import engines_of, groups_of, kinds_of, metrics_of
+from berth_server.app.components import build_kinds, build_metrics, engines_of, groups_of
 from berth_server.app.dump_records import RECORDS
 from berth_server.app.errors import StartError
 from berth_server.app.plugins import observe_plugins, reads_in
@@ -216,10 +216,10 @@ def _build_empty_parts(header: Header, user_config: Config | None, clock: Stoppe
     """Build a service into which a dump can be loaded. It never evicts."""
     settings = Settings(cluster="-")  # the defaults for a cluster from files; standard input is not read
     config = _with_user_settings(header.config, user_config)
-    kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
+    kinds = Kinds(build_kinds(settings, config), groups_of(settings, config))
     engines = engines_of(config, kinds)
     store = EmbeddedStore(Scheme(kinds.followed, kinds.decoder))
-    metrics = metrics_of(None, kinds, engines)
+    metrics = build_metrics(None, kinds, engines)
     observe_plugins(engines, metrics, log)
 
     # `as_of` is set if the dumped server's own clock was stopped.

@@ -18,7 +18,7 @@ from typing import Any, Final
 from berth_server.api.ports import KubeError, RefusedError
 from berth_server.api.server_info import ClusterInfo
 from berth_server.app.cluster_access import ClusterAccess
-from berth_server.app.components import groups_of, kinds_of
+from berth_server.app.components import build_kinds, groups_of
 from berth_server.app.embedded.dumps import read_config
 from berth_server.app.embedded.gaps import GapError, Gaps
 from berth_server.app.embedded.listing import list_all_namespaces, try_namespace_only
@@ -115,7 +115,7 @@ async def serving(
             routed_config, routing_warning = await with_routing(user_config, connection)
             config = replace(routed_config, groups=await _discover_group_versions(connection))
             connection.accepts_gzip = await _is_far(connection)
-            kinds = Kinds(kinds_of(_SETTINGS, config), groups_of(_SETTINGS, config))
+            kinds = Kinds(build_kinds(_SETTINGS, config), groups_of(_SETTINGS, config))
 
             # List them, and serve the result.
             lister = Lister(connection, Scheme(kinds.followed, kinds.decoder), namespace, seconds, counter.add)

@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 
 from berth.manifests.faults import FileWarning
 from berth_server.app.cluster_access import ClusterAccess
-from berth_server.app.components import groups_of, kinds_of
+from berth_server.app.components import build_kinds, groups_of
 from berth_server.app.embedded.cluster import EmbeddedCluster
 from berth_server.app.embedded.dumps import read_config, restored_parts
 from berth_server.app.errors import StartError
@@ -168,7 +168,7 @@ def _build_from_files(
     config_warnings: list[str] = []
     settings = Settings(cluster=sources[0], metrics_listen=None, driver="off")
     config = read_config(config_file, config_warnings.append, scheduler_file)
-    kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
+    kinds = Kinds(build_kinds(settings, config), groups_of(settings, config))
     scheme = Scheme(kinds.followed, kinds.decoder)
 
     try:

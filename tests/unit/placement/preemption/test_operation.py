@@ -7,7 +7,7 @@ import pytest
 from berth import embedded
 from berth.cli.watch import COLUMNS
 from berth_server.api.decisions import DecisionsRequest
-from berth_server.app.components import kinds_of, preemption_of
+from berth_server.app.components import build_kinds, preemption_of
 from berth_server.app.demo.console_changes import describe_preemptions
 from berth_server.app.needs import needed_rights
 from berth_server.config.faults import ConfigError
@@ -62,7 +62,7 @@ def test_a_bad_setting(text, fault):
 def test_it_is_off_until_asked_for(settings, text, enabled):
     config = parse_config(f"kinds: {{pod: {{mode: schedule}}}}\npreemption: {text}")
     assert preemption_of(settings, config).enabled is enabled
-    rights = needed_rights(settings, config, Kinds(kinds_of(settings, config)), "berth")
+    rights = needed_rights(settings, config, Kinds(build_kinds(settings, config)), "berth")
     deletes = any((each.verb, each.api.plural) == ("delete", "pods") for each in rights)
     assert deletes == (enabled and settings.play is None)
 
