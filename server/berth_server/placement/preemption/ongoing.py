@@ -20,7 +20,7 @@ from berth_server.placement.preemption.departures import BudgetCharge, ChargedBu
 from berth_server.placement.preemption.evictor import Eviction, EvictionCause
 from berth_server.placement.preemption.marks import mark_of
 from berth_server.placement.preemption.search.result import Preemption
-from berth_server.placement.preemption.search.units import Unit
+from berth_server.placement.preemption.search.victim_unit import Unit
 
 
 def subject_of(preemptor: Item | ReadyTree) -> Item | Group:

@@ -14,7 +14,7 @@ The terms:
 What is chosen:
 
 - `choice`: the entry point, `choose`. Start here.
-- `units`, `budgets`: the units that may be evicted, and what their PodDisruptionBudgets allow.
+- `victim_unit`, `units`, `budgets`: what a unit is, which units may be evicted, and what their budgets allow.
 - `cost`: what a set of victims costs.
 - `harm`: decides between equal costs. It uses `mobility` and `fullness`.
 - `result`: the plan, or why there is none.

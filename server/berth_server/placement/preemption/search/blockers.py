@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.objects.item import Item
-from berth_server.placement.preemption.search.units import Unit, Units, items_on
+from berth_server.placement.preemption.search.units import Units, items_on
+from berth_server.placement.preemption.search.victim_unit import Unit
 
 if TYPE_CHECKING:
     from collections.abc import Hashable

@@ -14,7 +14,7 @@ from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost, ran
 from berth_server.placement.preemption.search.covers import Cover
 
 if TYPE_CHECKING:
-    from berth_server.placement.preemption.search.units import Unit
+    from berth_server.placement.preemption.search.victim_unit import Unit
 
 HOPELESS: Final = Cost(violations=2**62, priority=0, items=0)
 """The lower bound of a branch that has no solution. It is above every real cost."""

@@ -6,15 +6,12 @@ victims. The first victim uses the allowance up, and the other two are violation
 
 from collections.abc import Container, Iterable, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from berth_server.objects.budget import BUDGET, Budget
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
+from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.state.cluster import ClusterState
-
-if TYPE_CHECKING:
-    from berth_server.placement.preemption.search.units import Unit
 
 EvictionsByBudget = dict[RelatedKey, int]
 
@@ -51,17 +48,17 @@ class BudgetAllowances:
             return False
         return any(budget.value.selector.matches(item.labels) for budget in self._in_namespace_of(item))
 
-    def count_violations(self, units: Iterable["Unit"]) -> int:
+    def count_violations(self, units: Iterable[Unit]) -> int:
         """Count the violations if all of `units` are evicted."""
         charged: EvictionsByBudget = {}
         return sum(self.charge(unit, charged) for unit in units if unit.budgets)
 
-    def violations_by_unit(self, units: Iterable["Unit"]) -> dict["Unit", int]:
+    def violations_by_unit(self, units: Iterable[Unit]) -> dict[Unit, int]:
         """Return each unit's violations, if all of `units` are evicted in this order."""
         charged: EvictionsByBudget = {}
         return {unit: self.charge(unit, charged) for unit in units}
 
-    def charge(self, unit: "Unit", charged: EvictionsByBudget) -> int:
+    def charge(self, unit: Unit, charged: EvictionsByBudget) -> int:
         """Add a unit's evictions to `charged`. Return how many of them are violations."""
         violations = 0
         for budgets_of_item in unit.budgets:

@@ -21,7 +21,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.bounds import least_costs
 from berth_server.placement.preemption.search.cost import NO_PRIORITY
 from berth_server.placement.preemption.search.slots import Floats, SlotArrays
-from berth_server.placement.preemption.search.units import ITEM_LEVEL, Unit
+from berth_server.placement.preemption.search.victim_unit import ITEM_LEVEL, Unit
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 

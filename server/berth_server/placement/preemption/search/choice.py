@@ -30,8 +30,9 @@ from berth_server.placement.preemption.search.result import BudgetUse, Preemptio
 from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.shapes import LayoutChangedError
 from berth_server.placement.preemption.search.sparing import find_needed
-from berth_server.placement.preemption.search.units import Unit, Units
+from berth_server.placement.preemption.search.units import Units
 from berth_server.placement.preemption.search.victim_search import VictimSearch
+from berth_server.placement.preemption.search.victim_unit import Unit
 
 
 class ClusterChangedError(Exception):

@@ -13,7 +13,7 @@ from berth_server.placement.preemption.search.cost import NO_PRIORITY, count_bro
 from berth_server.placement.preemption.search.fullness import ONE_DOMAIN, Fullness
 from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.steps import SearchScope, SearchStep
-from berth_server.placement.preemption.search.units import Unit
+from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.placement.preemption.search.work import STEP_WORK
 from berth_server.state.domains import topology_value
 from berth_server.state.view import View

@@ -16,13 +16,8 @@ from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.slots import SlotArrays
 from berth_server.placement.preemption.search.spent_budgets import SpentBudgets
-from berth_server.placement.preemption.search.units import (
-    ITEM_LEVEL,
-    Units,
-    highest_group_evicted_whole,
-    items_on,
-    level_of,
-)
+from berth_server.placement.preemption.search.units import Units, highest_group_evicted_whole, items_on, level_of
+from berth_server.placement.preemption.search.victim_unit import ITEM_LEVEL
 from berth_server.state.cluster import ClusterState
 from berth_server.state.pool import Columns, Pool
 

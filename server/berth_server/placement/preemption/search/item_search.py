@@ -31,7 +31,7 @@ from berth_server.placement.preemption.search.problem import Problem
 from berth_server.placement.preemption.search.row_covers import CoverRequest
 from berth_server.placement.preemption.search.row_deficit import RowDeficit
 from berth_server.placement.preemption.search.shapes import FILTER_PASSED
-from berth_server.placement.preemption.search.units import Unit
+from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.placement.preemption.search.work import (
     MAX_ALIKE_ROWS,
     ROWS_PER_BATCH,

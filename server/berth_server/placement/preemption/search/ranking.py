@@ -19,7 +19,7 @@ from berth_server.placement.preemption.search.fullness import ONE_DOMAIN, Fullne
 from berth_server.placement.preemption.search.shapes import MemberShape
 from berth_server.placement.preemption.search.slots import Floats
 from berth_server.placement.preemption.search.steps import MemberStep, SearchScope, SearchStep
-from berth_server.placement.preemption.search.units import Unit
+from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.state.view import Rows, View
 
 

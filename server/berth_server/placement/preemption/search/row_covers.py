@@ -20,7 +20,7 @@ from berth_server.placement.preemption.search.covers import Cover, Covers
 from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.shapes import FILTER_PASSED, MemberShape
 from berth_server.placement.preemption.search.sparing import find_needed
-from berth_server.placement.preemption.search.units import Unit
+from berth_server.placement.preemption.search.victim_unit import Unit
 
 _FILTER_WORK: Final = 10
 """The work of running the filters once. It needs a new view and PreFilter, as much as a step of the search."""

@@ -11,7 +11,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.budgets import BudgetAllowances
 from berth_server.placement.preemption.search.capacity import FreeCapacity
 from berth_server.placement.preemption.search.covers import Covers, worth_per_item
-from berth_server.placement.preemption.search.units import Unit
+from berth_server.placement.preemption.search.victim_unit import Unit
 
 
 class RowDeficit:

@@ -19,7 +19,8 @@ from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.blockers import BlockerIndex
 from berth_server.placement.preemption.search.mobility import Mobility
 from berth_server.placement.preemption.search.sparing import Slack, find_needed
-from berth_server.placement.preemption.search.units import Unit, Units
+from berth_server.placement.preemption.search.units import Units
+from berth_server.placement.preemption.search.victim_unit import Unit
 
 
 class _CachedCycle(NamedTuple):

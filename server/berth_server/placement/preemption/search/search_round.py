@@ -14,7 +14,7 @@ from berth_server.placement.preemption.search.harm import Harm
 from berth_server.placement.preemption.search.problem import Problem
 from berth_server.placement.preemption.search.row_covers import CoverRequest, RowCovers
 from berth_server.placement.preemption.search.steps import MemberStep
-from berth_server.placement.preemption.search.units import Unit
+from berth_server.placement.preemption.search.victim_unit import Unit
 
 MAX_IMPROVING_WORK: Final = 23_000
 """The work for improving a greedy solution.

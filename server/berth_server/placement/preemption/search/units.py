@@ -14,7 +14,6 @@ from math import inf
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from berth_server.groups.model.assembly import members_below
 from berth_server.groups.model.faults import MAX_DEPTH
@@ -22,15 +21,18 @@ from berth_server.groups.model.seats import seat_of
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
-from berth_server.objects.related import RelatedKey
 from berth_server.placement.preemption.search.budgets import BudgetAllowances
+from berth_server.placement.preemption.search.victim_unit import (
+    COMPOSITE_LEVEL,
+    ITEM_LEVEL,
+    POD_GROUP_LEVEL,
+    Unit,
+    importance,
+)
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservation_records import Reservation
 from berth_server.state.view import View
 
-ITEM_LEVEL: Final = 0
-POD_GROUP_LEVEL: Final = 1
-COMPOSITE_LEVEL: Final = 2
 _BELOW_ALL_PRIORITIES: Final = -(2**63)
 
 
@@ -70,30 +72,6 @@ class VictimRules(Frozen):
     hard_budgets: bool = False
     """Whether no eviction may exceed a budget."""
     in_flight: InFlight = msgspec.field(default_factory=InFlight)
-
-
-class Unit(Struct, frozen=True, eq=False):
-    """Items that are evicted together. It compares by identity."""
-
-    items: tuple[Item, ...]
-    candidates: tuple[str, ...]
-    """The UID of each item's candidate."""
-    priority: int
-    budgets: tuple[tuple[RelatedKey, ...], ...]
-    """For each item that a budget covers, the keys of its budgets."""
-    group: Group | None
-    """The group of mode `all` that makes the items a unit."""
-    level: int
-    """What is evicted: ITEM_LEVEL, POD_GROUP_LEVEL or COMPOSITE_LEVEL."""
-    started: float
-    """When its first item started. The creation time stands in for an unknown start."""
-    exempt: int
-    """How many items a budget selects but does not charge for, because they have not started or are not ready."""
-
-
-def importance(unit: Unit) -> tuple[int, int, int, float, str]:
-    """Return a sort key that puts the unit most worth keeping first, as kube-scheduler does."""
-    return -unit.priority, -unit.level, -len(unit.items), unit.started, unit.items[0].uid
 
 
 def items_on(state: ClusterState, candidate: str) -> list[Item]:

@@ -29,7 +29,7 @@ from berth_server.placement.preemption.search.problem import Problem
 from berth_server.placement.preemption.search.row_options import FullRowScan, GreedyRowScan
 from berth_server.placement.preemption.search.search_round import SearchRound
 from berth_server.placement.preemption.search.steps import MemberStep, SearchScope, SearchStep
-from berth_server.placement.preemption.search.units import Unit
+from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.placement.preemption.search.work import MAX_PRIORITIES, STEP_WORK, sample_priorities
 
 _Choices = AsyncGenerator[bool, None]
