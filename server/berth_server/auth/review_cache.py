@@ -58,7 +58,7 @@ class ReviewCache(Generic[Key, Value]):
     async def ask(self, key: Key, send_review: Callable[[], Awaitable[Value]], *, stale: float = 0.0) -> Value:
         """Return the cached review, or call `send_review` if it is missing or has expired.
 
-        If `send_review` fails, return a review up to `stale` seconds expired, or raise PlacementError ACCESS_UNKNOWN.
+        If `send_review` fails, return a review up to `stale` seconds old, or raise PlacementError ACCESS_UNKNOWN.
         """
         known = self._cached_within(key, self._fresh)
         if known is not None:
@@ -118,7 +118,7 @@ class ReviewCache(Generic[Key, Value]):
             self._last_failure = _FailedReview(error, retry_at=self._clock.monotonic() + RETRY_SECONDS)
 
     def _cached_within(self, key: Key, seconds: float) -> Known[Value] | None:
-        """Return the cached review if it is less than `seconds` expired, and mark it as recently used."""
+        """Return the cached review if it is less than `seconds` old, and mark it as recently used."""
         known = self._known.get(key)
         if known is None or self._clock.monotonic() - known.since >= seconds:
             return None
