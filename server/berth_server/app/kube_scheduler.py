@@ -62,7 +62,7 @@ def preemption_warnings(settings: Settings, config: Config) -> list[str]:
         return []
 
     imported_profiles = [profile for profile in config.profiles if profile.scheduler_names]
-    if not any(profile.preemption for profile in imported_profiles):
+    if not any(profile.preemption for profile in imported_profiles):  # none has the plugin DefaultPreemption
         return []
     return [f"{settings.scheduler_config} has DefaultPreemption, but Berth evicts only with preemption.enabled: true"]
 

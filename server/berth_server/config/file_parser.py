@@ -3,7 +3,7 @@
 The file is first decoded into `Sections`, which has the layout of the YAML. The sections are then checked against each
 other, and turned into the `Config` that the rest of the server reads.
 
-Plugin names and arguments are validated later, when `app.wiring` builds the profiles.
+Plugin names and arguments are validated later, when `app.plugins` builds the profiles.
 """
 
 from collections.abc import Iterator, Sequence

@@ -89,7 +89,7 @@ def _normalise_mode(data: DisruptionMode | None) -> DisruptionMode | None:
     if data.single is not None:
         return single()
     if data.all is not None:
-        return whole()
+        return whole()  # the mode `all`
     return None
 
 

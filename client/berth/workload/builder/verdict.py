@@ -40,7 +40,7 @@ def _template_paths(item: WorkloadItem, parent_path: str, index: int = 0) -> Ite
     path = f"{parent_path}.{list_name}[{index}]"
     yield path, item
 
-    # Leaves and composites go into separate lists, so each have their own indexes.
+    # Leaves and composites go into separate lists, and each list has its own indexes.
     leaves = [child for child in item.children if not child.is_composite]
     composites = [child for child in item.children if child.is_composite]
     for children in (leaves, composites):
