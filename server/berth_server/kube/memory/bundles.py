@@ -176,7 +176,8 @@ class BundleReader:
         metadata = document.get("metadata")
         has_name = isinstance(metadata, dict) and "name" in metadata
         is_list = "items" in document or kind == "List"
-        return has_name or is_list or document.get("kind") in self._scheme.followed
+        states_watched_kind = kind == document.get("kind") and kind in self._scheme.followed
+        return has_name or is_list or states_watched_kind
 
 
 def _is_array_of_objects(array: list[Any], implied_type: JSON) -> bool:

@@ -71,6 +71,15 @@ def test_a_support_bundle(load):
     assert notes == [f"skipped 8 files that are not Kubernetes objects: {first} and 5 more"]
 
 
+@pytest.mark.parametrize("kind", [[], {}, ["Pod"], {"a": "b"}, 0, False, None, ""], ids=repr)
+def test_a_nameless_document_without_a_proper_kind_is_skipped(load, kind):
+    """The path implies the kind Pod, but nothing in the document suggests an object."""
+    path = "cluster-resources/pods/default.json"
+    objects, notes = load({path: {"kind": kind}, "node.json": thing("n", "Node")})
+    assert titles(objects) == ["Node/n"]
+    assert notes == [f"skipped 1 file that is not Kubernetes objects: {path}"]
+
+
 @pytest.mark.parametrize(("namespaces", "warned"), [("default kube-system", True), ("a default kube-system", False)])
 def test_a_cluster_info_folder(load, namespaces, warned):
     files = {"nodes.json": listed("Node", thing("n"))}
