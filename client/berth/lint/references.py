@@ -108,7 +108,7 @@ def _check_workload_ref(group: Object, index: _Index) -> Iterator[CrossFinding]:
         yield _report(group, f"spec.{field}", message, "warning")
 
 
-def _templates_by_name(workload: Object, group_kind: str) -> dict[Any, Any]:
+def _templates_by_name(workload: Object, group_kind: str) -> dict[str, Any]:
     """Return a Workload's templates for one kind of group, also those inside composite templates."""
     field = "podGroupTemplates" if group_kind == "PodGroup" else "compositePodGroupTemplates"
     templates = {}
@@ -116,7 +116,7 @@ def _templates_by_name(workload: Object, group_kind: str) -> dict[Any, Any]:
     while unvisited:
         parent = unvisited.pop()
         for template in _list_at(parent, field):
-            templates[value_at(template, "name")] = template
+            templates[_string_at(template, "name")] = template
         unvisited += _list_at(parent, "compositePodGroupTemplates")
     return templates
 

@@ -24,7 +24,7 @@ def job(group: str | None, **spec: Any) -> dict[str, Any]:
     }
 
 
-def ref(workload_name: str, template: str, **spec: Any) -> dict[str, Any]:
+def ref(workload_name: object, template: object, **spec: Any) -> dict[str, Any]:
     """A PodGroup made from a template."""
     return pod_group(workloadRef={"workloadName": workload_name, "templateName": template}, **spec)
 
@@ -45,6 +45,18 @@ def ref(workload_name: str, template: str, **spec: Any) -> dict[str, Any]:
                      id="template-in-a-tree"),
         pytest.param([tree(composite_template("root", leaf("workers"))), ref("training", "root")],
                      ["error spec.workloadRef.templateName"], id="template-of-the-other-kind"),
+        pytest.param([workload(leaf() | {"name": ["workers"]}), ref("training", "workers")],
+                     ["error spec.podGroupTemplates[0].name", "error spec.workloadRef.templateName"],
+                     id="template-named-by-a-list"),
+        pytest.param([workload(leaf() | {"name": {"a": "b"}}), ref("training", "workers")],
+                     ["error spec.podGroupTemplates[0].name", "error spec.workloadRef.templateName"],
+                     id="template-named-by-a-mapping"),
+        pytest.param([workload(), ref("training", ["workers"])], ["error spec.workloadRef.templateName"],
+                     id="list-names-the-template"),
+        pytest.param([workload(), ref({"a": "b"}, "workers")], ["error spec.workloadRef.workloadName"],
+                     id="mapping-names-the-workload"),
+        pytest.param([pod_group(parentCompositePodGroupName=["root"])], ["error spec.parentCompositePodGroupName"],
+                     id="list-names-the-parent"),
         pytest.param([workload(), ref("training", "workers", schedulingPolicy={"basic": {}})],
                      ["warning spec.schedulingPolicy"], id="other-policy"),
         pytest.param([workload(), ref("training", "workers", schedulingPolicy={"gang": {"minCount": 9}})], [],
