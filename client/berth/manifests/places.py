@@ -96,7 +96,7 @@ class _CollectionPosition:
 
     is_mapping: bool
     expects_key: bool
-    """True if a mapping's next event starts a key, and not a value. Always False for a list."""
+    """True until the next key of a mapping has been read to its end. Always False for a list."""
     next_index: int = 0
     """The index of a list's next entry."""
 
@@ -104,7 +104,8 @@ class _CollectionPosition:
 class _PathTracker:
     """Follows the parser's flat sequence of events, and knows the path of the value that is being read.
 
-    A key or a list entry adds a step to the path, and the end of its value removes that step.
+    A key or a list entry adds a step to the path, and the end of its value removes that step. A *node* is a key or a
+    value. Either may be a scalar, an alias or a collection.
     """
 
     def __init__(self) -> None:
@@ -114,48 +115,41 @@ class _PathTracker:
 
     def advance(self, event: Any) -> Path | None:
         """Take a scalar, an alias or the start of a collection. Return the path of the field that it starts, if any."""
-        if type(event) is ScalarEvent and self._expects_key():
-            return self._enter_key(event.value)
-
-        path = self._begin_value()
+        path = self._begin_node(event)
         if type(event) in _STARTS:
             is_mapping = type(event) is MappingStartEvent
             self.open_collections.append(_CollectionPosition(is_mapping, expects_key=is_mapping))
         else:
-            self._end_value()
+            self._end_node()
         return path
 
     def close_collection(self) -> None:
         """Take the end of a mapping or a list."""
         self.open_collections.pop()
-        self._end_value()
+        self._end_node()
 
-    def _expects_key(self) -> bool:
-        return bool(self.open_collections) and self.open_collections[-1].expects_key
-
-    def _enter_key(self, key: str) -> Path:
-        self.open_collections[-1].expects_key = False
-        self._path.append(key)
-        return tuple(self._path)
-
-    def _begin_value(self) -> Path | None:
-        """Return the path of the value that starts, or None for a mapping's value, whose key was already reported."""
+    def _begin_node(self, event: Any) -> Path | None:
+        """Return the path of the node that starts, or None for a mapping's value, whose key was already reported."""
         if not self.open_collections:
             return ()
 
         parent = self.open_collections[-1]
-        if not parent.is_mapping:
+        if parent.expects_key:
+            self._path.append(event.value if type(event) is ScalarEvent else _UNNAMED_KEY)
+        elif parent.is_mapping:
+            return None
+        else:
             self._path.append(parent.next_index)
             parent.next_index += 1
-            return tuple(self._path)
-        if parent.expects_key:
-            parent.expects_key = False
-            return (*self._path, _UNNAMED_KEY)
-        return None
+        return tuple(self._path)
 
-    def _end_value(self) -> None:
-        if not self.open_collections or not self._path:
+    def _end_node(self) -> None:
+        if not self.open_collections:
             return
-        self._path.pop()
+
         parent = self.open_collections[-1]
-        parent.expects_key = parent.is_mapping
+        if parent.expects_key:  # a key has ended, and its step stays in the path for its value
+            parent.expects_key = False
+        else:
+            self._path.pop()
+            parent.expects_key = parent.is_mapping

@@ -101,6 +101,11 @@ def test_json_alone() -> None:
         pytest.param('{"a":\n\t{"b":\n\t[1,\n\t2]}}', ("a", "b", 1), 4, id="json"),
         pytest.param("a: &a\n  b: 1\nc: *a\nd: 1\n", ("d",), 4, id="after-an-alias"),
         pytest.param("? [x]\n: y\nd: 1\n", (), 1, id="odd"),
+        pytest.param("k: &k x\n*k : 1\nd: 1\n", ("d",), 3, id="after-an-alias-as-key"),
+        pytest.param("k: &k x\na:\n  *k : 1\n  b: 1\nd: 1\n", ("a", "b"), 4, id="beside-an-alias-as-key"),
+        pytest.param("k: &k x\na:\n  *k :\n    d: 1\nd: 1\n", ("d",), 5, id="after-the-value-of-an-alias"),
+        pytest.param("a:\n  ? [x]\n  : y\n  b: 1\n", ("a", "b"), 4, id="beside-a-list-as-key"),
+        pytest.param("? {d: 1}\n: y\nd: 1\n", ("d",), 3, id="after-a-mapping-as-key"),
     ],
 )
 def test_lines_of_fields(text: str, path: tuple[str | int, ...], want: int) -> None:
