@@ -105,7 +105,7 @@ def release(session: Session, reservation: str, owner_token: str) -> None:
         groups.release(session, group, owner_token=owner_token)
         return
 
-    reservation_id = reservation.removeprefix("reservation/")
+    reservation_id = _parse_reservation_id(reservation, session)
     was_released = session.call(lambda client: client.release(reservation_id, owner_token=owner_token))
     outcome = "released" if was_released else "there was nothing to release"
     click.echo(f"reservation/{reservation_id}: {outcome}")
@@ -144,7 +144,7 @@ def bind(
         answer = session.call(lambda client: _bind_by_names(client, session, item, candidate, owner_token))
         _print_bind(answer, _format_item(item), output_format)
     elif item is None and candidate is None and reservation is not None:
-        reservation_id = reservation.removeprefix("reservation/")
+        reservation_id = _parse_reservation_id(reservation, session)
         answer = session.call(lambda client: client.bind(reservation_id, owner_token=owner_token))
         _print_bind(answer, f"reservation/{reservation_id}", output_format)
     else:
@@ -173,3 +173,13 @@ def _print_bind(answer: "placement_pb.BindResponse", subject: str, output_format
 def _format_item(item: tuple[str, str]) -> str:
     kind, name = item
     return f"{kind}/{name}".lower()
+
+
+def _parse_reservation_id(value: str, session: Session) -> str:
+    """Return the ID in `ID` or `reservation/ID`. Raises UsageError for a name such as `pod/web-1`."""
+    reservation_id = value.removeprefix("reservation/")
+    # No ID has a slash. The server would take such a name for the ID of a reservation that has ended.
+    if "/" in reservation_id:
+        listing_command = f"berth get reservations -n {session.settings.namespace}"
+        raise click.UsageError(f"{value!r} is not a reservation ID; find the ID with `{listing_command}`")
+    return reservation_id

@@ -67,6 +67,23 @@ async def test_refusals(terminal: Terminal, arguments: list[str], want: str) -> 
     assert (result.exit_code, result.stderr.count("\n"), result.stdout) == (1, 1, "")
 
 
+@pytest.mark.parametrize(
+    ("arguments", "namespace"),
+    [
+        pytest.param(["release", "pod/a"], "ns", id="pod"),
+        pytest.param(["release", "run/a"], "ns", id="run"),
+        pytest.param(["release", "Pods/a", "-n", "other"], "other", id="other-spelling-and-namespace"),
+        pytest.param(["release", "pod/ns/a"], "ns", id="with-a-namespace"),
+        pytest.param(["bind", "--reservation", "run/a"], "ns", id="bind"),
+    ],
+)
+async def test_an_item_is_no_reservation_id(terminal: Terminal, arguments: list[str], namespace: str) -> None:
+    """The name of an item in place of an ID is a usage error, which says where the ID is."""
+    result = await terminal(*arguments)
+    assert (result.exit_code, result.stderr.count("\n"), result.stdout) == (2, 1, "")
+    assert f"is not a reservation ID; find the ID with `berth get reservations -n {namespace}`" in result.stderr
+
+
 async def test_plan(terminal: Terminal) -> None:
     """Each item of a dry run accounts for the items before it. Without --dry-run, capacity is reserved."""
     dry = await terminal("plan", "a", "b", "c", "--dry-run", "--exit-code")
