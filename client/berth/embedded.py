@@ -49,19 +49,19 @@ async def running(
     `progress` is called with a line that describes the current step. `note` is called with each remark about the
     files, such as which were skipped; by default they are logged.
     """
-    server = _server_module("server")
-    lifetime = server.serving(
+    module = _server_module("server")
+    lifetime = module.serving(
         cluster, *more, driver=driver, config=config, scheduler_config=scheduler_config, progress=progress, note=note
     )
-    async with _start(server, lifetime) as served:
+    async with _start(module, lifetime) as served:
         yield served
 
 
 def context_namespace(kubeconfig: str, context: str) -> str:
     """Return the namespace of a kubeconfig context, or "" if it has none. Raises EmbeddedError."""
-    server = _server_module("kubernetes")
-    with _convert_start_errors(server):
-        return str(server.namespace_of(kubeconfig, context))
+    module = _server_module("kubernetes")
+    with _convert_start_errors(module):
+        return str(module.namespace_of(kubeconfig, context))
 
 
 async def is_cluster_of(kubeconfig: str, context: str, *, api_server: str, uid: str) -> bool:
@@ -105,8 +105,8 @@ async def snapshot(
         as_user: The user to impersonate, as with `kubectl --as`.
         as_groups: The groups to impersonate.
     """
-    server = _server_module("kubernetes")
-    lifetime = server.serving(
+    module = _server_module("kubernetes")
+    lifetime = module.serving(
         kubeconfig,
         context,
         namespace=namespace,
@@ -118,7 +118,7 @@ async def snapshot(
         as_user=as_user,
         as_groups=as_groups,
     )
-    async with _start(server, lifetime) as served:
+    async with _start(module, lifetime) as served:
         yield served
 
 
@@ -136,9 +136,9 @@ async def try_release(
 
     `force` is Helm's --force-conflicts. `connected` is called with the name of the cluster, such as "context staging".
     """
-    server = _server_module("helm")
-    with _convert_start_errors(server):
-        tried_objects = await server.try_release(
+    module = _server_module("helm")
+    with _convert_start_errors(module):
+        tried_objects = await module.try_release(
             release, kubeconfig, context, as_user=as_user, as_groups=as_groups, force=force, connected=connected
         )
         return list(tried_objects)
@@ -156,30 +156,31 @@ async def replay(
     `config` is a server configuration whose profiles replace those of the dump. `warn` is called with a note if another
     version of Berth wrote the dump. Raises EmbeddedError.
     """
-    server = _server_module("dumps")
-    with _convert_start_errors(server):
-        return list(await server.replay_file(dump, config, progress, warn))
+    module = _server_module("dumps")
+    with _convert_start_errors(module):
+        return list(await module.replay_file(dump, config, progress, warn))
 
 
 @asynccontextmanager
-async def _start(server: Any, lifetime: AbstractAsyncContextManager[Any]) -> AsyncIterator[Any]:
+async def _start(module: Any, lifetime: AbstractAsyncContextManager[Any]) -> AsyncIterator[Any]:
     """Enter a server's `lifetime`. Only an error of the start is converted, not one of the caller's block."""
     async with AsyncExitStack() as stack:
-        with _convert_start_errors(server):
+        with _convert_start_errors(module):
             served = await stack.enter_async_context(lifetime)
         yield served
 
 
 @contextmanager
-def _convert_start_errors(server: Any) -> Iterator[None]:
+def _convert_start_errors(module: Any) -> Iterator[None]:
     """Raise the server's StartError as an EmbeddedError, so that callers need not import the server."""
     try:
         yield
-    except server.StartError as error:
+    except module.StartError as error:
         raise EmbeddedError(str(error)) from None
 
 
 def _server_module(name: str) -> Any:
+    """Import a module of the server on first use, because the rest of the SDK must work without that package."""
     try:
         return import_module(f"berth_server.app.embedded.{name}")
     except ImportError as error:

@@ -62,7 +62,7 @@ class LackingKinds:
         return list(dict.fromkeys(kinds))
 
     def _correct_message(self, message: Any) -> list[str]:
-        """Do the same for one protobuf message and all messages in it. The result may repeat a kind."""
+        """Correct a message and all messages in it, and return the lacking kinds that they name, with repeats."""
         kinds = [kind for kind in self._kinds_called_missing(message) if kind in self]
         if kinds:
             self._blame_the_dump(message, kinds[0])
@@ -91,7 +91,7 @@ class LackingKinds:
 
     def _kind_of_reason(self, reason: str) -> str:
         """Return the kind of object that a rejection reason calls missing, or ""."""
-        if reason == "GroupNotFound":
+        if reason == "GroupNotFound":  # the reason does not say which kind of group, so blame one that may be lacking
             return "PodGroup" if "PodGroup" in self else "CompositePodGroup"
         return _KIND_OF_REASON.get(reason, "")
 

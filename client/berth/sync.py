@@ -158,7 +158,10 @@ class SyncClient:
 
         The loss of the reservation cannot cancel blocking code, so `check` and `bind` raise the error instead.
         """
-        return SyncHeld(self, HeldItem(self._client, hold, owner_token, profile, item, candidate, wait))
+        held = HeldItem(
+            self._client, hold=hold, owner_token=owner_token, profile=profile, item=item, candidate=candidate, wait=wait
+        )
+        return SyncHeld(self, held)
 
     def hold_group(
         self,
@@ -170,7 +173,8 @@ class SyncClient:
         wait: DurationLike | None = None,
     ) -> "SyncHeld[group_pb.BindGroupResponse]":
         """Like `hold`, for the whole tree of a group or member."""
-        return SyncHeld(self, HeldGroup(self._client, hold, owner_token, profile, group, wait))
+        held = HeldGroup(self._client, hold=hold, owner_token=owner_token, profile=profile, group=group, wait=wait)
+        return SyncHeld(self, held)
 
     filter = _blocking(Client.filter)
     score = _blocking(Client.score)

@@ -22,9 +22,10 @@ POD_TEMPLATE: Final = "core.v1.PodTemplateSpec"
 _SCALAR: Final = ""
 """The type of a value that has no fields to check."""
 _PLACEMENT_RULES: Final = ("nodeSelector", "affinity", "tolerations", "topologySpreadConstraints")
+# The least similarity of two names, from 0 to 1, for the hint "did you mean". The loose one applies only to a key of a
+# built-in type that belongs nowhere else either.
 _VERY_SIMILAR: Final = 0.85
 _LOOSELY_SIMILAR: Final = 0.7
-"""The least similarity of two names, from 0 to 1, for the hint "did you mean"."""
 
 Findings = Iterator[tuple[Path, str]]
 """The path of each unknown field, and a message."""
@@ -51,9 +52,9 @@ def pod_fields() -> set[str]:
     return set(_fields_by_type()["core.v1.PodSpec"])
 
 
-def inert_fields() -> set[str]:
+def inert_container_fields() -> set[str]:
     """Return the fields of a container that do not affect placement, once its resources are counted."""
-    return set(_fields_by_type()["core.v1.Container"]) - {"ports"}
+    return set(_fields_by_type()["core.v1.Container"]) - {"ports"}  # a host port does affect placement
 
 
 def type_of(manifest: Any) -> str:

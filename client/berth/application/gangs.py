@@ -67,15 +67,25 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, ex
     for position, pod_set in enumerate(pod_sets):
         jobs.add_pod_set(position, pod_set)
 
-    # The object's minimum is the one that it states, or all its Pods if it is a gang that states none.
-    other_jobs = jobs.without_topology
-    has_own_gang = any(_declares_gang_with_minimum(job) for job in other_jobs)
-    gang_annotations = {} if has_own_gang else _gang_annotations(other_jobs)
+    templates_declare_gang = any(_declares_gang_with_minimum(job) for job in jobs.without_topology)
+    gang_annotations = {} if templates_declare_gang else _gang_annotations(jobs.without_topology)
+
+    # The object's minimum is the one that it states, or all its Pods if it is a gang that states none. An annotation
+    # for a gang's topology or disruption mode implies that it is a gang.
     minimum = whole.number(kind.minimum, default=_NO_MINIMUM)
     if minimum == _NO_MINIMUM and (gang_annotations or _operator_creates_gang(whole, kind, pod_sets)):
         minimum = copies * sum(pod_set.pod_count for pod_set in pod_sets)
     whole.origin.caveats += gang_caveats(whole.value, pod_sets, copies, minimum)
 
+    yield from _jobs_with_pod_groups(
+        jobs, name, minimum, gang_annotations, templates_declare_gang=templates_declare_gang
+    )
+
+
+def _jobs_with_pod_groups(
+    jobs: StandInJobs, name: str, minimum: int, gang_annotations: JSON, *, templates_declare_gang: bool
+) -> Iterator[Entry]:
+    """Yield the Jobs of one object, each PodGroup before its members. `minimum` is that of the whole object."""
     # Each gang with a topology gets a PodGroup that requires all its Pods.
     remaining_minimum = minimum
     for gang_name, gang in jobs.gangs.items():
@@ -85,7 +95,8 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, ex
         yield from (_as_member_of(gang_name, job) for job in gang.jobs)
 
     # The other Jobs share one PodGroup for the rest of the minimum.
-    if remaining_minimum > 0 and other_jobs and not has_own_gang:
+    other_jobs = jobs.without_topology
+    if remaining_minimum > 0 and other_jobs and not templates_declare_gang:
         yield _new_pod_group(name, remaining_minimum, text(gang_annotations, TOPOLOGY_KEY), other_jobs[0])
         yield from (_as_member_of(name, job) for job in other_jobs)
     else:
@@ -130,7 +141,7 @@ def linked(entries: Sequence[Entry], foreign: Sequence[Entry], names: Names) -> 
 
     `foreign` has the PodGroups of other projects in the input. Those that an entry names are added, and the server
     translates them just as it does those of the cluster. A built-in kind with Kueue's required topology gets a new
-    PodGroup.
+    PodGroup. This also changes the origins: it adds caveats, and marks those whose PodGroup is sent as `translated`.
     """
     foreign_by_name = {(group.origin.namespace, group.origin.source.name): group for group in foreign}
     note_separate_runs(entries, foreign_by_name)

@@ -15,7 +15,7 @@ NAMED_BY: Final = {
     "RuntimeClass": "runtimeClassName",
 }
 """The kinds without which the API server refuses a Pod, and the field of the Pod that names one."""
-CONFIGURATION: Final = {"ConfigMap": "configMap", "Secret": "secret"}
+CONFIGURATION_KINDS: Final = {"ConfigMap": "configMap", "Secret": "secret"}
 """The kinds without which the kubelet does not start a Pod, and how the names of the Pod's fields for them begin."""
 
 
@@ -30,9 +30,10 @@ def needs(workload: JSON, dependency: JSON, default_namespace: str) -> bool:
     name = text(dependency, "metadata", "name")
     if kind == "PersistentVolumeClaim":
         return any(text(volume, "persistentVolumeClaim", "claimName") == name for volume in sequence(spec, "volumes"))
-    if kind in CONFIGURATION and not api_group(dependency):  # of the core group, and no custom kind of that name
+    if kind in CONFIGURATION_KINDS and not api_group(dependency):  # of the core group, and no custom kind of that name
         return (kind, name) in required_configuration(workload)
-    return kind in NAMED_BY and spec.get(NAMED_BY[kind]) == name
+    field_that_names_kind = NAMED_BY.get(kind)
+    return field_that_names_kind is not None and spec.get(field_that_names_kind) == name
 
 
 def required_configuration(workload: JSON) -> dict[tuple[str, str], set[str]]:
@@ -42,7 +43,7 @@ def required_configuration(workload: JSON) -> dict[tuple[str, str], set[str]]:
     """
     spec = mapping(template_of(workload), "spec")
     required: dict[tuple[str, str], set[str]] = {}
-    for kind, field_prefix in CONFIGURATION.items():
+    for kind, field_prefix in CONFIGURATION_KINDS.items():
         for reference in _references(spec, field_prefix):
             name = text(reference, "name") or text(reference, "secretName")
             if name and not reference.get("optional"):

@@ -15,7 +15,11 @@ HOOK: Final = "helm.sh/hook"
 
 @dataclass(frozen=True, slots=True)
 class TriedObject:
-    """An object of a release after a dry run. `body` is what the API server would store, or else the manifest."""
+    """An object of a release after a dry run. `body` is what the API server would store, or else the manifest.
+
+    `refusal` and `doubt` say that the upgrade will or may fail. The other texts only inform: `note` says that the dry
+    run proved nothing, `remarks` quote the API server, and `notes` are Berth's caveats.
+    """
 
     body: JSON
     is_unchanged: bool = False
@@ -33,7 +37,7 @@ class TriedObject:
     remarks: tuple[str, ...] = ()
     """The API server's warnings that stop no upgrade, such as one about a deprecated field."""
     notes: tuple[str, ...] = ()
-    """What the answer must say about the object, although nothing in the cluster suggests that the upgrade fails."""
+    """Caveats that suggest no failure, such as that a DaemonSet selects no Node yet. Unrelated to `note`."""
 
     def noting(self, note: str) -> "TriedObject":
         """Return a copy with one more entry in `notes`."""

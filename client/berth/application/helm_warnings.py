@@ -8,7 +8,7 @@ say when it runs.
 
 from collections.abc import Iterator, Sequence
 
-from berth.application.helm_needs import CONFIGURATION, missing_keys, needs
+from berth.application.helm_needs import CONFIGURATION_KINDS, missing_keys, needs
 from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, template_of, text
 from berth.manifests.faults import shown
@@ -55,7 +55,7 @@ def _forecast_notices_absence(needed: TriedObject) -> bool:
 
     A forecast runs the first hooks without the release's ordinary claims and classes, but with all that are hooks.
     """
-    is_claim_or_class = needed.body["kind"] not in ("ServiceAccount", *CONFIGURATION)
+    is_claim_or_class = needed.body["kind"] not in ("ServiceAccount", *CONFIGURATION_KINDS)
     return is_claim_or_class and not needed.is_hook
 
 

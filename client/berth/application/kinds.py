@@ -28,7 +28,9 @@ class PodSetRule(_Strict, frozen=True, kw_only=True):
 
     each: str = ""
     name: str = ""
+    """A fixed name for the Pod set, such as `leader`. This is no path."""
     name_from: str = "name"
+    """Without `name`: the path of the Pod set's name."""
     template: tuple[str, ...] = ()
     """The paths of the Pod template. The first that is set is used."""
     default_template: dict[str, Any] | None = None
@@ -45,6 +47,7 @@ class PodSetRule(_Strict, frozen=True, kw_only=True):
     size: str = ""
     """The path of the number of Pods in one replica, such as the parallelism of a JobSet's Job."""
     max_size: str = ""
+    """The path of an upper limit of `size`, such as the completions of that Job."""
     size_offset: int = 0
     """Added to the size. It is -1 for the workers of a LeaderWorkerSet, whose size includes the leader."""
     when: dict[str, list[Any]] = {}

@@ -182,7 +182,7 @@ class Application:
             elif owner in workload_by_owner:
                 workload_by_owner[owner].parts.append(step_entries)
             else:
-                workload = Workload([step_entries], owner, _has_stand_ins(step_entries))
+                workload = Workload([step_entries], owner, translated=_has_stand_ins(step_entries))
                 workload_by_owner[owner] = workload
                 workloads.append(workload)
         return workloads
@@ -195,7 +195,11 @@ class Application:
         return steps
 
     def without_gangs(self, *, with_caveat: bool = True) -> "Application":
-        """Drop the PodGroups that stand in for other kinds of gangs, for a cluster without the PodGroup API."""
+        """Drop the PodGroups that stand in for other kinds of gangs, for a cluster without the PodGroup API.
+
+        `with_caveat` adds a caveat to the origins of their members. The result shares its origins with this
+        application, so both then have the caveat.
+        """
         stand_in_groups = {key_of_group(entry.manifest) for entry in self.entries if entry.origin.translated}
         stand_in_groups.discard(None)  # the key of the entries that are no groups
 

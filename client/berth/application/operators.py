@@ -13,7 +13,7 @@ from berth.application.values import JSON, api_group, get, mapping, put, sequenc
 _HEAD_TEMPLATE: Final = ("headGroupSpec", "template")
 _WORKER_TEMPLATE: Final = ("template",)
 """The paths of the Pod templates: in the spec of a RayCluster, and in one of its worker groups."""
-_JOB_SET: Final = "alpha.jobset.sigs.k8s.io/"
+_JOB_SET_PREFIX: Final = "alpha.jobset.sigs.k8s.io/"
 _RAY_LABELS: Final = {
     "ray.io/is-ray-node": "yes",
     "app.kubernetes.io/name": "kuberay",
@@ -118,11 +118,12 @@ def _with_ray_labels(parent: Any, template_path: tuple[str, ...], node_type: str
 def selects_own_nodes(owner: Any) -> bool:
     """Whether a JobSet, or one of its Jobs, keeps its topology exclusive by labels and taints on Nodes."""
     annotations = mapping(owner, "metadata", "annotations")
-    return f"{_JOB_SET}exclusive-topology" in annotations and f"{_JOB_SET}node-selector" in annotations
+    is_exclusive = f"{_JOB_SET_PREFIX}exclusive-topology" in annotations
+    return is_exclusive and f"{_JOB_SET_PREFIX}node-selector" in annotations
 
 
 def on_own_nodes(template: JSON, namespace: str, job: str) -> Any:
     """Add the selector and the toleration for the Nodes that were labelled for one Job. See `selects_own_nodes`."""
-    toleration = {"key": f"{_JOB_SET}no-schedule", "operator": "Exists", "effect": "NoSchedule"}
-    with_selector = put(template, ("spec", "nodeSelector", f"{_JOB_SET}namespaced-job"), f"{namespace}_{job}")
+    toleration = {"key": f"{_JOB_SET_PREFIX}no-schedule", "operator": "Exists", "effect": "NoSchedule"}
+    with_selector = put(template, ("spec", "nodeSelector", f"{_JOB_SET_PREFIX}namespaced-job"), f"{namespace}_{job}")
     return _append_to_pod_spec(with_selector, (), "tolerations", toleration)

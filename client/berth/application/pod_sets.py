@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
-from berth.application.fields import Findings, beside_template, inert_fields, near_misses, pod_fields
+from berth.application.fields import Findings, beside_template, inert_container_fields, near_misses, pod_fields
 from berth.application.kinds import KindRule, PodSetRule
 from berth.application.scope import MAX_COUNT, Scope
 from berth.application.values import JSON, get, keys_or_indexes, mapping, sequence, text, values_in
@@ -136,7 +136,7 @@ def _note_ignored_fields(element: Scope, rule: PodSetRule, kind: KindRule) -> No
     """Add a caveat for the fields at `podFields` that are neither part of a Pod nor named in the description."""
     if "spec" in kind.caveats:  # a caveat about the whole spec covers these fields too
         return
-    known_fields = pod_fields() | inert_fields()
+    known_fields = pod_fields() | inert_container_fields()
     for path in (*rule.paths, kind.copies, kind.minimum, *kind.caveats):
         relative_path = path.removeprefix(f"{rule.pod_fields}.")
         known_fields.add(relative_path.split(".")[0])

@@ -28,7 +28,7 @@ from berth.application.values import GROUPS, JSON, TEMPLATES, api_group, put, te
 from berth.manifests import files, limits
 from berth.manifests.documents import Document
 from berth.manifests.faults import Fault
-from berth.manifests.gangs import API_GROUPS
+from berth.manifests.gangs import API_GROUPS as FOREIGN_POD_GROUP_APIS
 from berth.manifests.models import Model, as_json
 from berth.manifests.objects import Object, objects
 from berth.manifests.quantities import doubtful_quantities
@@ -59,7 +59,7 @@ BUILT_IN_GROUPS: Final = (
     *("events.k8s.io", "flowcontrol.apiserver.k8s.io"),
 )
 """The API groups of which Berth knows every kind that creates Pods."""
-_RELEASE_HOOKS: Final = frozenset(("pre-install", "post-install", "pre-upgrade", "post-upgrade"))
+_INSTALL_AND_UPGRADE_EVENTS: Final = frozenset(("pre-install", "post-install", "pre-upgrade", "post-upgrade"))
 _MAX_NESTING: Final = 8
 """How deeply objects may be embedded in each other, as a JobSet is in an AppWrapper."""
 _PATHS_CHECKED_FOR_TYPOS: Final = {
@@ -153,7 +153,7 @@ class _Reader:
     def _add_all_objects(self) -> None:
         for origin in self._origins:
             source = origin.source
-            if _is_idle_hook(source.body):
+            if _is_hook_of_other_events(source.body):
                 self._skipped["Helm hook"] += 1
             else:
                 self._add(Scope(source.body, (), origin), source.name or "hypothetical", depth=0)
@@ -183,7 +183,7 @@ class _Reader:
             self._entries.append(Entry(_with_namespace(body, origin), origin, template_path))
         elif group in _NATIVE_API_GROUPS and kind in APPLIED:
             self._applied.append(Entry(_with_namespace(body, origin), origin))
-        elif group in API_GROUPS and kind == "PodGroup":
+        elif group in FOREIGN_POD_GROUP_APIS and kind == "PodGroup":
             self._foreign_groups.append(Entry(_with_namespace(body, origin), origin))
         else:
             self._add_unknown_kind(whole, group, kind, name)
@@ -321,13 +321,13 @@ def _may_create_pods(group: str, kind: str, body: JSON) -> bool:
     return not group and pod_sets.suggests_pods(body.get("spec"))
 
 
-def _is_idle_hook(body: JSON) -> bool:
-    """Whether `helm template` prints the object although neither an install nor an upgrade creates it."""
+def _is_hook_of_other_events(body: JSON) -> bool:
+    """Whether the object is a hook, such as a test, that `helm template` prints but no install or upgrade creates."""
     annotation = text(body, "metadata", "annotations", "helm.sh/hook")
     if not annotation:
         return False
     events = {event.strip().lower() for event in annotation.split(",")}
-    return events.isdisjoint(_RELEASE_HOOKS)
+    return events.isdisjoint(_INSTALL_AND_UPGRADE_EVENTS)
 
 
 def _with_namespace(body: JSON, origin: Origin) -> Any:

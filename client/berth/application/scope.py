@@ -26,7 +26,7 @@ class Scope:
     """The input object. It knows its file, and collects the caveats."""
 
     def at(self, dotted: str) -> "Scope":
-        """Return the part at a dotted path. An empty path has no value."""
+        """Return the part at a dotted path. "" gives the value None, so a path that a rule omits reads as not set."""
         keys = dotted.split(".")
         return Scope(get(self.value, *keys), (*self.path, *keys), self.origin)
 

@@ -29,20 +29,20 @@ _CAVEAT_BY_FIELD: Final = {
 }
 
 
-def job_set(job: Scope, manifests: Sequence[Any]) -> tuple[JSON, bool]:
-    """Return the JobSet of the TrainJob `job`, and whether its Pods are a gang. `manifests` has the runtimes."""
-    runtime = _find_runtime(job, manifests)
-    template = _patched_template(runtime, job)
+def job_set(train_job: Scope, runtimes: Sequence[Any]) -> tuple[JSON, bool]:
+    """Return the JobSet of a TrainJob, and whether its Pods are a gang. This adds caveats to the TrainJob's origin."""
+    runtime = _find_runtime(train_job, runtimes)
+    template = _patched_template(runtime, train_job)
 
     # `note` adds the caveat of each of these fields that is set.
-    job.note(_CAVEAT_BY_FIELD)
-    Scope(runtime, (), job.origin).note({"spec.scheduling": "the scheduling policy of its runtime"})
+    train_job.note(_CAVEAT_BY_FIELD)
+    Scope(runtime, (), train_job.origin).note({"spec.scheduling": "the scheduling policy of its runtime"})
 
-    ml_policy = Scope(get(runtime, "spec", "mlPolicy"), (), job.origin)
+    ml_policy = Scope(get(runtime, "spec", "mlPolicy"), (), train_job.origin)
     replicated_jobs = sequence(template, "spec", "replicatedJobs")
     trainer = _find_trainer(replicated_jobs)
     overridden_jobs = [
-        _apply_overrides(replicated_job, job, ml_policy, is_trainer=replicated_job is trainer)
+        _apply_overrides(replicated_job, train_job, ml_policy, is_trainer=replicated_job is trainer)
         for replicated_job in replicated_jobs
     ]
     is_gang = bool(get(runtime, "spec", "podGroupPolicy"))
@@ -91,14 +91,14 @@ def _apply_overrides(replicated_job: Any, train_job: Scope, ml_policy: Scope, *,
         return replicated_job
     is_mpi = ml_policy.at("mpi").value is not None
     launcher_is_node = bool(ml_policy.at("mpi.runLauncherAsNode").value)
-    is_job_of_nodes = text(replicated_job, "name") == _NODE if is_mpi else is_trainer
+    is_job_of_nodes = (text(replicated_job, "name") == _NODE) if is_mpi else is_trainer
 
     result = replicated_job
     if is_job_of_nodes and train_job.at(_NUM_NODES).value is not None:
         node_count = train_job.number(_NUM_NODES, default=1)
         pod_count = max(node_count - 1, 1) if launcher_is_node else node_count
         result = _with_pod_count(result, pod_count, train_job)
-    elif is_trainer and ml_policy.value is not None:
+    elif is_trainer and ml_policy.value is not None:  # the TrainJob has no count for this Job, so the runtime's applies
         result = _with_pod_count(result, ml_policy.number("numNodes", default=1), train_job)
 
     if is_job_of_nodes or (is_trainer and launcher_is_node):

@@ -16,7 +16,7 @@ import click
 from berth.cli import options
 
 _SPEC: Final = re.compile(
-    r"(?:(?P<pool>pod|candidate|node)s"  # `nodes`
+    r"(?:(?P<kind_without_name>pod|candidate|node)s"  # `nodes`
     r"|(?:(?P<kind>pod|candidate|node)s?/)?(?P<name>[^=:/]+))"  # or `node/n1`, or `n1`
     r"(?:=(?P<count>[1-9][0-9]{0,8}|auto))?"  # `=2`
     r"(?::(?P<capacity>[^=,]+=[^=,]+(?:,[^=,]+=[^=,]+)*))?"  # `:cpu=8,memory=64Gi`
@@ -84,7 +84,7 @@ def _parse_spec(
     if not has_required_parts or has_forbidden_part:
         raise _syntax_error(value, syntax)
 
-    kind = match["pool"] or match["kind"] or "node"
+    kind = match["kind_without_name"] or match["kind"] or "node"
     return CandidateSpec(
         is_node=kind == "node",
         name=match["name"] or "",

@@ -36,7 +36,8 @@ from berth.v1.group_service_pb2 import PlanGroupRequest
 from berth.v1.inspection_service_pb2 import ExplainPendingResponse, ExplainResponse, PendingCause
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 
-_MAX_NAMES: Final = 1000
+_MAX_NAMES_PER_CAUSE: Final = 1000
+"""How many items and workloads a cause names. This is the most that the server allows."""
 _WORKLOAD_KINDS: Final = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "ReplicaSet")
 """The kinds of workload that a bare name may mean."""
 
@@ -121,7 +122,7 @@ async def explain_pending_items(
 ) -> Explanation:
     """Explain all Pending items of a namespace ("" for all), or those of a workload (`Kind/name`), by cause."""
     answer = await client.explain_pending(
-        namespace=namespace, label_selector=selector, workload=workload, max_names=_MAX_NAMES, profile=profile
+        namespace=namespace, label_selector=selector, workload=workload, max_names=_MAX_NAMES_PER_CAUSE, profile=profile
     )
     if workload and not _knows_workload(answer):
         doubt = as_line(" ".join(answer.notes))  # why the workload may exist all the same
@@ -144,8 +145,8 @@ async def explain_pending_items(
 def _knows_workload(answer: ExplainPendingResponse) -> bool:
     """Whether the server has found any sign of the workload that was asked about."""
     has_pods = answer.selected > 0
-    lacks_pods = bool(answer.stalled)
-    return has_pods or lacks_pods or answer.workload.exists
+    is_short_of_pods = bool(answer.stalled)  # the server has found a workload that has yet to create Pods
+    return has_pods or is_short_of_pods or answer.workload.exists
 
 
 async def _preview_preemption_for(
@@ -156,6 +157,7 @@ async def _preview_preemption_for(
         return None
     plan = cause.example.plan
     is_member = bool(plan.unschedulable.group or plan.fits.group)
+    # With this caveat the server says that it has not judged whether preemption would help.
     has_preemption_caveat = preemption_text.CAVEAT in plan.diagnosis.caveats
     if not is_member and not has_preemption_caveat:
         return None

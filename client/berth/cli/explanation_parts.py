@@ -31,7 +31,7 @@ def name_of_item(item: pb.Item) -> str:
 
 
 def namespace_of_item(item: pb.Item) -> str:
-    """Return the namespace of a Pod or a manifest, or else an empty string."""
+    """Return the namespace of a Pod or a manifest, or else "". Only remedies for Pods need it, to shorten names."""
     return item.pod.namespace or _manifest_metadata(item, "namespace")
 
 

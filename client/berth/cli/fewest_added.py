@@ -15,7 +15,10 @@ SimulateAdding = Callable[[int], Awaitable[SimulationReport]]
 
 
 async def find_fewest_added(simulate_adding: SimulateAdding, max_added: int, copies: int) -> SimulationReport:
-    """Return the report for the fewest added candidates. Its conclusion gives the number, or says why there is none."""
+    """Return the report for the fewest added candidates. Its conclusion gives the number, or says why there is none.
+
+    `copies` is the value of --copies: how often the whole input must fit. The results of a report are about one copy.
+    """
     report = await simulate_adding(0)
     if report.answer.fits:
         return replace(report, conclusion="nothing needs to be added")

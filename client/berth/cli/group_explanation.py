@@ -100,7 +100,7 @@ def _undeclared_group_error(session: Session, name: str, error: Exception) -> Se
 
 async def _explain_stalled_workload(client: Client, session: Session, group_name: str) -> Explanation | None:
     """Explain the workload that has yet to create members of the group, if there is one and the caller may see it."""
-    with skip_if_unavailable([], "its workload"):
+    with skip_if_unavailable(notes=[], what="its workload"):  # this part is optional, so the note is dropped
         answer = await client.explain_pending(namespace=session.settings.namespace, workload=f"PodGroup/{group_name}")
         if answer.stalled:
             lines = [*pending_text.stalled(answer, namespaces=False), *map(as_line, answer.notes)]
@@ -143,7 +143,7 @@ def _choose_waiting_member(plan: PlanGroupResponse) -> MemberResult | None:
 
 async def _quote_reports_on_pending_pod(client: Client, session: Session, group_name: str) -> _PlanAdvice:
     """Return what other programs report about a member that is Pending although it is gated or bound."""
-    with skip_if_unavailable([], "its Pods"):
+    with skip_if_unavailable(notes=[], what="its Pods"):  # this part is optional, so the note is dropped
         namespace = session.settings.namespace
         page = await client.list_pods(namespace=namespace, group=group_name, phases=["Pending"], page_size=1)
         if page.pods:
@@ -166,7 +166,7 @@ async def explain_member(
     plan = await client.plan_group(tree, profile=profile)
     preview = await _preview_if_capacity_lacks(client, session, tree, plan, profile)
     advice = _PlanAdvice()
-    if isinstance(tree, PlanGroupRequest):
+    if isinstance(tree, PlanGroupRequest):  # the member is a manifest, which `as_member` has made an inline group
         advice = await _simulate_advice(client, tree, plan, profile)
     drop_caveat_if_previewed(answer, preview)
 

@@ -58,7 +58,10 @@ def where(group: pb.GroupResult) -> str:
 
 
 def paragraph(plan: pb.PlanGroupResponse, *, most: int | None = MOST_DOMAINS) -> Iterator[str]:
-    """Yield the lines of `berth why` for a tree: the outcome, its minimum, and any constraints not evaluated."""
+    """Yield the lines of `berth why` for a tree: the outcome, its minimum, and any constraints not evaluated.
+
+    `most` limits how many topology domains are listed. None lists all.
+    """
     if not plan.HasField("root"):
         yield verdict(plan)
         return

@@ -112,11 +112,11 @@ def _raise_if_blocked(named: Named, plan: pb.PlanGroupResponse) -> None:
 
 
 def _describe_reservation(answer: pb.ReserveGroupResponse) -> str:
-    reserved_members = answer.held
-    if not reserved_members:
+    reserved_count = answer.held
+    if reserved_count == 0:
         return group_text.verdict(answer.plan)
     action = "renewed the hold" if answer.renewed else "reserved capacity"
-    return f"{action} for {group_text.counted(reserved_members)}{group_text.where(answer.plan.root)}"
+    return f"{action} for {group_text.counted(reserved_count)}{group_text.where(answer.plan.root)}"
 
 
 def bind(session: Session, named: Named, *, owner_token: str, output_format: str) -> None:

@@ -95,8 +95,9 @@ def _check_missing_views(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
     """Warn of what the server cannot do because it has no list of some kind."""
     for view in info.views:
         if view.limitation:
-            cannot = "cannot" if view.absent == "Unavailable" else "may not"
-            message = f"the server {cannot} list {view.kind} objects, so {view.limitation}"
+            # `absent` says why there is no list. Unavailable means that the request fails or hangs.
+            cannot_or_may_not = "cannot" if view.absent == "Unavailable" else "may not"
+            message = f"the server {cannot_or_may_not} list {view.kind} objects, so {view.limitation}"
             yield Finding("view", State.WARNING, message, SERVER_DOCTOR_REMEDY)
 
 
