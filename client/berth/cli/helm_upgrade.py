@@ -34,22 +34,22 @@ class TriedUpgrade:
         application: The objects of the release.
         refused: A result for each object that the API server has refused.
         dropped: The titles of the workloads and limits that the upgrade deletes.
-        cluster: Where the dry runs were made, such as "context staging".
+        cluster_name: Where the dry runs were made, such as "context staging".
     """
 
     application: Application
     refused: list[SimulationResult]
     dropped: list[str]
-    cluster: str
+    cluster_name: str
 
     def add_findings_to(self, report: SimulationReport) -> SimulationReport:
-        """Add to the report of the simulation what only the dry runs show."""
+        """Return the report with what only the dry runs show. Refusals are written into `report.answer` in place."""
         # The simulation still counts the workloads, ResourceQuotas and LimitRanges that the upgrade deletes.
         if self.dropped and _predicts_trouble(report):
             titles = abridged_list(self.dropped, 80)
             report = _extend_conclusion(report, f"this still counts {titles}, which the upgrade deletes")
-        if self.cluster:
-            report = _extend_conclusion(report, f"checked in {self.cluster}")
+        if self.cluster_name:
+            report = _extend_conclusion(report, f"checked in {self.cluster_name}")
         if self.refused:
             report.answer.fits = False
             report.answer.refused.extend(self.refused)
@@ -92,7 +92,7 @@ def read(session: Session, files: Sequence[str], kinds_file: str, *, force: bool
         application=inputs.with_requested_tolerations(application),
         refused=[_result_of_refusal(resource) for resource in tried if resource.refusal],
         dropped=helm.dropped_obstacles(tried),
-        cluster=cluster_name,
+        cluster_name=cluster_name,
     )
 
 

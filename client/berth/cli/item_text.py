@@ -138,7 +138,10 @@ def reports(answer: "inspection_pb.ExplainResponse", name: str) -> Iterator[str]
 
 
 def advice(answer: "inspection_pb.ExplainResponse", namespace: str, subject: str = "") -> Iterator[str]:
-    """Yield the remedies of a Pod, or a note if the search reached its limit before it found any."""
+    """Yield the remedies of a Pod, or a note if the search reached its limit before it found any.
+
+    Pods of `namespace` are named without it. `subject`, such as "The group", starts the first sentence.
+    """
     yield from advice_text.remedies(answer.remedies, namespace, subject, verb=remedy_verb(answer))
     if answer.remedies_incomplete and not answer.remedies:
         yield "The search for remedies reached its limit."

@@ -31,6 +31,7 @@ _GLOBAL_OPTIONS: Final = (
     "--as-group",
 )
 PLUGIN: Final = "kubectl berth"
+"""The name of the program in help and errors when it runs as a plugin of kubectl."""
 _GC_THRESHOLD: Final = 200_000
 """The allocation threshold of the garbage collector. It is high enough that imports trigger no collection."""
 
@@ -48,8 +49,8 @@ class LazyGroup(click.Group):
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
     ) -> click.Context:
         # kubectl runs the program `kubectl-berth`, but the user typed something else.
-        is_plugin = (info_name or "").startswith("kubectl-berth")
-        return super().make_context(PLUGIN if is_plugin else info_name, args, parent, **extra)
+        is_run_by_kubectl = (info_name or "").startswith("kubectl-berth")
+        return super().make_context(PLUGIN if is_run_by_kubectl else info_name, args, parent, **extra)
 
     def __call__(self, *arguments: Any, **named: Any) -> Any:
         """Run as the program, with less garbage collection.

@@ -26,7 +26,8 @@ async def try_each_kind(
 ) -> T:
     """Call `ask` with each of `kinds` and then of `workloads`, and return the first answer that finds an object.
 
-    For example, `berth why web` tries the Run, the Pod, the group and then the Deployment named web.
+    `workloads` are kinds too, such as "Deployment". For example, `berth why web` tries the Run, the Pod, the group and
+    then the Deployment named web.
 
     Raises:
         ServerError: UNKNOWN_ITEM, if no kind has the name. The message lists the kinds that the server could look for.
@@ -40,7 +41,7 @@ async def try_each_kind(
             return await ask(kind)
         except (BerthError, ServerError) as error:
             if error.reason == "PERMISSION_DENIED" and kind in workloads:
-                searched_workloads = False  # the caller may ask only about single items
+                searched_workloads = False  # a caller without the right to ask about workloads gets "not found"
                 break
             if error.reason != "UNKNOWN_ITEM" and not is_not_watched(error):
                 raise

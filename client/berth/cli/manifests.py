@@ -20,8 +20,11 @@ _ITEM_KINDS: Final = ("Run", "Pod")
 def single_items(application: "Application") -> "list[pb.Item] | None":
     """Return the manifests as items, or None if calls other than Simulate would miss part of the input.
 
-    That is the case for objects that must be applied first, such as claims, for a workload that was translated to other
-    manifests, and for a group beside another workload.
+    That is the case for:
+
+    - Objects that create no Pods but affect placement, such as claims (`application.applied`).
+    - A *translated* workload: one that is sent to the server as other manifests, such as a JobSet.
+    - A group beside another workload.
     """
     from berth.items import manifest  # noqa: PLC0415 - imports protobuf
 

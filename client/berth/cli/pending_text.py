@@ -4,7 +4,8 @@ The response groups items by *cause*, such as "no Node has disktype=ssd". Each c
 explanation of its oldest item. A *stalled* entry is a workload that lacks Pods, or a running Pod that waits for a
 resize. `overview` is the output of `berth why` without a name, and `of_workload` that of `berth why deployment/web`.
 
-The parameter `preemptions` has the lines about preemption for each of `answer.causes`.
+The parameter `preemptions` has the lines about preemption for each of `answer.causes`. The parameter `title` is the
+kind and name of a workload, such as "Deployment/web".
 """
 
 from collections import Counter

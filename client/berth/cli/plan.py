@@ -83,10 +83,18 @@ def plan(
     _check_input(items, files, dry_run=dry_run, strict=strict)
     if not dry_run:
         session = _require_server(session)
-    flags = _PlanFlags(dry_run, hold, owner_token, profile, output_format, exit_code)
+    flags = _PlanFlags(
+        dry_run=dry_run,
+        hold=hold,
+        owner_token=owner_token,
+        profile=profile,
+        output_format=output_format,
+        exit_code=exit_code,
+    )
     application = inputs.read_manifests(session, files, kinds_file)
 
-    data: dict[str, Any] = {}  # the answer as JSON, in which --strict looks for caveats
+    # The answer as JSON, in which --strict looks for caveats. --strict always simulates, so only that branch fills it.
+    data: dict[str, Any] = {}
     if not files:
         verdict = _plan_named_objects(session, items, application, flags)
     elif strict or needs_simulation(application):

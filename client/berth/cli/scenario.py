@@ -32,7 +32,9 @@ from berth.v1 import simulation_pb2 as pb
 from berth.v1.resources_pb2 import VERDICT_CODE_UNSCHEDULABLE
 
 _MAX_ADDED: Final = 5000
+"""The most candidates that a search for `auto` adds, counting those of the other --add options."""
 TAINT_CAVEAT: Final = f"ExtendedResourceToleration, with which it fits; if the cluster has this plugin, add {TOLERATE}"
+"""Follows "Not evaluated: ". It names the admission plugin that lets Pods with GPUs tolerate the taint of GPU Nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +60,10 @@ class Scenario:
     remedies: bool = False
     update: bool = False
     warns: bool = True
-    """Whether to print warnings about invalid manifests. False for a second question about the same input."""
+    """Whether to warn of invalid manifests, and to make the further calls that explain why something does not fit.
+
+    False for a second question about the same input, because the first has done both.
+    """
 
     def run(self, profile: str) -> SimulationReport:
         """Check the arguments, connect, and simulate. Raises UsageError and CliError."""
@@ -107,7 +112,7 @@ class Scenario:
             raise click.UsageError("--add: give `auto` once, and not together with `max`")
 
     def _add_caveats(self) -> None:
-        """Note what the input asks for and this scenario does not model."""
+        """Add caveats to the entries of `application`, in place, for what they ask and this scenario does not model."""
         entries = self.application.entries
         for entry in entries:
             # `origin` is the object in the file. It is `exclusive` if each replica wants a domain of its own.
@@ -241,5 +246,11 @@ class Scenario:
         else:
             pool_namespace = self.session.settings.namespace
         return RequestedChanges(
-            self.session, pool_namespace, self.add, self.resize, self.cordon, self.drain, self.without
+            self.session,
+            pool_namespace,
+            add=self.add,
+            resize=self.resize,
+            cordon=self.cordon,
+            drain=self.drain,
+            without=self.without,
         )

@@ -89,10 +89,10 @@ def has_configured_server(environment: Mapping[str, str], context: str | None) -
     path = config_path(environment)
     if "BERTH_CONFIG" not in environment and not path.is_file():
         return False
-    return _file_names_server(_read_settings_file(path), context)
+    return _file_configures_server(_read_settings_file(path), context)
 
 
-def _file_names_server(content: _SettingsFile, context: str | None) -> bool:
+def _file_configures_server(content: _SettingsFile, context: str | None) -> bool:
     # A malformed file counts as a configured server, so that `settings_from` runs and reports the error.
     contexts = content.contexts or {}
     if not isinstance(contexts, dict):
@@ -173,11 +173,11 @@ def _read_settings_file(path: Path) -> _SettingsFile:
     return _convert_yaml(content, _SettingsFile, path)
 
 
-def _convert_yaml(data: object, schema: type[T], file: Path, path: str = "") -> T:
-    """Build the dataclass `schema` from YAML data, whose keys have dashes. `path` is where `data` is in the file."""
+def _convert_yaml(data: object, schema: type[T], file: Path, key_path: str = "") -> T:
+    """Build the dataclass `schema` from YAML data, whose keys have dashes. `key_path` locates `data` in `file`."""
     from berth.manifests.schema import SchemaError, convert  # noqa: PLC0415 - imports msgspec
 
     try:
-        return convert(data, schema, path, key_of=lambda name: name.replace("_", "-"))
+        return convert(data, schema, key_path, key_of=lambda name: name.replace("_", "-"))
     except SchemaError as error:
         raise CliError(f"{file}: {error.faults[0]}") from None

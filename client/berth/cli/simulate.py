@@ -106,6 +106,6 @@ def simulate(
         print_data(data, output_format)
     else:
         # Invalid fields of the manifests were printed as warnings. Their results follow those of the named objects.
-        report.refer_to_warnings(first=len(names))
+        report.refer_to_warnings(first_manifest_step=len(names))
         print_lines(report.lines(wide=output_format == "wide"))
     inputs.exit_if_flags_ask(report.verdict, data, application, exit_code=exit_code, strict=strict)

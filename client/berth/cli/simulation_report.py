@@ -81,7 +81,11 @@ class SimulationReport:
         return [section.result for section in self._sections()]
 
     def lines(self, *, wide: bool = False, remedies: bool = False) -> list[str]:
-        """Return the whole text: the details of each workload, a table if there are several, and the verdict."""
+        """Return the whole text: the details of each workload, a table if there are several, and the verdict.
+
+        `remedies` adds each result's own list "It would fit with". The changes with which everything would fit, which
+        come from the method `remedies`, are shown either way.
+        """
         sections = self._sections()
         has_several = len(sections) > 1
         # An upgrade or a drain has many workloads, and most of them simply complete.
@@ -134,12 +138,12 @@ class SimulationReport:
         data["verdict"] = self._last_line(sections)
         return data
 
-    def refer_to_warnings(self, first: int) -> None:
+    def refer_to_warnings(self, first_manifest_step: int) -> None:
         """Replace each message about an invalid field with a pointer to its warning, which also has the file and line.
 
-        `first` is the index of the first step that comes from a manifest.
+        This changes `answer` in place. The steps before `first_manifest_step` are named objects, which get no warning.
         """
-        for result in self.answer.results[first:]:
+        for result in self.answer.results[first_manifest_step:]:
             if result.verdict.invalid_fields:
                 result.message = f"see the warning about {result.verdict.invalid_fields[0].field}"
 
@@ -164,7 +168,7 @@ class SimulationReport:
             failing = failing_pod_sets(ungrouped.application.workloads[0], ungrouped.answer.results) or failing
 
         result = sum_of_workload(workload, steps)
-        is_new = self.updates and _has_no_running_pods(result) and not _runs_only_at_times(workload)
+        is_new = self.updates and _has_no_running_pods(result) and not _is_cron_job_or_hook(workload)
         return _ReportSection(result, failing, is_new=is_new)
 
     def _brief_lines(self, sections: Sequence[_ReportSection], *, remedies: bool) -> list[str]:
@@ -250,8 +254,8 @@ def _has_no_running_pods(result: pb.SimulationResult) -> bool:
     return bool(result.items_requested) and not result.existing and not is_runs(result)
 
 
-def _runs_only_at_times(workload: Workload) -> bool:
-    """Whether the workload is a CronJob, or a hook of Helm or Argo CD. These usually have no Pods."""
+def _is_cron_job_or_hook(workload: Workload) -> bool:
+    """Whether the workload is a CronJob, or a hook of Helm or Argo CD, for which having no Pods is normal."""
     first_manifest = workload.parts[0][0]
     source = first_manifest.origin.source  # the object as the file has it
     annotations = mapping(source.body, "metadata", "annotations")

@@ -28,9 +28,9 @@ def sum_of_workload(workload: Workload, steps: Sequence[pb.SimulationResult]) ->
     all_caveats = list(workload.caveats)
     for step in steps:
         all_caveats += caveats_of(step)
-    present_caveats = caveats_of(total)
+    caveats_already_in_total = caveats_of(total)
     for caveat in dict.fromkeys(all_caveats):
-        if caveat not in present_caveats:
+        if caveat not in caveats_already_in_total:
             total.caveats.append(caveat)
     return total
 
@@ -73,6 +73,7 @@ def _sum_of_steps(steps: Sequence[pb.SimulationResult]) -> pb.SimulationResult:
     if len(steps) == 1:
         return total
 
+    # `requested` and `placed` count copies of one step, such as whole groups. Across steps, only items add up.
     requested = sum(step.items_requested for step in steps)
     total.requested = total.items_requested = min(requested, _MAX_INT32)
     total.placed = total.items_placed = sum(step.items_placed for step in steps)

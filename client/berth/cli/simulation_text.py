@@ -13,13 +13,18 @@ from berth.cli.item_text import caveat, rejection_lines
 from berth.cli.lines import Line, bullets, indented
 from berth.v1 import simulation_pb2 as pb
 
-MOST_CANDIDATES: Final = 8
+_MAX_LISTED_CANDIDATES: Final = 8
+"""How many candidates the line of placements names without `-o wide`."""
 LIMIT_REACHED: Final = "LimitReached"
 """The `reason` of a result at which the simulation stopped because of a limit, so that more copies may fit."""
 
 
 def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False, change: str = "rollout") -> Iterator[str]:
-    """Yield the verdict, where the copies go, and why the next copy does not fit. `wide` disables truncation."""
+    """Yield the verdict, where the copies go, and why the next copy does not fit.
+
+    `wide` disables truncation, and `remedies` adds the list "It would fit with". `change` is the word for what the
+    forecast is about: "rollout" or "drain".
+    """
     yield from _headline(result)
 
     if result.placements:
@@ -95,7 +100,7 @@ def _format_verdict_of_one_copy(result: pb.SimulationResult) -> str:
 
 def _format_placements(result: pb.SimulationResult, *, wide: bool) -> str:
     """Format where the copies go, such as `on node-a (2), node-b and 5 more`."""
-    shown = result.placements if wide else result.placements[:MOST_CANDIDATES]
+    shown = result.placements if wide else result.placements[:_MAX_LISTED_CANDIDATES]
     text = "on " + ", ".join(_format_placement(placement) for placement in shown)
     hidden_count = len(result.placements) - len(shown)
     if hidden_count:

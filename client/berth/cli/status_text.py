@@ -99,7 +99,8 @@ def _describe_queue_state(queue: "inspection_pb.QueuePlace", pool: "pb.Pool") ->
         case messages.PENDING_STATE_ACTIVE:
             return f"position {entry.position} of {entries_in_same_state} in the queue"
 
-    # Count only the items of the same pool if possible. Twelve Runs that wait for Runtime Pods do not delay a Pod.
+    # In any other state, the item is shown as waiting. Count only the items of the same pool if possible: twelve Runs
+    # that wait for Runtime Pods do not delay a Pod.
     entries_in_same_pool = queue.pool_of
     has_position_in_pool = 1 <= entry.pool_position <= entries_in_same_pool
     if has_position_in_pool:

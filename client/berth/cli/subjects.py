@@ -18,11 +18,12 @@ _COMMON_WORKLOADS: Final = (
     *("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "CronJob"),
     *("JobSet", "LeaderWorkerSet", "RayCluster", "PyTorchJob", "TFJob", "MPIJob"),
 )
+"""The kinds that are never taken for a namespace: `job/a` always means the Job a."""
 _RARE_WORKLOADS: Final = (
     *("RayJob", "RayService", "TrainJob", "SparkApplication", "XGBoostJob", "PaddleJob", "JAXJob"),
     *("AppWrapper", "InferenceService"),
 )
-"""The common and the rare workloads may be written as `KIND NAME`. Any other kind needs the form KIND/NAME."""
+"""The kinds that may also be a namespace by mistake: if no RayJob is named a, `rayjob/a` is a usage error."""
 _KINDS_WITHOUT_PODS: Final = {
     *("node", "no", "namespace", "ns", "service", "svc", "ingress", "ing", "configmap", "cm", "secret"),
     *("persistentvolumeclaim", "pvc", "persistentvolume", "pv", "storageclass", "sc", "resourceclaim"),
@@ -30,6 +31,7 @@ _KINDS_WITHOUT_PODS: Final = {
 }
 """Built-in kinds that are no workloads. "It has no Pods" would be a misleading answer about one of them."""
 _KNOWN_WORKLOADS: Final = (*_COMMON_WORKLOADS, *_RARE_WORKLOADS)
+"""The workloads that may be written as `KIND NAME`. Any other needs the form KIND/NAME."""
 _WORKLOADS_BY_SPELLING: Final = {
     **{kind.lower(): kind for kind in _KNOWN_WORKLOADS},
     **{f"{kind.lower()}s": kind for kind in _KNOWN_WORKLOADS},

@@ -99,7 +99,8 @@ class Target:
         Raises CliError if the server there follows another cluster, and the command cannot work without a server.
         """
         refusal = ""
-        # Berth's configuration names no server for this --context, so it is a context of the kubeconfig.
+        # A --context that Berth's configuration defines never gets here. Any other is a context of the kubeconfig, and
+        # the default server is not tried for it.
         if not self.context and _accepts(settings.DEFAULT_SERVER):
             refusal = _why_default_server_is_wrong(environment, timeout)
             if not refusal:
@@ -156,7 +157,8 @@ def _may_be_cluster_of_kubeconfig(api_server: str, uid: str) -> bool:
         # The two empty strings mean the kubeconfig and the context that kubectl would use.
         return asyncio.run(embedded.is_cluster_of("", "", api_server=api_server, uid=uid))
     except embedded.EmbeddedError:
-        return True  # without the server's package, nothing else can answer
+        # The comparison needs the package berth_server. So does a direct read, which leaves only this server to ask.
+        return True
 
 
 def _format_refusal(address: str, what_it_serves: str) -> str:

@@ -25,8 +25,9 @@ if TYPE_CHECKING:
 _SHOWN_DECISIONS: Final = 10
 _SHORTEST_INTERVAL: Final = 0.1
 _ENTER_SCREEN = "\x1b[?1049h\x1b[?25l\x1b[?7l"
+"""Switches to the alternate screen, hides the cursor, and turns line wrapping off."""
 _LEAVE_SCREEN = "\x1b[?7h\x1b[?25h\x1b[?1049l"
-"""Escape sequences that enter and leave the alternate screen, with the cursor and line wrapping off."""
+"""Undoes `_ENTER_SCREEN`, in reverse order."""
 _CURSOR_TO_TOP: Final = "\x1b[H"
 _ERASE_REST_OF_LINE: Final = "\x1b[K"
 _ERASE_BELOW: Final = "\x1b[J"

@@ -16,13 +16,13 @@ from berth.v1 import resources_pb2 as pb
 from berth.v1.group_service_pb2 import GROUP_OUTCOME_FITS, GROUP_OUTCOME_SCHEDULED, PlanGroupRequest
 from berth.v1.preemption_pb2 import PREEMPTION_OUTCOME_NOT_EVALUATED, PREEMPTION_OUTCOME_UNSCHEDULABLE
 
-# NOT_JUDGED means that Berth cannot tell whether the subject fits.
-_NOT_NEGATIVE: Final = (pb.VERDICT_CODE_FITS, pb.VERDICT_CODE_PLACED, pb.VERDICT_CODE_NOT_JUDGED)
+# NOT_JUDGED means that Berth cannot tell whether the subject fits, so it gets the benefit of the doubt.
+_FAVOURABLE_CODES: Final = (pb.VERDICT_CODE_FITS, pb.VERDICT_CODE_PLACED, pb.VERDICT_CODE_NOT_JUDGED)
 
 
 def is_negative(verdict: pb.Verdict) -> bool:
     """Whether the subject would not be placed. A code that this version does not know counts as negative."""
-    return verdict.code not in _NOT_NEGATIVE
+    return verdict.code not in _FAVOURABLE_CODES
 
 
 def first_negative(verdicts: Iterable[pb.Verdict]) -> pb.Verdict:

@@ -31,7 +31,10 @@ class ObjectExplainer:
     selector: str
     profile: str
     needs_verdict: bool
-    """With --exit-code, a user who may not see the Nodes gets an error, because 0 would say that the Pod fits."""
+    """True for --exit-code, whose code 0 says that the Pod fits.
+
+    A user who may not see the Nodes then gets an error instead of a partial answer.
+    """
 
     def explain(self, arguments: Sequence[Argument]) -> "tuple[Explanation, list[CliError]]":
         """Explain what is named, or else all that is Pending.
@@ -113,7 +116,11 @@ class ObjectExplainer:
 
 
 def _names_to_read(arguments: Sequence[Argument]) -> list[Argument]:
-    """Return the objects for which the cluster must be read. ANY is a wildcard, and an empty list sets no limit."""
+    """Return the objects in question, from which `--cluster kubernetes` works out how little it can read.
+
+    ANY matches every kind or name, and the reader still skips what the matching objects do not need. An empty list
+    says that the question is not about particular objects, so no name narrows the read.
+    """
     if not arguments:
         return [(ANY, ANY)]
     names = []

@@ -27,7 +27,7 @@ from berth.workload.releases import open_gates
 _EXIT_OK: Final = 0
 _EXIT_REFUSED: Final = 1
 _EXIT_UNREADABLE: Final = 2
-_RULES = [field.name for field in fields(Rules)]
+_RULE_NAMES = [field.name for field in fields(Rules)]
 _EXAMPLES = """\b
 Examples:
   berth workload lint groups.yaml
@@ -56,10 +56,10 @@ _rules_option = click.option(
 _skip_option = click.option(
     "--skip",
     multiple=True,
-    type=click.Choice(_RULES),
+    type=click.Choice(_RULE_NAMES),
     metavar="RULE",
     help="Disable one rule that `--rules documented` adds; can be repeated. docs/generated/workload-rule-sets.md"
-    f" describes the rules: {', '.join(_RULES)}.",
+    f" describes the rules: {', '.join(_RULE_NAMES)}.",
 )
 
 

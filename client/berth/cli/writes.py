@@ -37,6 +37,7 @@ Examples:
 _FORMATS: Final = ("text", "json", "yaml", "name")
 
 
+# click joins the two metavars in the usage line: `[run/|pod/]NAME CANDIDATE | group/NAME`. A group arrives in `item`.
 @click.command(epilog=_RESERVE_EXAMPLES)
 @click.argument("item", type=options.item_or_group, metavar="[run/|pod/]NAME")
 @click.argument("candidate", metavar="CANDIDATE | group/NAME", default="")
@@ -111,6 +112,7 @@ def release(session: Session, reservation: str, owner_token: str) -> None:
     click.echo(f"reservation/{reservation_id}: {outcome}")
 
 
+# As in `reserve`, the two metavars form one phrase, so a bracket opens in the first and closes in the second.
 @click.command(epilog=_BIND_EXAMPLES)
 @click.argument("item", type=options.item_or_group, metavar="[[run/|pod/]NAME", required=False)
 @click.argument("candidate", metavar="CANDIDATE | group/NAME]", required=False)

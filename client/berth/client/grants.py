@@ -32,7 +32,7 @@ from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
 
-_DEFAULT_HOLD: Final = 30.0
+_DEFAULT_TERM_SECONDS: Final = 30.0
 _POLL_SECONDS: Final = 1.0
 """How often a waiting caller asks again if the server has no line."""
 _REPEAT_SECONDS: Final = 2.0
@@ -80,7 +80,7 @@ class Grant(ABC, Generic[Bound]):
     def seconds(self) -> float:
         """The length of a term: the argument `hold` in seconds, or the default."""
         given_seconds = to_seconds(self.hold, "hold") if self.hold else 0.0
-        return given_seconds or _DEFAULT_HOLD
+        return given_seconds or _DEFAULT_TERM_SECONDS
 
     # --- reserving ------------------------------------------------------------------------------------------------
 
@@ -139,7 +139,10 @@ class Grant(ABC, Generic[Bound]):
 
     @contextmanager
     def _noting_lost_response(self) -> Iterator[None]:
-        """Wrap a call that may reserve, so that `release` cleans up after it even if its response never arrives."""
+        """Wrap a call that may reserve, so that `release` cleans up after it even if its response never arrives.
+
+        After a successful call, `_may_hold_unknown_ids` stays True until `_accept` has recorded the IDs.
+        """
         self._may_hold_unknown_ids = True
         try:
             yield

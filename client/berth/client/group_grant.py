@@ -22,6 +22,7 @@ class GroupGrant(Grant[group_pb.BindGroupResponse]):
 
     named: GroupLike
     _group: group_pb.PlanGroupRequest = field(init=False)
+    """The same group or member with its UID, by which every call names the tree."""
 
     async def _identify(self, *, will_wait: bool) -> None:  # noqa: ARG002 - a group can always wait
         self._group = await group_with_uid(self.client, self.named)
@@ -78,7 +79,7 @@ class GroupGrant(Grant[group_pb.BindGroupResponse]):
         await self.client.release_group(self._group, owner_token=self.owner_token, only_own=True)
 
     async def _release_by_name(self) -> None:
-        await self._release()
+        await self._release()  # ReleaseGroup always names the group, and never needs an ID
 
 
 def _uid_of(item: pb.Item) -> str:

@@ -44,6 +44,7 @@ class HoldingCalls(GrantingCalls):
     """The methods of `berth.Client` that keep a reservation during an `async with` block."""
 
     _is_closing = False
+    """True while `close` releases the holds. The connection is still open then, but no new hold may begin."""
 
     @cached_property
     def renewer(self) -> Renewer:
@@ -66,7 +67,7 @@ class HoldingCalls(GrantingCalls):
             if releases:
                 await asyncio.wait(releases, timeout=_LAST_RELEASE_SECONDS)
         finally:
-            self._is_closing = False
+            self._is_closing = False  # the client may be opened again
             await super().close()
 
     def hold(
@@ -310,7 +311,8 @@ class HeldItem(Held[placement_pb.BindResponse]):
         candidate: CandidateLike | None,
         wait: DurationLike | None = None,
     ) -> None:
-        super().__init__(client, ItemGrant(client, hold, owner_token, profile, item, candidate), wait)
+        grant = ItemGrant(client, hold=hold, owner_token=owner_token, profile=profile, named=item, candidate=candidate)
+        super().__init__(client, grant, wait)
 
 
 class HeldGroup(Held[group_pb.BindGroupResponse]):
@@ -325,7 +327,8 @@ class HeldGroup(Held[group_pb.BindGroupResponse]):
         group: GroupLike,
         wait: DurationLike | None = None,
     ) -> None:
-        super().__init__(client, GroupGrant(client, hold, owner_token, profile, group), wait)
+        grant = GroupGrant(client, hold=hold, owner_token=owner_token, profile=profile, named=group)
+        super().__init__(client, grant, wait)
 
 
 @asynccontextmanager
