@@ -18,16 +18,17 @@ _ESCAPES_IN_PROPERTIES: Final = {**_ESCAPES, ":": "%3A", ",": "%2C"}
 def line_of_text(finding: Finding, *, colour: bool = False) -> str:
     """Return `FILE:LINE: OBJECT: FIELD: MESSAGE`, omitting empty parts. Warnings are marked as such."""
     place = f"{finding.source}:{finding.line}" if finding.line else finding.source
-    return _join_present(place, _severity_mark(finding, colour=colour), finding.label, finding.field, finding.message)
+    return _join_non_empty(place, _severity_mark(finding, colour=colour), finding.label, finding.field, finding.message)
 
 
 def _severity_mark(finding: Finding, *, colour: bool) -> str:
+    """Return the severity as a word. Without colour, only a warning is marked, and an error has no mark."""
     if colour:
         return f"{_COLOURS[finding.severity]}{finding.severity}{_END_COLOUR}"
     return "" if finding.severity == "error" else finding.severity
 
 
-def _join_present(*parts: str) -> str:
+def _join_non_empty(*parts: str) -> str:
     return ": ".join(part for part in parts if part)
 
 
@@ -39,7 +40,7 @@ def line_for_github(finding: Finding) -> str:
         if value:
             assignments.append(f"{name}={_escaped(str(value), _ESCAPES_IN_PROPERTIES)}")
 
-    message = _join_present(finding.label, finding.field, finding.message)
+    message = _join_non_empty(finding.label, finding.field, finding.message)
     return f"::{finding.severity} {','.join(assignments)}::{_escaped(message, _ESCAPES)}"
 
 

@@ -20,17 +20,17 @@ Member = tuple[str, Callable[[], IO[bytes]]]
 _FIX: Final = "unpack it first"
 _MAX_HEADER_BYTES: Final = 2**20
 """The most bytes in the headers of one tar entry, and in the headers and padding of a gzip file."""
-_TAR_GLOBAL_FIELDS: Final = 100
+_MAX_TAR_GLOBAL_FIELDS: Final = 100
 """The most global pax fields of a tar archive. tarfile copies them for each entry. `git archive` writes one."""
 _ZIP_INDEX: Final = 32 * 2**20
-"""The most bytes in the list of entries, which is enough for about 250,000."""
-_ZIP_TRAILER: Final = 2**17
-"""The size of a read that gives none. zipfile reads only its end record and comment that way, and they are smaller."""
+"""The most bytes in the index of a zip archive, which lists its entries. This is enough for about 250,000 entries."""
+_MAX_UNSIZED_READ: Final = 2**17
+"""What `read()` without a size returns at most. zipfile reads only its smaller end record and comment that way."""
 _MANY_ENTRIES: Final = 50_000
 _MIN_AVERAGE_BYTES: Final = 256
 """Empty entries take time but count towards no size limit, so many entries must have this many bytes on average."""
-_ZIP_STEPS: Final = {zipfile.ZIP_STORED: None, zipfile.ZIP_DEFLATED: None, zipfile.ZIP_LZMA: 4096}
-"""By compression method: the most compressed bytes for one read, or None for no limit."""
+_STEP_BY_ZIP_METHOD: Final = {zipfile.ZIP_STORED: None, zipfile.ZIP_DEFLATED: None, zipfile.ZIP_LZMA: 4096}
+"""A step is the most compressed bytes that one read may return. None means no limit."""
 _SMALLEST_STEP: Final = 64
 """The limit of one read for any other compression method.
 
@@ -63,7 +63,7 @@ class _LimitedReader(io.BufferedIOBase):
 
     def read(self, size: int | None = -1, /) -> bytes:
         if size is None or size < 0:
-            size = _ZIP_TRAILER
+            size = _MAX_UNSIZED_READ
         if self._is_reading_headers:
             return self._read_headers(size)
         return self._file.read(min(size, self.step) if self.step else size)
@@ -147,7 +147,7 @@ class _TarTotals:
 def _refuse_hostile_header(archive: tarfile.TarFile, entry: tarfile.TarInfo) -> None:
     # A negative size, or an offset that points back, would make tarfile read the same entries again.
     goes_back = entry.size < 0 or archive.offset < entry.offset_data
-    if goes_back or len(archive.pax_headers) > _TAR_GLOBAL_FIELDS:
+    if goes_back or len(archive.pax_headers) > _MAX_TAR_GLOBAL_FIELDS:
         raise tarfile.ReadError
 
 
@@ -180,7 +180,7 @@ def _open_zip_entry(archive: zipfile.ZipFile, entry: zipfile.ZipInfo, limited: _
         member = archive.open(entry)
     except RuntimeError:
         raise ValueError(f"{entry.filename} is encrypted or in an unknown format; unpack the archive") from None
-    limited.step = _ZIP_STEPS.get(entry.compress_type, _SMALLEST_STEP)
+    limited.step = _STEP_BY_ZIP_METHOD.get(entry.compress_type, _SMALLEST_STEP)
     return member
 
 

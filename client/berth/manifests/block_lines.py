@@ -36,6 +36,7 @@ _LINE: Final = re.compile(
     r"|(?P<other>[ -~]*))",
     re.ASCII,
 )
+# A line with a longer key, or with a deeper indentation, is left to the full parser.
 _LONGEST_KEY: Final = 1000
 _MOST_INDENT: Final = 200
 

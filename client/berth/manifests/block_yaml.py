@@ -79,14 +79,15 @@ def _build_document(lines: list[str], aliases: Aliases | None, *, ends_with_newl
         elif type(value) is type:  # `dict` or `list`: the lines are cached, so each `{}` and `[]` needs a new container
             value = value()
         else:
+            # A value may go on in the next line if that line is empty, or is indented beyond this line's key or dash.
             deeper_column = level // 2 + 1
             start_of_next_line = lines[next_line][:deeper_column]
             may_continue = start_of_next_line in (" " * deeper_column, "")
             if value is COMPLEX or may_continue:
                 next_line = _end_of_value(lines, next_line, deeper_column)
-                is_ended = ends_with_newline or next_line < line_count
+                has_final_newline = ends_with_newline or next_line < line_count
                 value = _parse_with_full_parser(
-                    lines[this_line:next_line], aliases, ends_with_newline=is_ended, has_key=key is not None
+                    lines[this_line:next_line], aliases, ends_with_newline=has_final_newline, has_key=key is not None
                 )
 
         if key is None:
@@ -99,7 +100,10 @@ def _build_document(lines: list[str], aliases: Aliases | None, *, ends_with_newl
 
 
 def _close_containers(wanted_level: int, level: int, outer_containers: list[tuple[int, Any]]) -> tuple[int, Any]:
-    """Close the containers that are deeper than `wanted_level`. Return the level and container that is then open."""
+    """Close the containers that are deeper than `wanted_level`. Return the level and container that is then open.
+
+    `level` is that of the container which is open now. The containers around it are popped from `outer_containers`.
+    """
     container = None
     while wanted_level < level:
         level, container = outer_containers.pop()

@@ -58,7 +58,7 @@ def documents(
         source: The source's name, for messages.
         data: The content. Bytes are UTF-8, or UTF-16 with a byte order mark.
         json_only: Report anything but JSON as a Fault, as for a *.json file.
-        unique_keys: Report a duplicate key in JSON as a Fault. Otherwise the last one wins. In YAML it is always one.
+        unique_keys: Report a duplicate key in JSON as a Fault. Otherwise the last one wins. YAML never allows one.
         aliases: The limit on what YAML aliases may expand to, if this file shares it with others.
     """
     if isinstance(data, bytes) and is_dense(data):  # such as `[0,0,0,...]`, which would take too much memory to parse

@@ -36,7 +36,10 @@ class Fault:
 
 
 class FileWarning(str):
-    """A remark about the files of a cluster that fails `--strict`."""
+    """A note about a doubtful value in the files of a cluster, such as `memory: 512m`.
+
+    It travels as a string among the other notes. Its type makes the CLI print it as a warning, which fails `--strict`.
+    """
 
     __slots__ = ()
 

@@ -9,6 +9,7 @@ VOLCANO: Final = "scheduling.volcano.sh"
 API_GROUPS: Final = (COSCHEDULING, OLD_COSCHEDULING, VOLCANO)
 """The API groups of other projects' PodGroups."""
 LABEL: Final = "berth.dev/pod-group-name"
+"""Berth's own label. It names a gang that has no PodGroup, and that the members' annotations below describe."""
 MIN_COUNT: Final = "berth.dev/min-count"
 ALL_PODS: Final = "all"
 """A value of MIN_COUNT: as many Pods as their Job runs at once."""
@@ -26,7 +27,10 @@ LINKS: Final = {
 
 Each value is the API group of the PodGroup that the key refers to, or LABEL for Berth's own label, which needs none.
 """
-_EXCLUSIVE: Final = ("alpha.jobset.sigs.k8s.io/exclusive-topology", "leaderworkerset.sigs.k8s.io/exclusive-topology")
+_EXCLUSIVE_TOPOLOGY: Final = (
+    "alpha.jobset.sigs.k8s.io/exclusive-topology",
+    "leaderworkerset.sigs.k8s.io/exclusive-topology",
+)
 _BY_NODE_SELECTOR: Final = "alpha.jobset.sigs.k8s.io/node-selector"
 """With this annotation, JobSet uses labels of Nodes for its exclusive placement, and creates all Pods at once."""
 # The messages for the settings of JobSet and LeaderWorkerSet that keep a gang from starting whole.
@@ -69,4 +73,4 @@ def link_of(labels: Mapping[str, Any], annotations: Mapping[str, Any]) -> GangLi
 
 def binds_leader_first(annotations: Mapping[str, Any]) -> bool:
     """Whether the annotations of a JobSet, a LeaderWorkerSet or their Pod make followers wait for the leader."""
-    return any(key in annotations for key in _EXCLUSIVE) and _BY_NODE_SELECTOR not in annotations
+    return any(key in annotations for key in _EXCLUSIVE_TOPOLOGY) and _BY_NODE_SELECTOR not in annotations

@@ -25,7 +25,7 @@ PIECE: Final = 2**20
 _MAX_COMPRESSION_RATIO: Final = 400
 """The most that compression may shrink content. Dumps shrink less than 100 times."""
 _ANY_RATIO: Final = 8 * 2**20
-"""Content up to this size is cheap to parse, so its ratio does not matter."""
+"""The size in bytes up to which content may have any compression ratio, because it is cheap to parse."""
 _READ_AHEAD: Final = 2**17
 """A decompressor may have taken this much of a member of an archive along with the member before it."""
 _MAX_VALUES_IN_A_ROW: Final = 1_000_000

@@ -42,7 +42,7 @@ def doubtful_quantities(value: Any, path: Path = ()) -> Iterator[tuple[Path, str
 
 
 def _is_quantity_field(path: Path) -> bool:
-    """Return whether the path ends like `requests.cpu`. Not all such keys are quantities: see `emptyDir.medium`."""
+    """Return whether the path ends like `requests.cpu`. The key matters too: `emptyDir.medium` is no quantity."""
     if len(path) < 2:
         return False
     parent_field, key = path[-2:]
@@ -75,6 +75,7 @@ def _find_problem(resource: str, value: object) -> str | None:
 
 
 def _find_wrong_unit(resource: str, number: str, unit: str) -> str | None:
+    """Return the problem of a valid quantity whose unit is surely a typo, as in `memory: 512m` or `cpu: 500M`."""
     if not 0 < float(number) < _MIN_COMPUTED_NUMBER:
         return None
     if _is_measured_in_bytes(resource) and unit in ("m", ""):

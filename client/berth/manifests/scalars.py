@@ -48,7 +48,7 @@ def resolve(text: str) -> Any:
         return _KEYWORD_VALUES[text]
     if _INFINITY_OR_NAN.fullmatch(text):
         raise UnreadableError(NO_LINE, f"JSON has no {text}")
-    if text[0] not in "+-.0123456789":
+    if text[0] not in "+-.0123456789":  # a word such as `nginx`, which only starts like a keyword
         return text
 
     number = _parse_number(text.replace("_", ""))  # YAML allows 1_000

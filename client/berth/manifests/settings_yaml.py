@@ -40,7 +40,7 @@ def load_yaml(data: bytes | str, loader: type[Loader] = Loader) -> Any:
 
 
 def check_size(data: bytes | str, parser: Any = Parser) -> None:
-    """Raise yaml.YAMLError if the text is past a limit or has a syntax error."""
+    """Raise yaml.YAMLError if the text is past a limit or has a syntax error. `parser` is a loader class of PyYAML."""
     meter = _SettingsMeter()
     for event in _parse_events(data, parser):
         meter.count(event)

@@ -29,6 +29,8 @@ MAX_DEPTH: Final = 500
 
 _MAX_VALUES_FROM_ALIASES: Final = 400_000
 """The most values that aliases may add to one document."""
+_CHARACTERS_PER_SHORT_VALUE: Final = 4
+"""About how much text a short value takes, such as the line `- a` with its line break."""
 
 
 class Aliases:
@@ -42,7 +44,7 @@ class Aliases:
 
     def grow_with(self, text: str) -> None:
         """Allow as many more values as the text could have without aliases, so that a large source gets more."""
-        self.values_left += len(text) // 4
+        self.values_left += len(text) // _CHARACTERS_PER_SHORT_VALUE
 
 
 def yaml_value(text: str, aliases: Aliases | None = None, *, unique_keys: bool = True) -> Any:

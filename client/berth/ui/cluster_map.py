@@ -25,6 +25,7 @@ MAX_ROWS: Final = 400
 MAX_TILES: Final = 6000
 MAX_DOMAINS: Final = 300
 _MAX_SLOTS: Final = 16
+"""The most segments into which a tile's bar is divided, such as one for each GPU."""
 _HOSTNAME: Final = "kubernetes.io/hostname"
 
 
@@ -107,6 +108,7 @@ class Inventory:
     reservations: Sequence[pb.Reservation] = ()
     labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     notes: Sequence[str] = ()
+    """Sentences for the page about what could not be read, or was read only in part."""
 
     def resources(self) -> list[str]:
         """Return the resources that some candidate has, in the order in which the page offers them.

@@ -87,6 +87,7 @@ async def start(source: Source, listener: socket.socket) -> tuple[web.AppRunner,
         _build_app(source, guard),
         access_log=None,
         shutdown_timeout=1.0,
+        # A link to the what-if page contains a whole manifest, so the line of a request can be long.
         max_line_size=2 * what_if.MAX_LINK_BYTES,
         # Browsers do not compress forms, and older releases of aiohttp inflate a body before they measure it.
         auto_decompress=False,

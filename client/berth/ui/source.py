@@ -27,6 +27,7 @@ _PAUSE_FACTOR: Final = 30
 """A result is reused for this many times the duration of its read, so a page keeps the server busy 3 % of the time."""
 _OBJECTS_PER_SECOND: Final = 500
 """Caps that pause at a second for this many objects, because a slow read of a small cluster is due to the network."""
+# The server's description (`Source.info`) is reused for longer than other results: at least this long, by this factor.
 _INFO_SECONDS: Final = 60.0
 _INFO_PAUSE_FACTOR: Final = 300
 _MAX_RESULTS: Final = 32
@@ -123,7 +124,7 @@ class Source:
             del self.warnings[:earlier_warning_count]
             self._reads.clear()
             self.read_at = self.clock()
-            await self.close()
+            await self.close()  # the client of the previous reload, if there was one
             self._reloaded_client_stack = stack.pop_all()
 
     async def close(self) -> None:

@@ -21,7 +21,7 @@ REASONS = {
     500: "",  # the API server sets no reason
 }
 # How many causes the message of a 422 spells out.
-_SHOWN = 8
+_MAX_CAUSES_IN_MESSAGE = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +109,7 @@ class Refusal(Exception):  # noqa: N818 - an answer, not a failure
 
 def invalid_object(kind: str, name: str, causes: tuple[FieldError, ...]) -> Refusal:
     """Return a 422 error. Its causes list all field errors, and its message shows the first few."""
-    shown = [str(cause) for cause in causes[:_SHOWN]]
-    if len(causes) > _SHOWN:
-        shown.append(f"and {len(causes) - _SHOWN} more")
+    shown = [str(cause) for cause in causes[:_MAX_CAUSES_IN_MESSAGE]]
+    if len(causes) > _MAX_CAUSES_IN_MESSAGE:
+        shown.append(f"and {len(causes) - _MAX_CAUSES_IN_MESSAGE} more")
     return Refusal(422, f'{kind} "{name[:MAX_LONG_NAME]}" is invalid: {"; ".join(shown)}', causes=causes)

@@ -120,6 +120,7 @@ def encode(model: Model, *, served: bool = False) -> dict[str, Any]:
     try:
         return _encode(model, served=served)
     except (AttributeError, TypeError):
+        # A model's constructor checks no types. Look for a wrong value only now, so that a valid model pays nothing.
         wrong = wrong_type(model, type(model), "")
         if wrong is None:
             raise

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 # A message quotes at most this many characters of a value.
-_SHOWN = 80
+_MAX_QUOTED_CHARACTERS = 80
 
 
 class CauseType(StrEnum):
@@ -19,7 +19,7 @@ class CauseType(StrEnum):
     TOO_LONG = "FieldValueTooLong"
 
 
-_WORDS = {
+_PHRASE_BY_REASON = {
     CauseType.REQUIRED: "Required value",
     CauseType.INVALID: "Invalid value",
     CauseType.DUPLICATE: "Duplicate value",
@@ -49,7 +49,7 @@ class FieldError:
     @property
     def message(self) -> str:
         """The error message without the field path."""
-        words = _WORDS[self.reason]
+        words = _PHRASE_BY_REASON[self.reason]
         return ": ".join(part for part in (words, self.value, self.detail) if part)
 
     def __str__(self) -> str:
@@ -101,5 +101,5 @@ def _show(value: object) -> str | None:
     if value is None:
         return None
     if isinstance(value, str):
-        return f'"{value}"' if len(value) <= _SHOWN else f'"{value[:_SHOWN]}..."'
+        return f'"{value}"' if len(value) <= _MAX_QUOTED_CHARACTERS else f'"{value[:_MAX_QUOTED_CHARACTERS]}..."'
     return str(value)

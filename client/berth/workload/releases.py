@@ -127,9 +127,10 @@ def rules_in(rules: Rules, release: Release) -> Rules:
 
 @lru_cache(maxsize=64)
 def _enabled_gates(names: frozenset[str] | None, release: Release) -> frozenset[Gate]:
+    """Do the work of `open_gates`, with arguments that a cache can hash. None stands for every group gate."""
     gates = release.all_gates if names is None else _gates_named(names, release)
     for gate in sorted(gates):
-        for needed in NEEDS.get(gate, ()):
+        for needed in NEEDS.get(gate, ()):  # the gates that must be enabled along with this one
             if needed not in gates:
                 raise ValueError(f"{gate} needs {needed}")
     return gates | release.graduated

@@ -15,7 +15,7 @@ from berth.workload.models import AnyObject, CompositePodGroup, Pod, PodGroup, P
 from berth.workload.releases import Release
 from berth.workload.validation import objects
 from berth.workload.validation.case import Case, Errors
-from berth.workload.validation.neighbours import pod_link, priority_class
+from berth.workload.validation.neighbours import pod_metadata_and_group, priority_class
 from berth.workload.versions import GROUP
 
 
@@ -103,7 +103,7 @@ def with_stored_status(new: AnyObject, old: AnyObject) -> AnyObject:
     return new
 
 
-def with_stored_rest(new: AnyObject, old: AnyObject, gates: frozenset[Gate]) -> AnyObject:
+def with_stored_spec_and_metadata(new: AnyObject, old: AnyObject, gates: frozenset[Gate]) -> AnyObject:
     """Keep the stored spec and metadata, which an update of the status cannot change."""
     meta = replace(old.metadata, resource_version=new.metadata.resource_version)
     if isinstance(new, PodGroup) and isinstance(old, PodGroup):
@@ -156,6 +156,5 @@ def validation_errors(new: AnyObject, old: AnyObject | None, case: Case, *, stat
         case PriorityClass():
             return priority_class(new, old if isinstance(old, PriorityClass) else None, case)
         case Pod():
-            # Of a Pod, only the metadata and the reference to its group are validated.
-            return pod_link(new, old if isinstance(old, Pod) else None)
+            return pod_metadata_and_group(new, old if isinstance(old, Pod) else None)
     assert_never(new)

@@ -28,14 +28,14 @@ from berth.workload.resources import (
     Resource,
     validation_errors,
     with_stored_metadata,
-    with_stored_rest,
+    with_stored_spec_and_metadata,
     with_stored_status,
     without_status,
     without_system_fields,
 )
 from berth.workload.rules import Rules, rules_of
 from berth.workload.validation.case import Case
-from berth.workload.validation.consistency import stuck, unknown_classes
+from berth.workload.validation.consistency import error_blocking_updates, unknown_classes
 from berth.workload.validation.formats import MAX_LONG_NAME
 
 Operation: TypeAlias = Literal["create", "update", "status"]
@@ -155,7 +155,7 @@ def _upgrade_warnings(new: AnyObject, release: Release) -> Iterator[str]:
         return
 
     case = Case(update=True, gates=next_release.all_gates, rules=next_release.rules, release=next_release)
-    error = stuck(new.spec, case)  # the first error that even an unchanged spec would get
+    error = error_blocking_updates(new.spec, case)
     if error:
         yield f"Kubernetes {next_release.name} will refuse every update of this Workload, even of its labels: {error}"
 
@@ -194,7 +194,7 @@ def _update(new: AnyObject, old: AnyObject | None, resource: Resource, request: 
 def _merge_with_stored(new: AnyObject, old: AnyObject, request: Request) -> AnyObject:
     """Take from the stored object what the update cannot change, and drop the fields of disabled gates."""
     if request.status:
-        return with_stored_rest(new, old, request.gates)  # all but the status stays as it is stored
+        return with_stored_spec_and_metadata(new, old, request.gates)
 
     merged = admit_update(new, old)
     merged = with_stored_status(merged, old)
@@ -236,7 +236,7 @@ def _validate(new: AnyObject, old: AnyObject | None, kind: str, request: Request
     causes = tuple(validation_errors(new, old, case, status=request.status))
     if causes:
         raise invalid_object(kind, new.metadata.name, causes)
-    if isinstance(new, PriorityClass):
+    if isinstance(new, PriorityClass):  # the API server refuses a second default class only after validation
         try:
             admit_class(new, request.classes)
         except Forbidden as refused:

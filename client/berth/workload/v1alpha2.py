@@ -37,7 +37,7 @@ _ROOT_PATH = ""
 _SCHEDULED = "PodGroupScheduled"
 _INITIALLY_SCHEDULED = "PodGroupInitiallyScheduled"
 # The disruption mode of later versions for each of v1alpha2's strings.
-_MODES = {"Pod": DisruptionMode(single=Empty()), "PodGroup": DisruptionMode(all=Empty())}
+_MODE_BY_V1ALPHA2_NAME = {"Pod": DisruptionMode(single=Empty()), "PodGroup": DisruptionMode(all=Empty())}
 
 
 class NotExpressibleError(ValueError):
@@ -226,15 +226,15 @@ def _refuse_if_set(value: object, field: str) -> None:
 def _mode_from_v1alpha2(mode: str | None, field: str) -> DisruptionMode | None:
     if mode is None:
         return None
-    if mode not in _MODES:
+    if mode not in _MODE_BY_V1ALPHA2_NAME:
         raise DecodeError(field, "must be Pod or PodGroup")
-    return _MODES[mode]
+    return _MODE_BY_V1ALPHA2_NAME[mode]
 
 
 def _mode_to_v1alpha2(mode: DisruptionMode | None, field: str) -> str | None:
     if mode is None:
         return None
-    for word, equivalent in _MODES.items():
+    for word, equivalent in _MODE_BY_V1ALPHA2_NAME.items():
         if mode == equivalent:
             return word
     raise NotExpressibleError("v1alpha2", field)

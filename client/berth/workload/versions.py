@@ -24,11 +24,15 @@ GROUP = "scheduling.k8s.io"
 GroupObject: TypeAlias = Workload | PodGroup | CompositePodGroup
 Unknown: TypeAlias = Literal["keep", "drop", "refuse"]
 
-_GROUPS: dict[str, type[Model]] = {"Workload": Workload, "PodGroup": PodGroup, "CompositePodGroup": CompositePodGroup}
+_COMMON_MODELS: dict[str, type[Model]] = {
+    "Workload": Workload,
+    "PodGroup": PodGroup,
+    "CompositePodGroup": CompositePodGroup,
+}
 # The model of each kind, by version.
 VERSIONS: dict[str, dict[str, type[Model]]] = {
-    "v1beta1": _GROUPS,
-    "v1alpha3": _GROUPS,
+    "v1beta1": _COMMON_MODELS,
+    "v1alpha3": _COMMON_MODELS,
     "v1alpha2": {"Workload": WorkloadV1alpha2, "PodGroup": PodGroupV1alpha2},
 }
 
@@ -102,8 +106,8 @@ def write(obj: GroupObject, version: str | None = None) -> dict[str, Any]:
         ValueError: a time has no time zone, or the version is unknown.
     """
     kind = type(obj).__name__
-    if not any(isinstance(obj, model) for model in _GROUPS.values()):
-        raise DecodeError("", f"expected {' or '.join(_GROUPS)}, not {describe(obj)}")
+    if not any(isinstance(obj, model) for model in _COMMON_MODELS.values()):
+        raise DecodeError("", f"expected {' or '.join(_COMMON_MODELS)}, not {describe(obj)}")
     version = version or stored_version(kind)
     if version not in VERSIONS:
         raise ValueError(f"no version {version!r}; there are {', '.join(VERSIONS)}")

@@ -72,7 +72,7 @@ _SIGNS_OF_PASSING: Final = (PASSING, KEPT, "leader_address")
 def is_passing(reason: Reason, metadata: Mapping[str, str]) -> bool:
     """Whether the same call may succeed later.
 
-    An error of another reason than ALWAYS_PASSING is passing in three cases: it was marked so, it is a failed bind
+    An error whose reason is not in ALWAYS_PASSING is passing in three cases: it was marked so, it is a failed bind
     whose reservation stays, or it names the leader at which to repeat the call.
     """
     return reason in ALWAYS_PASSING or any(key in metadata for key in _SIGNS_OF_PASSING)

@@ -51,6 +51,7 @@ class MemberResult(Frozen):
     uid: str
     candidate: CandidateRef | None = None
     scheduled: bool = False
+    """True if the member is already assigned or reserved on `candidate`, and False if that is only planned."""
     message: str = ""
     diagnosis: Diagnosis | None = None
     """The rejections in the domain chosen for the group, or in the first domain if none was chosen.
@@ -157,7 +158,7 @@ class ReserveGroupResult(Frozen):
     held: int = 0
     """The number of members that the owner has reserved. 0 unless the tree fits."""
     reservations: Sequence[ReservationInfo] = ()
-    """The members' reservations. They and `plan.root` are set only if the request set `explained`."""
+    """The members' reservations. They and `plan.root` are set only if the request asked for details (`explained`)."""
     renewed: bool = False
     """Whether the owner had already reserved the tree, so that this call only renewed the reservations."""
     reservation_id: str = ""

@@ -91,7 +91,10 @@ def decode(token: str, scope: str) -> str:
 
 
 def offset(token: str, scope: str) -> int:
-    """Return the number of rows before the page, for a token that stores an offset. Raises like `decode`."""
+    """Return the number of rows before the page. Raises like `decode`.
+
+    This is for a list whose tokens store that number in place of the key of the last row.
+    """
     after = decode(token, scope)
     if not re.fullmatch(r"[0-9]{0,18}", after):
         raise _malformed_token_error()

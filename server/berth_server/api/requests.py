@@ -282,7 +282,10 @@ class BindRequest(Frozen):
 
 
 def check_created(size: int, field: str) -> None:
-    """Raise PlacementError INVALID_FIELD if the copies that `field` asks for take more than MAX_CREATED_BYTES."""
+    """Raise PlacementError INVALID_FIELD if the copies that `field` asks for take more than MAX_CREATED_BYTES.
+
+    `size` is the bytes that the copies take, and `field` is the path in the request that the error names.
+    """
     if size > MAX_CREATED_BYTES:
         problem = f"its copies, with their claims, terms and devices, exceed the limit of {MAX_CREATED_BYTES >> 20} MiB"
         raise invalid_field(field, f"{problem}: ask for fewer or smaller ones")

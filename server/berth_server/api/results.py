@@ -270,6 +270,7 @@ class PoppedItem(Frozen):
     attempt_id: str
     item: ExistingItem
     attempt: int
+    """A Run's `status.attempt`, which counts its executions. It is unrelated to the attempt of `attempt_id`."""
     lease_until: float
     is_group: bool = False
     """Whether `item` names the root of a group tree."""
@@ -339,6 +340,7 @@ class ItemSummary(Frozen):
     assigned: CandidateRef | None
     requests: Mapping[str, int]
     attempt: int
+    """A Run's `status.attempt`, which counts its executions."""
     created_at: datetime | None
     message: str
     fault: str

@@ -42,7 +42,7 @@ class Step(Frozen):
     owner: str = ""
     """The `Kind/name` of the custom object that the step stands in for."""
     update: UpdatePolicy | None = None
-    """Set for the manifest of an item or a controller, if the request is an update."""
+    """How running Pods are replaced. Set for the manifest of an item or a controller, if the request is an update."""
     autoscaled: bool = False
     """Whether an update keeps the number of running Pods if that is above the manifest's, as an autoscaler would."""
     deployments: Sequence[str] = ()
@@ -225,10 +225,12 @@ class StepResult(Frozen):
     """The number of items in all requested copies."""
     items_placed: int = 0
     would_fit_if: Sequence[str] = ()
+    """For an item, changes that would each let the next copy fit."""
     caveats: Sequence[str] = ()
     """What could not be predicted about the creation of the items. Scheduling caveats are in the diagnosis."""
     preemption: PreviewResult | None = None
     cause: Cause | None = None
+    """Why the next Pod does not fit, if the request asks for `remedies`."""
     existing: int = 0
     """The number of running Pods that the workload has already."""
     rollout: RolloutResult | None = None

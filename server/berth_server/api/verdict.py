@@ -49,15 +49,15 @@ class Verdict(Frozen):
     @property
     def is_negative(self) -> bool:
         """Whether it is certain, or must be assumed, that the item or group would not be placed."""
-        return self.code not in _NOT_NEGATIVE
+        return self.code not in _MAY_BE_PLACED
 
 
 FITS: Final = Verdict(VerdictCode.FITS)
 PLACED: Final = Verdict(VerdictCode.PLACED)
-_NOT_NEGATIVE: Final = (VerdictCode.NOT_JUDGED, VerdictCode.FITS, VerdictCode.PLACED, VerdictCode.WITH_GROUP)
+_MAY_BE_PLACED: Final = (VerdictCode.NOT_JUDGED, VerdictCode.FITS, VerdictCode.PLACED, VerdictCode.WITH_GROUP)
 """The codes that do not rule out a placement, from the worst to the best."""
 _NEGATIVE_RANK: Final = -1
-"""The rank of every negative verdict. It is below the positions in _NOT_NEGATIVE."""
+"""The rank of every negative verdict. It is below the positions in _MAY_BE_PLACED."""
 
 
 def worst(verdicts: Iterable[Verdict]) -> Verdict:
@@ -69,4 +69,4 @@ def _rank(verdict: Verdict) -> int:
     """Return a lower number for a worse verdict."""
     if verdict.is_negative:
         return _NEGATIVE_RANK
-    return _NOT_NEGATIVE.index(verdict.code)
+    return _MAY_BE_PLACED.index(verdict.code)

@@ -66,6 +66,7 @@ def _kinds_with_tabs(info: GetServerInfoResponse, asked_kind: str | None) -> lis
         return ["Pod"]
 
     # Beside the tab for Nodes, an empty tab for Runtime Pods is hidden, unless the URL asks for it.
+    # The server counts Nodes and Runtime Pods together, as candidates.
     runtime_pod_count = info.counts.get("candidates", 0) - object_counts.get("Node", 0)
     if asked_kind == "Run" or info.counts.get("runs") or runtime_pod_count != 0:
         return ["Pod", "Run"]
@@ -145,7 +146,8 @@ async def _read_placed(source: Source, kind: str, candidate: CandidateSummary) -
 async def inventory_of(source: Source, kind: str, namespace: str) -> Reading[Inventory]:
     """Return the Nodes if `kind` is Pod, or else the Runtime Pods of a namespace ("" for all)."""
     scope = namespace if kind == "Run" else ""  # Nodes have no namespace
-    # Read the labels first, so that their time does not count as the time of the list.
+    # The longer a read takes, the longer its result is reused. Fill the cache of labels first, so that their time does
+    # not delay the next refresh of the list.
     await node_labels(source)
     return await source.read(("cluster", kind, scope), lambda: read_inventory(source, kind, scope))
 

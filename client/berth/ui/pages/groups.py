@@ -22,6 +22,8 @@ from berth.v1.inspection_service_pb2 import GroupSummary
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 
 _MAX_GROUPS: Final = 1000
+# How many topology domains the page of a tree shows in its text, in its list, and on its map.
+_MAX_DOMAINS_IN_TEXT: Final = 3
 _MAX_LISTED_DOMAINS: Final = 12
 _MAX_DRAWN_DOMAINS: Final = 4
 
@@ -64,13 +66,14 @@ async def show(source: Source, query: Query) -> Page:
     name = query["name"]
     namespace = query["namespace"]
     kind_and_name = (kind, name)
-    # Fill the cache of labels first, so that their time does not count as the time of the read below.
+    # The longer a read takes, the longer its result is reused. Fill the cache of labels first, so that their time does
+    # not delay the next refresh of the tree.
     await node_labels(source)
     cache_key = ("group", namespace, kind_and_name)
     reading = await source.read(cache_key, lambda: _read_tree(source, namespace, kind_and_name))
 
     tree = reading.value
-    blocks = outline(tree.lines or group_text.paragraph(tree.plan, most=3))
+    blocks = outline(tree.lines or group_text.paragraph(tree.plan, most=_MAX_DOMAINS_IN_TEXT))
     values = {
         "tree": tree,
         "plan": tree.plan,

@@ -48,6 +48,7 @@ class Cause:
     key: str
     cause: pb.PendingCause
     advice: list[Block]
+    """The facts and remedies that `berth why` prints for the cause, as nested lines of text."""
     rows: list[Row]
     section: str
 

@@ -130,7 +130,8 @@ class Builder:
 def _check_limits(root: WorkloadItem) -> None:
     """Raise BuilderError for the first of the API server's limits that an item exceeds."""
     for item, _, level in walk_items(root):
-        for error in limits(item, level, resolve(item)):
+        config = resolve(item)  # the user's settings, after the defaults and the callbacks
+        for error in limits(item, level, config):
             raise BuilderError(error.message, error.field)
 
 

@@ -30,7 +30,8 @@ def compile_tree(root: WorkloadItem, classes: PriorityClasses | None) -> Workloa
     """Return a spec with one top-level template, compiled from the root item.
 
     Raises:
-        BuilderError: see `build_workload`.
+        BuilderError: a gang has no count, a PriorityClass is unknown or conflicts with the preemption policy, or a
+            callback did not return a config.
     """
     if root.is_composite:
         return WorkloadSpec(composite_pod_group_templates=(_compile_composite(root, classes),))

@@ -4,7 +4,7 @@ An item is one part of a workload, such as its workers, and becomes one template
 scheduling setting that the controller's own API embeds, such as the policy or the disruption mode.
 
 An item records the path of each block in that API, so that an error names the field that the user wrote. These types
-are immutable and check only the types of their fields.
+are immutable and check only the types of their fields: `expect` raises BuilderError for a wrong type, and accepts None.
 """
 
 from collections.abc import Callable, Sequence

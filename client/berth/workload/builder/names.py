@@ -40,10 +40,10 @@ def generate_pod_group_name(workload_name: str, template_name: str, owner_uid: s
 
 def _join_names(digest: str, *names: str) -> str:
     """Join the non-empty names and then the hash with dashes, truncating the names to fit 253 characters."""
-    present_names = [name for name in names if name]
-    dash_count = len(present_names)
+    non_empty_names = [name for name in names if name]
+    dash_count = len(non_empty_names)
     max_length = MAX_LONG_NAME - len(digest) - dash_count
-    return "-".join([*_truncate_names(present_names, max_length), digest])
+    return "-".join([*_truncate_names(non_empty_names, max_length), digest])
 
 
 def _truncate_names(names: list[str], max_length: int) -> list[str]:

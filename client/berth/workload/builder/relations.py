@@ -32,8 +32,12 @@ class _ItemPriority(NamedTuple):
     preemption_policy: str | None
 
 
-def parents_of(root: WorkloadItem, above: Above | None = None) -> Mapping[str, Above]:
-    """Return each item's nearest `gang` and `all` ancestors, by item name. The tree must have passed `check_tree`."""
+def nearest_ancestors(root: WorkloadItem, above: Above | None = None) -> Mapping[str, Above]:
+    """Return each item's nearest `gang` and `all` ancestors, by item name.
+
+    The tree must have passed `check_tree`, so that its names are unique. `above` has the ancestors of `root` itself,
+    if `root` is only a part of the tree.
+    """
     above_root = above or Above()
     config = resolve(root)
     above_children = Above(
@@ -43,11 +47,11 @@ def parents_of(root: WorkloadItem, above: Above | None = None) -> Mapping[str, A
 
     above_by_name = {root.name: above_root}
     for child in root.children:
-        above_by_name |= parents_of(child, above_children)
+        above_by_name |= nearest_ancestors(child, above_children)
     return above_by_name
 
 
-def unlike_parents(item: WorkloadItem, config: SchedulingConfig, above: Above) -> Iterator[FieldError]:
+def ancestor_errors(item: WorkloadItem, config: SchedulingConfig, above: Above) -> Iterator[FieldError]:
     """Yield an error for a policy or mode that an ancestor forbids. This applies on both create and update."""
     if above.gang and not _is_gang(config):
         policy_path = item.at(item.input.policy)
@@ -67,7 +71,7 @@ def _has_mode_all(config: SchedulingConfig) -> bool:
     return config.disruption_mode is not None and config.disruption_mode.all is not None
 
 
-def unlike_classes(root: WorkloadItem, options: BuildOptions) -> Iterator[FieldError]:
+def mixed_priority_errors(root: WorkloadItem, options: BuildOptions) -> Iterator[FieldError]:
     """Yield an error if the items differ in class or preemption policy. Unset counts as a distinct value."""
     priorities = [_priority_of(place.item, options) for place in walk_items(root)]
     class_names = {priority.class_name for priority in priorities}

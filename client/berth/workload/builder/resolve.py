@@ -44,6 +44,7 @@ def resolve(item: WorkloadItem) -> SchedulingConfig:
 def user_config(blocks: WorkloadInput) -> SchedulingConfig:
     """Return the config that the user's blocks specify, without defaults."""
     claims = blocks.resource_claims.data or ()
+    # Each block is rebuilt from its known fields, which leaves out the unknown fields that a model keeps in `extra`.
     return SchedulingConfig(
         policy=policy_of(blocks.policy.data),
         constraints=_copy_constraints(blocks.constraints.data),
@@ -61,7 +62,7 @@ def _override_defaults(defaults: SchedulingConfig, user: SchedulingConfig) -> Sc
 
 
 def policy_of(data: PolicyData | None) -> PodGroupSchedulingPolicy | None:
-    """Convert a policy block to a leaf policy.
+    """Convert a policy block to a leaf policy. A config uses that type for a composite too.
 
     If both `basic` and `gang` are set, `basic` wins; validation reports that error.
     """

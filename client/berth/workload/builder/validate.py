@@ -22,7 +22,7 @@ from berth.workload.builder.errors import BuilderError
 from berth.workload.builder.freeze import changed
 from berth.workload.builder.item import SchedulingConfig, WorkloadInput, WorkloadItem
 from berth.workload.builder.options import BuildOptions, Frozen, ModeOption, PolicyOption
-from berth.workload.builder.relations import parents_of, unlike_classes, unlike_parents
+from berth.workload.builder.relations import ancestor_errors, mixed_priority_errors, nearest_ancestors
 from berth.workload.builder.resolve import resolve
 from berth.workload.builder.structure import structure_errors
 from berth.workload.builder.tree import ItemAt, limits, walk_items
@@ -39,13 +39,13 @@ def tree_errors(root: WorkloadItem, old_root: WorkloadItem | None, options: Buil
     Raises:
         BuilderError: a callback did not return a config.
     """
-    ancestors_by_name = parents_of(root)
+    ancestors_by_name = nearest_ancestors(root)
     errors: list[FieldError] = []
     for place in walk_items(root, old_root):
         item = place.item
         errors += _item_errors(place, options)
-        errors += unlike_parents(item, resolve(item), ancestors_by_name[item.name])  # such as `basic` below a gang
-    errors += unlike_classes(root, options)  # all items must have the same PriorityClass and preemption policy
+        errors += ancestor_errors(item, resolve(item), ancestors_by_name[item.name])  # such as `basic` below a gang
+    errors += mixed_priority_errors(root, options)  # all items must have the same PriorityClass and preemption policy
 
     is_create = old_root is None
     if not errors and is_create and options.declarative_validation:

@@ -23,7 +23,7 @@ def server_errors(root: WorkloadItem, classes: PriorityClasses | None) -> Iterat
     """Yield the errors that the newest release's API server would report, or the error that prevents compiling."""
     try:
         spec = compile_tree(root, classes)
-    except BuilderError as error:
+    except BuilderError as error:  # the earlier checks have passed, so this is a gang that lacks its count
         yield FieldError(CauseType.REQUIRED, error.field, error.problem)
         return
 

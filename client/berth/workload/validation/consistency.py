@@ -42,7 +42,7 @@ def consistent_templates(spec: WorkloadSpec, path: str, case: Case) -> Errors:
     yield from _check_all_against_parents(spec, path, case)
 
 
-def stuck(spec: WorkloadSpec, case: Case) -> FieldError | None:
+def error_blocking_updates(spec: WorkloadSpec, case: Case) -> FieldError | None:
     """Return the first error that would block every update of a stored Workload under `case`, or None."""
     errors = _check_all_against_parents(spec, "spec", case)
     return next(errors, None)

@@ -7,11 +7,12 @@ are in bytes.
 import re
 from collections.abc import Iterator
 
-_LABEL = "[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
-_SHORT_NAME = re.compile(_LABEL)
-_LONG_NAME = re.compile(rf"{_LABEL}(?:\.{_LABEL})*")
-_LABEL_NAME = re.compile("(?:[A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]")
+_DNS_LABEL = "[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
+_SHORT_NAME = re.compile(_DNS_LABEL)
+_LONG_NAME = re.compile(rf"{_DNS_LABEL}(?:\.{_DNS_LABEL})*")
+_LABEL_KEY_NAME = re.compile("(?:[A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]")
 
+# The most bytes in a DNS label, in the name part of a label's key, and in a label's value.
 MAX_LABEL = 63
 MAX_LONG_NAME = 253
 
@@ -64,7 +65,7 @@ def _label_key_name(name: str) -> Iterator[str]:
         yield "the name must not be empty"
     elif byte_length(name) > MAX_LABEL:
         yield f"the name must be no more than {MAX_LABEL} bytes"
-    if not _LABEL_NAME.fullmatch(name):
+    if not _LABEL_KEY_NAME.fullmatch(name):
         yield "the name must consist of letters, digits, '-', '_' and '.', and start and end with a letter or digit"
 
 
@@ -72,7 +73,7 @@ def label_value(text: str) -> Iterator[str]:
     """Check `k8s-label-value`: empty, or in the format of a label key's name part."""
     if byte_length(text) > MAX_LABEL:
         yield f"must be no more than {MAX_LABEL} bytes"
-    if text and not _LABEL_NAME.fullmatch(text):
+    if text and not _LABEL_KEY_NAME.fullmatch(text):
         yield "must be empty or consist of letters, digits, '-', '_' and '.', and start and end with a letter or digit"
 
 

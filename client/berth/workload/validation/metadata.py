@@ -10,7 +10,7 @@ from berth.workload.models import ObjectMeta, OwnerReference
 from berth.workload.validation.case import Errors, formatted, required_name
 from berth.workload.validation.formats import byte_length, label_key, label_value, long_name, short_name
 
-MAX_ANNOTATIONS = 256 * 1024
+MAX_ANNOTATION_BYTES = 256 * 1024
 # SimpleNameGenerator uses at most 58 bytes of generateName, and adds five characters.
 _MAX_PREFIX_BYTES = 58
 _SAMPLE_SUFFIX = "xxxxx"
@@ -84,8 +84,8 @@ def _check_annotations(annotations: Mapping[str, str], path: str) -> Errors:
     for key, value in annotations.items():
         yield from formatted(key.lower(), path, label_key)
         size += byte_length(key) + byte_length(value)
-    if size > MAX_ANNOTATIONS:
-        yield too_long(path, MAX_ANNOTATIONS)
+    if size > MAX_ANNOTATION_BYTES:
+        yield too_long(path, MAX_ANNOTATION_BYTES)
 
 
 def _check_owners(owners: Sequence[OwnerReference], path: str) -> Errors:

@@ -10,10 +10,10 @@ from berth.workload.validation.priority import MAX_PRIORITY, PREEMPTION_POLICIES
 _SYSTEM_PREFIX = "system-"
 
 
-def pod_link(new: Pod, old: Pod | None) -> Errors:
-    """Validate a Pod's `spec.schedulingGroup`: immutable, with a PodGroup name, and without eviction responders.
+def pod_metadata_and_group(new: Pod, old: Pod | None) -> Errors:
+    """Validate a Pod's metadata and `spec.schedulingGroup`.
 
-    The PodGroup is not looked up.
+    That field is immutable, must name a PodGroup, and rules out eviction responders. The PodGroup is not looked up.
     """
     if old is None:
         yield from new_metadata(new.metadata)

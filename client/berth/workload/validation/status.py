@@ -13,8 +13,8 @@ from berth.workload.validation.case import Errors, required_name
 from berth.workload.validation.formats import byte_length, label_key
 from berth.workload.validation.shapes import unique
 
-MAX_REASON = 1024
-MAX_MESSAGE = 32768
+MAX_REASON_BYTES = 1024
+MAX_MESSAGE_BYTES = 32768
 STATUSES = ("False", "True", "Unknown")
 
 _REASON = re.compile("[A-Za-z](?:[A-Za-z0-9_,:]*[A-Za-z0-9_])?")
@@ -38,8 +38,8 @@ def _condition(new: Condition, path: str) -> Errors:
     if new.last_transition_time is None:
         yield required(f"{path}.lastTransitionTime")
     yield from _reason(new.reason, f"{path}.reason")
-    if byte_length(new.message) > MAX_MESSAGE:
-        yield too_long(f"{path}.message", MAX_MESSAGE)
+    if byte_length(new.message) > MAX_MESSAGE_BYTES:
+        yield too_long(f"{path}.message", MAX_MESSAGE_BYTES)
 
 
 def _reason(reason: str, path: str) -> Errors:
@@ -51,5 +51,5 @@ def _reason(reason: str, path: str) -> Errors:
         yield invalid(
             path, reason, "must be letters, digits, '_', ',' and ':', start with a letter, not end in ',' or ':'"
         )
-    if byte_length(reason) > MAX_REASON:
-        yield too_long(path, MAX_REASON)
+    if byte_length(reason) > MAX_REASON_BYTES:
+        yield too_long(path, MAX_REASON_BYTES)

@@ -119,7 +119,11 @@ def _check_composite(
 
 
 def _check_shared_fields(new: TemplateT, old: TemplateT | None, stored: TemplateT, path: str, case: Case) -> Errors:
-    """Validate the fields that leaves and composites share. `stored` is `old`, or an empty template if that is None."""
+    """Validate the fields that leaves and composites share.
+
+    `old` is the stored template, or None for a new one. `stored` is the same, but with an empty template in place of
+    None, for the rules that take a stored value in both cases.
+    """
     if old is None:  # a stored template was matched by its name, so that name has not changed
         yield from required_name(new.name, f"{path}.name", short_name)
     stored_policy = old.scheduling_policy if old else None

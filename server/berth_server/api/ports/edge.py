@@ -224,6 +224,7 @@ class Outgoing(Frozen):
     version: int
     conditions: bytes
     generation: int | None = None
+    """The object's `metadata.generation`, which Berth's conditions may report as their `observedGeneration`."""
 
 
 class Writer(Protocol):
@@ -244,6 +245,9 @@ class Writer(Protocol):
 
     async def invalidate(self, item: Outgoing, sent: int, what: StatusPatch) -> int:
         """Change one byte of the item at version `sent`, so that any other write based on that version conflicts.
+
+        This settles an earlier write of unknown outcome, which carried the version `sent` and could still land. `what`
+        is the patch that makes the change.
 
         Raises ConflictError or NotFoundError if another write was applied first. Read the item to find out which write
         that was.
