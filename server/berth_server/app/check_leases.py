@@ -17,7 +17,7 @@ from berth_server.objects.timestamps import micros
 
 KRUNTIMES_LEASE: Final = "kruntimes-scheduler.kruntimes.com"
 """The Lease of kruntimes' own scheduler, which Berth replaces."""
-ALIVE_SECONDS: Final = 60.0
+_EXPIRY_SECONDS: Final = 60.0
 """A Lease that has not been renewed for this long counts as expired."""
 
 
@@ -86,7 +86,7 @@ class LeaseChecks:
         return Finding("lease", State.OK, f"kube-scheduler does not renew {lease.title}")
 
     def _is_held(self, record: LeaseRecord) -> bool:
-        return bool(record.holder) and self._seconds_since_renewal(record) < ALIVE_SECONDS
+        return bool(record.holder) and self._seconds_since_renewal(record) < _EXPIRY_SECONDS
 
     def _describe_holder(self, record: LeaseRecord) -> str:
         at_address = f" at {record.address}" if record.address else ""

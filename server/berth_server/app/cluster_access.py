@@ -46,16 +46,17 @@ class ClusterAccess:
     recorder: Recorder = field(default_factory=NoEvents)
     background: Mapping[str, Background] = field(default_factory=dict)
     """Tasks to run while the server serves, by name."""
-    named: ClusterInfo = field(default_factory=ClusterInfo)
+    fixed_info: ClusterInfo = field(default_factory=ClusterInfo)
     """What `info` returns if there is no connection."""
     lookup: Lookup | None = None
     """Reads the resources that are not watched, such as Events, for explanations."""
     queue_source: QueueSource = QueueSource.OWN
+    """Whether this process schedules from its queue, which decides what an explanation may conclude from it."""
 
     def info(self) -> ClusterInfo:
         """Describe the cluster. A connection must be open."""
         if self.connection is None:
-            return self.named
+            return self.fixed_info
         return ClusterInfo(self.connection.context, self.connection.server)
 
 

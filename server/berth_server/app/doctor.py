@@ -103,8 +103,9 @@ async def _check_cluster(
     yield check_clock(local_time, server_time)
 
     own_namespace = lease_namespace(settings, source)
+    cluster_time = server_time or local_time
     try:
-        async for finding in _check_objects(settings, config, kinds, client, own_namespace, server_time or local_time):
+        async for finding in _check_objects(settings, config, kinds, client, own_namespace, now=cluster_time):
             yield finding
     except KubeError as error:
         yield Finding("connection", State.FAILED, str(error), "Run doctor again: the API server did not answer.")

@@ -21,7 +21,9 @@ class SchedulerSide(Frozen):
     """The flags that describe kube-scheduler. Its paths need not exist on this machine."""
 
     url: str = ""
+    # Whether kube-scheduler goes on without the extender when a call fails.
     ignorable: bool = False
+    # The name that kube-scheduler expects in the extender's certificate. If empty, it is the host of the URL.
     server_name: str = ""
     scheduler_ca_file: str = ""
     scheduler_cert_file: str = ""

@@ -43,7 +43,7 @@ def access_file_cluster(settings: Settings, scheme: Scheme, clock: Clock, log: L
         frozen_at=None if loaded.live else loaded.as_of,
         play=play,
         background=background,
-        named=ClusterInfo(settings.cluster),
+        fixed_info=ClusterInfo(settings.cluster),
         lookup=FileLookup(store),
     )
 

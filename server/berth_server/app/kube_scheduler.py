@@ -16,8 +16,9 @@ from berth_server.objects.clock import Clock, sleep
 from berth_server.observability.logging import Log
 
 CHECK_SECONDS: Final = 15.0
-"""The default duration of kube-scheduler's Lease. It renews the Lease every two seconds."""
+"""The pause between two checks. It is the default duration of kube-scheduler's Lease, which is renewed every 2 s."""
 RACE: Final = f"kube-scheduler is still running, and Berth also schedules the Pods of {KUBE_SCHEDULER_NAME}"
+"""The message with which the log and `doctor` report that the two schedulers compete."""
 _NEVER_RENEWED: Final = ""
 """Stands for the renewTime of a Lease that does not exist."""
 

@@ -40,7 +40,7 @@ def access_real_cluster(
 ) -> ClusterAccess:
     """Build the access to the cluster that the kubeconfig of `settings` names."""
     source = Source(settings.kubeconfig, settings.context)
-    log = OutageLog.of(server_log)
+    log = OutageLog.of(server_log)  # all parts share one record of the API server's outages
     is_reader = settings.role == "reader"
 
     # The host name is the Pod's name, so operators can find the leader from the Lease.
@@ -49,7 +49,10 @@ def access_real_cluster(
     election_clock = SinceBoot()  # keeps running while the machine is suspended
 
     def may_write(extra_seconds: float) -> bool:
-        """Whether a write may be sent, which needs this replica to lead until the write ends. This is the fence."""
+        """Whether a write may be sent, which needs this replica to lead until the write ends. This is the fence.
+
+        `extra_seconds` is the time that the write gets beyond the usual timeout, because webhooks are slow.
+        """
         if replica.elects:
             return election.may_write(election_clock.monotonic(), extra_seconds)
         return not is_reader
@@ -72,7 +75,13 @@ def access_real_cluster(
         return access
 
     recorder = EventRecorder(
-        connection, scheme, metrics, replica.instance, lambda: datetime.now(UTC), clock.monotonic, store.busy
+        connection,
+        scheme,
+        metrics,
+        instance=replica.instance,
+        now=lambda: datetime.now(UTC),
+        monotonic=clock.monotonic,
+        busy=store.busy,
     )
     return replace(access, recorder=recorder, background={EVENTS_TASK: recorder.run})
 

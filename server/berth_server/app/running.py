@@ -92,6 +92,7 @@ class RunningServer:
         if candidacy is None:
             await self._start_leading()
         else:
+            # A standby keeps the filters' indexes current, so that it need not build them when it becomes the leader.
             self._ended_after_work.start("indexes", refresh_on_standby(self._service.reader))
             self._ended_after_work.start("election", self._run_election(candidacy))
         self._start_terminal_output()

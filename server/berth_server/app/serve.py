@@ -41,6 +41,7 @@ from berth_server.rpc.server import RpcServer, build_server
 from berth_server.rpc.tls import Certificates, ListenerTlsError
 
 OPEN_FILES: Final = 65_536
+"""The limit on open files that the server asks for, as far as the hard limit allows."""
 
 
 def serve(settings: Settings, config: Config) -> None:
@@ -73,7 +74,8 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
     """Start the server, and serve until the returned event is set."""
     asyncio.get_running_loop().set_exception_handler(log_loop_error)
     async with AsyncExitStack() as cleanup:
-        # Garbage collection is off until the cluster is loaded.
+        # `reading_much` turns garbage collection off. It has a stack of its own, which is closed as soon as the cluster
+        # is loaded.
         collection_pause = cleanup.enter_context(ExitStack())
         collection_pause.enter_context(reading_much())
 

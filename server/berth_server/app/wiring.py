@@ -88,7 +88,8 @@ def build_parts(
     """Build everything but the gRPC server. Raises StartError, or ManifestError for unreadable manifests.
 
     If `cluster` is given, it replaces the cluster in the settings. Without `may_evict`, the service runs with
-    preemption turned off, so it evicts nothing. A forecast can still show a preemption.
+    preemption turned off, so it evicts nothing. A forecast can still show a preemption. `revision` names the source
+    code of this build, for the metrics and the server's information.
     """
     tracer = _build_tracer(settings)
     kinds = Kinds(build_kinds(settings, config), groups_of(settings, config))
@@ -220,16 +221,17 @@ def _kube_scheduler_watch(
 
 
 def _build_inspector(service: PlacementService, config: Config, cluster: ClusterAccess, revision: str) -> Inspector:
-    process_counts = dict if cluster.connection is None else memory_counts  # `dict()` gives no counts
+    # Only a server on a real cluster reports the memory of its process. `dict()` gives no counts.
+    process_counts = dict if cluster.connection is None else memory_counts
     return Inspector(
         service,
         config,
-        cluster.frozen_at,
-        RECORDS,
-        cluster.info,
-        cluster.lookup,
-        cluster.queue_source,
-        revision,
+        as_of=cluster.frozen_at,
+        dump_records=RECORDS,
+        cluster=cluster.info,
+        lookup=cluster.lookup,
+        queue_source=cluster.queue_source,
+        revision=revision,
         process_counts=process_counts,
     )
 

@@ -51,16 +51,18 @@ class Authenticator:
         `peer` is the identity of the connection. `token` is the bearer token, or empty.
         """
         # How old an expired review may be if the API server is unavailable. With 0, no expired review is accepted.
-        stale = STALE_SECONDS if is_renewal else 0.0
-        caller = Caller(UNIX_IDENTITY) if peer == UNIX_IDENTITY else await self._remote_caller(peer, token, stale)
+        stale_seconds = STALE_SECONDS if is_renewal else 0.0
+        caller = (
+            Caller(UNIX_IDENTITY) if peer == UNIX_IDENTITY else await self._remote_caller(peer, token, stale_seconds)
+        )
         calling.set(caller)
         return caller
 
-    async def _remote_caller(self, peer: str, token: str, stale: float) -> Caller:
+    async def _remote_caller(self, peer: str, token: str, stale_seconds: float) -> Caller:
         user = None
         if token:
             key = hashlib.sha256(token.encode()).digest()  # the cache must not hold tokens
-            user = await self._users.ask(key, lambda: self._reviewer.authenticate(token), stale=stale)
+            user = await self._users.ask(key, lambda: self._reviewer.authenticate(token), stale_seconds=stale_seconds)
         elif peer.startswith(CERTIFICATE):
             user = self._certificates.get(peer.removeprefix(CERTIFICATE))
         if user is None:
@@ -92,8 +94,10 @@ class Authorizer:
         user = _current_user()
         if user is None:
             return True
-        stale = STALE_SECONDS if is_renewal or right.verb in _READS else 0.0
-        return await self._rights.ask((user, right), lambda: self._reviewer.allows(user, right), stale=stale)
+        stale_seconds = STALE_SECONDS if is_renewal or right.verb in _READS else 0.0
+        return await self._rights.ask(
+            (user, right), lambda: self._reviewer.allows(user, right), stale_seconds=stale_seconds
+        )
 
 
 class AccessControl(NamedTuple):

@@ -35,13 +35,13 @@ class RateLimiter:
 
     def take(self, identity: str) -> None:
         """Take one token, or raise PlacementError OVER_LIMIT. A rejected call takes no token."""
-        wait = self.wait(identity, count=1.0)
-        if wait > 0:
+        seconds_until_available = self.wait(identity, count=1.0)  # takes the token if there is one, and never sleeps
+        if seconds_until_available > 0:
             raise PlacementError(
                 Reason.OVER_LIMIT,
                 f"{identity} exceeded the limit of {self._rate:g} calls a second. Retry later.",
                 metadata={"limit": f"{self._rate:g}", "subject": identity},
-                retry_after=wait,
+                retry_after=seconds_until_available,
             )
 
     def charge(self, identity: str, size: int, paid: float = 1.0) -> None:

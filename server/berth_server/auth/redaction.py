@@ -66,6 +66,7 @@ def redact_awaited(remedies: Sequence[Remedy], visible: Container[str]) -> list[
 
 def redact_mentions(cause: Cause, visible: Container[str]) -> Cause:
     """Return a cause that names other items only in the `visible` namespaces."""
+    # A fact about another item begins with that item's title, which is replaced.
     facts = cause.facts
     for other_item in cause.mentions:
         if other_item.namespace not in visible:

@@ -27,11 +27,11 @@ Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
 
 
-class Known(Frozen, Generic[Value]):
+class _CachedReview(Frozen, Generic[Value]):
     """The result of a review, and the time at which it was requested."""
 
     verdict: Value
-    since: float
+    requested_at: float
 
 
 class _FailedReview(Frozen):
@@ -42,31 +42,31 @@ class _FailedReview(Frozen):
 
 
 class ReviewCache(Generic[Key, Value]):
-    """Caches each review for `fresh` seconds."""
+    """Caches each review for `fresh_seconds`."""
 
-    def __init__(self, fresh: float, clock: Clock, log: Log) -> None:
-        self._fresh = fresh
+    def __init__(self, fresh_seconds: float, clock: Clock, log: Log) -> None:
+        self._fresh_seconds = fresh_seconds
         self._clock = clock
         self._log = log
         self._logged_error = ""
-        self._known: OrderedDict[Key, Known[Value]] = OrderedDict()
+        self._known: OrderedDict[Key, _CachedReview[Value]] = OrderedDict()
         self._pending: dict[Key, asyncio.Task[Value]] = {}
         """The requests that are in flight or wait for a slot."""
         self._request_slots = asyncio.Semaphore(MAX_IN_FLIGHT)
         self._last_failure: _FailedReview | None = None
 
-    async def ask(self, key: Key, send_review: Callable[[], Awaitable[Value]], *, stale: float = 0.0) -> Value:
+    async def ask(self, key: Key, send_review: Callable[[], Awaitable[Value]], *, stale_seconds: float = 0.0) -> Value:
         """Return the cached review, or call `send_review` if it is missing or has expired.
 
-        If `send_review` fails, return a review up to `stale` seconds old, or raise PlacementError ACCESS_UNKNOWN.
+        If `send_review` fails, return a review up to `stale_seconds` old, or raise PlacementError ACCESS_UNKNOWN.
         """
-        known = self._cached_within(key, self._fresh)
-        if known is not None:
-            return known.verdict
+        cached = self._cached_within(key, self._fresh_seconds)
+        if cached is not None:
+            return cached.verdict
         try:
             return await self._request_or_join(key, send_review)
         except KubeError as error:
-            expired = self._cached_within(key, stale)
+            expired = self._cached_within(key, stale_seconds)
             if expired is None:
                 raise self._unavailable(error) from None
             return expired.verdict
@@ -105,7 +105,7 @@ class ReviewCache(Generic[Key, Value]):
             # Count the TTL from the request, not from the response.
             requested_at = self._clock.monotonic()
             verdict = await send_review()
-        self._known[key] = Known(verdict, requested_at)
+        self._known[key] = _CachedReview(verdict, requested_at)
         self._known.move_to_end(key)
         while len(self._known) > MAX_ENTRIES:
             self._known.popitem(last=False)
@@ -117,10 +117,10 @@ class ReviewCache(Generic[Key, Value]):
         if isinstance(error, KubeError):
             self._last_failure = _FailedReview(error, retry_at=self._clock.monotonic() + RETRY_SECONDS)
 
-    def _cached_within(self, key: Key, seconds: float) -> Known[Value] | None:
+    def _cached_within(self, key: Key, seconds: float) -> _CachedReview[Value] | None:
         """Return the cached review if it is less than `seconds` old, and mark it as recently used."""
-        known = self._known.get(key)
-        if known is None or self._clock.monotonic() - known.since >= seconds:
+        cached = self._known.get(key)
+        if cached is None or self._clock.monotonic() - cached.requested_at >= seconds:
             return None
         self._known.move_to_end(key)
-        return known
+        return cached

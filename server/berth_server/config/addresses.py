@@ -7,7 +7,7 @@ from typing import Final
 
 from berth_server.objects.frozen import Frozen
 
-_TCP: Final = re.compile(r"(?:\[(?P<six>[0-9A-Fa-f:.%]+)\]|(?P<host>[^\[\]:/]*)):(?P<port>[0-9]{1,5})")
+_TCP: Final = re.compile(r"(?:\[(?P<ipv6>[0-9A-Fa-f:.%]+)\]|(?P<host>[^\[\]:/]*)):(?P<port>[0-9]{1,5})")
 _UNIX: Final = "unix://"
 _MAX_PORT: Final = 65_535
 
@@ -55,7 +55,7 @@ def parse_tcp_address(text: str) -> TcpAddress:
     match = _TCP.fullmatch(text)
     if match is None or int(match["port"]) > _MAX_PORT:
         raise ValueError(f"must be host:port, such as 127.0.0.1:50051, not {text!r}")
-    host = match["six"] or match["host"]
+    host = match["ipv6"] or match["host"]
     if not host:
         raise ValueError(f"must name a host before the port, such as 127.0.0.1{text} or 0.0.0.0{text}")
     return TcpAddress(host, int(match["port"]))

@@ -12,6 +12,7 @@ from berth_server.config.options import choice, given_values, option, parse_valu
 from berth_server.config.settings import LOG_FORMAT_HELP, LogLevel, log_level_option
 
 MAX_LEASE: Final = 300.0
+"""The most seconds that `--lease` may give a driver between Pop and Done. It is unrelated to the leader's Lease."""
 
 
 def _parse_target(raw: str) -> str:

@@ -21,7 +21,7 @@ from berth_server.config.strict_yaml import load_yaml
 
 RENAMED: Final = {"certificates": "certificateUsers"}
 """Deprecated top-level keys, which still work, and their replacements."""
-_NO_DEFAULT: Final = (
+_NO_DEFAULT_PROFILE_WARNING: Final = (
     "profiles: none is named default, so the built-in profile is used unless a call names another;"
     " rename one to default, or put `- name: default` first to keep this"
 )
@@ -39,7 +39,7 @@ def parse_config(text: str, imported: SchedulerImport | None = None) -> Config:
     profiles = [_build_profile(entry, f"profiles[{index}]") for index, entry in enumerate(sections.profiles)]
     if all(profile.name != DEFAULT_PROFILE for profile in profiles):
         if profiles:
-            warnings.append(_NO_DEFAULT)
+            warnings.append(_NO_DEFAULT_PROFILE_WARNING)
         profiles.insert(0, ProfileConfig(DEFAULT_PROFILE))
 
     config = Config(

@@ -41,6 +41,7 @@ def _collect_raw_values(
         field_name = FILE_SETTINGS[key]
         from_file[field_name] = Given(origin=f"{config_path}: {key}", raw=raw)
 
+    # The parser of --config takes only a string, so the path is converted to one.
     flags_with_path = {**flags, "config": str(config_path) if config_path else None}
     return from_file | given_values(Settings, flags_with_path, environ)
 
@@ -91,8 +92,8 @@ def _unsupported_profile_faults(settings: Settings, config: Config) -> Iterator[
         )
 
 
-def _flags_of_another_source(values: Mapping[str, Any]) -> Iterator[str]:
-    """Yield an error for each flag that is only for files on a real cluster, and the other way round."""
+def _flags_for_other_cluster_type(values: Mapping[str, Any]) -> Iterator[str]:
+    """Yield an error for each flag that does not apply to this type of cluster: a real one, or one from files."""
     if values.get("cluster", KUBERNETES) == KUBERNETES:
         for name in ("as_of", "play"):
             if values.get(name) is not None:
@@ -104,7 +105,7 @@ def _flags_of_another_source(values: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _contradictions(values: Mapping[str, Any]) -> Iterator[str]:
-    yield from _flags_of_another_source(values)
+    yield from _flags_for_other_cluster_type(values)
     if ("tls_cert_file" in values) != ("tls_key_file" in values):
         yield "--tls-cert-file and --tls-key-file: set both or neither"
     elif "tls_client_ca_file" in values and "tls_cert_file" not in values:

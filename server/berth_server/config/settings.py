@@ -15,10 +15,12 @@ from berth_server.objects.lease_timing import Timing
 from berth_server.objects.timestamps import parse_time
 
 KUBERNETES: Final = "kubernetes"
+"""The value of `--cluster` for a real cluster, and of `--auth` for checks by its API server."""
 DEFAULT_PLAY: Final = 20.0
+"""How many seconds a Run lasts if `--play` is given without a duration."""
 LOG_FORMAT_HELP: Final = "Format of log lines (default: text on a terminal, otherwise json)."
 LogLevel = Literal["debug", "info", "warning", "error"]
-_TIMING: Final = Timing()
+_DEFAULT_TIMING: Final = Timing()
 _OFF: Final = "off"
 _NAME: Final = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 _MAX_NAME: Final = 253
@@ -191,9 +193,13 @@ class Settings:
     lease_namespace: str = option(
         "", _parse_object_name, "NAME", "Namespace of the leader election Lease (default: this Pod's, else `default`)."
     )
-    lease_duration: float = _duration_option("How long a standby waits for a leader that stops renewing", _TIMING.lease)
-    renew_deadline: float = _duration_option("A leader exits after this long without renewing its Lease", _TIMING.renew)
-    retry_period: float = _duration_option("The interval between renewals of the Lease", _TIMING.retry)
+    lease_duration: float = _duration_option(
+        "How long a standby waits for a leader that stops renewing", _DEFAULT_TIMING.lease
+    )
+    renew_deadline: float = _duration_option(
+        "A leader exits after this long without renewing its Lease", _DEFAULT_TIMING.renew
+    )
+    retry_period: float = _duration_option("The interval between renewals of the Lease", _DEFAULT_TIMING.retry)
     advertise: TcpAddress | None = option(
         None,
         _parse_reachable_address,

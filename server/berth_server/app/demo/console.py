@@ -30,16 +30,16 @@ from berth_server.placement.service import PlacementService
 from berth_server.state.reservation_records import State
 
 TICK_SECONDS: Final = 1.0
-QUIET_SECONDS: Final = 0.05
-QUIET_LIMIT: Final = 10.0
+"""The pause between two reports of changes."""
+_IDLE_POLL_SECONDS: Final = 0.05
+_MAX_IDLE_WAIT_SECONDS: Final = 10.0
 """The longest wait for the queue to become idle, in seconds. A busy cluster may never be idle."""
 ROWS: Final = 60
 """The most rows that a table shows."""
 _RESOURCE_ORDER: Final = {"runs": -2, "pods": -2, "cpu": -1, "ephemeral-storage": 1}
 """The sort rank of each resource. Other resources have rank 0, and equal ranks are sorted by name."""
 PAGE: Final = 1000
-READER: Final = "console"
-"""The owner of the console's dry runs."""
+_OWNER_OF_DRY_RUNS: Final = "console"
 _WHERE_OR_WHY: Final = "WHERE IT WOULD GO, OR WHY IT WAITS"
 
 Items = Sequence[results.ItemSummary]
@@ -63,7 +63,7 @@ def say(line: str) -> None:
 
 
 async def until_quiet(service: PlacementService) -> None:
-    """Wait until the queue is idle, for at most QUIET_LIMIT seconds."""
+    """Wait until the queue is idle, for at most _MAX_IDLE_WAIT_SECONDS."""
 
     def is_busy() -> bool:
         if not service.queueing.work.is_idle():
@@ -72,9 +72,9 @@ async def until_quiet(service: PlacementService) -> None:
         return any(reservation.state is not State.PRE_BINDING for reservation in service.reservations)
 
     with suppress(TimeoutError):
-        async with asyncio.timeout(QUIET_LIMIT):
+        async with asyncio.timeout(_MAX_IDLE_WAIT_SECONDS):
             while is_busy():  # noqa: ASYNC110 -- no event signals an idle queue
-                await asyncio.sleep(QUIET_SECONDS)
+                await asyncio.sleep(_IDLE_POLL_SECONDS)
 
 
 class Console:
@@ -214,7 +214,9 @@ class Console:
 
     async def _where_or_why(self, item: results.ItemSummary) -> str:
         """Return where a pending item would go or why it waits, from a dry run."""
-        request = PlanRequest(ExistingItem(item.kind, item.namespace, item.name, item.uid), READER, dry_run=True)
+        request = PlanRequest(
+            ExistingItem(item.kind, item.namespace, item.name, item.uid), _OWNER_OF_DRY_RUNS, dry_run=True
+        )
         answer = await self._service.plan(request)
         match answer.result:
             case results.Fits(candidate=candidate, group=group):

@@ -14,7 +14,10 @@ TableRow = Sequence[str | list[str]]
 
 
 def table_lines(headings: Sequence[str], rows: Sequence[TableRow], total_rows: int) -> Iterator[str]:
-    """Yield the lines of a table, and a last line that counts the rows left out. A table without rows has no lines."""
+    """Yield the lines of a table, a line that counts the rows left out if there are any, and an empty line.
+
+    A table without rows has no lines.
+    """
     if not rows:
         return
     for line in Table(headings, _shorten_cells(headings, rows)).lines():

@@ -27,7 +27,7 @@ DURATION_ANNOTATION: Final = "berth.dev/play-duration"
 """An annotation that sets how long a Run is Running, as a Go duration."""
 DEFAULT_DURATION: Final = 20.0
 HEARTBEAT_PERIOD: Final = 5.0
-CLAIM_DELAY: Final = 1.0
+START_DELAY: Final = 1.0
 """Seconds from Scheduled to Running."""
 
 _FRESH_AGE: Final = timedelta(seconds=15)
@@ -140,7 +140,7 @@ class Play:
     async def _execute(self, run: Run, assignment: _Assignment) -> None:
         ref = _ref(run)
         if run.status is not None and run.status.phase == _SCHEDULED:
-            await self._sleep(CLAIM_DELAY)
+            await self._sleep(START_DELAY)
             has_started = await self._advance(ref, assignment, from_phase=_SCHEDULED, new_status=_running_status)
             if not has_started:
                 return
@@ -175,17 +175,17 @@ class Play:
 
 
 def _running_status(status: JSON, now: datetime) -> JSON:
-    # The arguments are the condition's type, status and reason.
+    # An `OwnCondition` is one that the writer sets, leaving the others alone. It has a type, a status and a reason.
     own = OwnCondition("Running", "True", "Started")
-    return {"phase": _RUNNING, "startTime": format_time(now), "conditions": _with_own(status, now, own)}
+    return {"phase": _RUNNING, "startTime": format_time(now), "conditions": _conditions_with(status, now, own)}
 
 
 def _succeeded_status(status: JSON, now: datetime) -> JSON:
     own = OwnCondition("Running", "False", "Succeeded"), OwnCondition("Completed", "True", "Succeeded")
-    return {"phase": "Succeeded", "completionTime": format_time(now), "conditions": _with_own(status, now, *own)}
+    return {"phase": "Succeeded", "completionTime": format_time(now), "conditions": _conditions_with(status, now, *own)}
 
 
-def _with_own(status: JSON, now: datetime, *own: OwnCondition) -> list[JSON]:
+def _conditions_with(status: JSON, now: datetime, *own: OwnCondition) -> list[JSON]:
     """Return the conditions of `status`, with the conditions `own` set at the time `now`."""
     return with_own_conditions(msgspec.json.encode(status.get("conditions")), own, now)
 

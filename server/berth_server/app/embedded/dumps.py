@@ -46,7 +46,10 @@ from berth_server.placement.context.parts import Dependencies
 from berth_server.placement.context.replica import Replica
 from berth_server.placement.service import PlacementService
 
-_REDACTED: Final = "Redaction (the dump hides labels, templates, quotas, LimitRanges, PriorityClasses, RuntimeClasses)"
+_REDACTION_CAVEAT: Final = (
+    "Redaction (the dump hides labels, templates, quotas, LimitRanges, PriorityClasses, RuntimeClasses)"
+)
+"""The caveat of every answer about a manifest, if the dump is redacted."""
 
 
 def restored_parts(
@@ -54,7 +57,8 @@ def restored_parts(
 ) -> Parts:
     """Build a service that answers reads as the dumped server did, with a stopped clock. Raises StartError.
 
-    The profiles and the settings of preemption in the file `config`, if any, replace those of the dump.
+    `config` is the path of Berth's configuration file, and `scheduler_config` that of kube-scheduler's. Both may be
+    empty. The profiles and the settings of preemption in `config` replace those of the dump.
     """
     user_config = None
     if config or scheduler_config:
@@ -71,8 +75,7 @@ def restored_parts(
         Restored(parts.service, prepared_dump)
 
     if header.redacted:
-        # Every answer about a manifest gets this caveat.
-        parts.service.reader.manifest_caveats = (_REDACTED,)
+        parts.service.reader.manifest_caveats = (_REDACTION_CAVEAT,)
         note("this dump is redacted; for -l and for manifests, take one with `berth dump --no-redact`")
     for warning in _plugin_warnings(dump, parts.service):
         note(warning)
@@ -103,7 +106,8 @@ async def replay_file(
 def _prepare_for_new_plugins(dump: Dump, kinds: Kinds) -> Dump:
     """Prepare the dump's items for custom plugins that the dumped server did not have.
 
-    The metadata that these plugins read is copied into each item's spec, also for the items in the journal.
+    The metadata that these plugins read is copied into each item's spec, because items with equal specs are treated as
+    interchangeable. That includes the items in the journal, which has the earlier values that a replay goes back to.
     """
 
     def prepare(value: Any) -> Any:

@@ -64,7 +64,8 @@ _BLIND_WARNING: Final = (
     "you may not list {missing}, so this shows only gates, claims, quotas and what the scheduler reports."
     " With those rights, Berth would name the Node, taint or resource at fault, and what would help"
 )
-_FIX: Final = "ask for the right to list them, or call a Berth server with --server"
+"""The warning for a user who may list the Pods of one namespace, but not the Nodes or all other Pods."""
+_FIX_FOR_MISSING_RIGHT: Final = "ask for the right to list them, or call a Berth server with --server"
 """The end of an error about a missing right."""
 
 
@@ -128,7 +129,7 @@ class Gaps:
         if listed.failure:
             return listed.failure
         if listed.absent:
-            return f"you may not list {self._resource_name(kind)}: {_FIX}"
+            return f"you may not list {self._resource_name(kind)}: {_FIX_FOR_MISSING_RIGHT}"
         return None
 
     def _error_for_placing(self, kind: str) -> str | None:
@@ -142,7 +143,7 @@ class Gaps:
             return None
         missing = self._missing_essentials(kind)
         if missing:
-            return f"you may not list {' or '.join(missing)}: {_PURPOSES[kind]}; {_FIX}"
+            return f"you may not list {' or '.join(missing)}: {_PURPOSES[kind]}; {_FIX_FOR_MISSING_RIGHT}"
         return None
 
     def _describe_unserved(self, kind: str) -> str:

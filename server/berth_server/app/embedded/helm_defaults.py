@@ -32,7 +32,7 @@ class _ChangedDefault(NamedTuple):
     old_value: str | None
 
 
-def without_old_defaults(pod: JSON, sent: JSON, returned: JSON, changes: Sequence[TriedObject]) -> JSON | None:
+def without_old_defaults(pod: JSON, *, sent: JSON, returned: JSON, changes: Sequence[TriedObject]) -> JSON | None:
     """Return the `returned` Pod without the old defaults, or None if they cannot be told from a webhook's changes.
 
     `pod` is the Pod as its controller would create it, and `sent` is the Pod of the dry run. They differ if `pod` names
@@ -40,9 +40,9 @@ def without_old_defaults(pod: JSON, sent: JSON, returned: JSON, changes: Sequenc
 
     Each change is an object of the release: `body` is its new version, and `live` the one in the cluster now.
     """
-    result = deepcopy(returned)
+    result = deepcopy(returned)  # the functions below edit this copy in place
     try:
-        _replace_stand_in_classes(result["spec"], pod["spec"], sent["spec"])
+        _replace_stand_in_classes(result["spec"], wanted_spec=pod["spec"], sent_spec=sent["spec"])
         for change in changes:
             kind = change.body["kind"]
             if kind == "LimitRange" and change.namespace in ("", pod["metadata"]["namespace"]):

@@ -33,6 +33,7 @@ class RefusedPod(Frozen):
 
     client: DryRunClient
     unchecked: Unchecked
+    """Reports the gaps."""
     release_objects: list[TriedObject]
     release_namespace: str
     changes: list[TriedObject]
@@ -136,7 +137,11 @@ class RefusedPod(Frozen):
         return replace(self.workload, refusal=f"{problem}; {self._suggest_fix(problem)}")
 
     def _suggest_fix(self, problem: str) -> str:
-        """Return what helps against a lasting refusal. For a pre-upgrade hook, the help may just come too late."""
+        """Return what helps against a lasting refusal.
+
+        A pre-upgrade hook runs before Helm applies the other objects. So the release may have the very change that
+        would admit the hook's Pod, although `self.changes` lacks it.
+        """
         for change in changes_among(self.release_objects):
             if self._is_refused_for_lack_of(change, problem) or may_lift_refusal(change, problem, self._namespace):
                 return f"Helm applies {change.title} only after this hook, so apply that in an earlier release"
@@ -144,7 +149,8 @@ class RefusedPod(Frozen):
 
     def _is_refused_for_lack_of(self, change: TriedObject, problem: str) -> bool:
         """Whether `change` is a new ServiceAccount or class that the Pod needs, and that the refusal names."""
-        if not change.is_new or change.body["kind"] not in NAMED_BY:
+        is_account_or_class = change.body["kind"] in NAMED_BY
+        if not change.is_new or not is_account_or_class:
             return False
         if helm_messages.is_from_pod_security(problem):
             return False

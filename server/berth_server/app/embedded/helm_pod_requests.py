@@ -38,6 +38,7 @@ def build_first_pod(workload: JSON, namespace: str) -> JSON:
         return workload | {"metadata": _new_metadata(workload, name, namespace)}
 
     owner = workload | {"metadata": {"name": name, "namespace": namespace}}
+    # `pod_of` gives what all Pods of the workload share, and `numbered` makes the first of them, such as `db-0`.
     unnumbered_pod = template.pod_of(owner, field="", complain=template.no_complaint)
     pod, *_claims = template.numbered(unnumbered_pod, owner, index=0)
 
@@ -65,7 +66,10 @@ def _owner_reference(pod: JSON, workload: JSON) -> JSON:
 
 
 def titles_of_new_objects(objects: Sequence[TriedObject], pod_namespace: str, release_namespace: str) -> set[str]:
-    """Return the objects that the release creates and that a Pod can name, such as `ServiceAccount web`."""
+    """Return the title of each object that the release creates: its kind and name, such as `ServiceAccount web`.
+
+    The ServiceAccounts of other namespaces are left out, because the Pod cannot name them.
+    """
     titles = set()
     for tried in objects:
         namespace = tried.namespace or release_namespace
@@ -76,14 +80,18 @@ def titles_of_new_objects(objects: Sequence[TriedObject], pod_namespace: str, re
 
 
 def build_stand_in(pod: JSON, workload: TriedObject, new_titles: set[str]) -> JSON:
-    """Return the Pod with the workload's present ServiceAccount and classes in place of those in `new_titles`."""
+    """Return the Pod with the ServiceAccount and classes that the workload has today in place of the new ones.
+
+    `new_titles` are the objects that the release creates. A dry run stores none of them, and the API server refuses a
+    Pod that names a missing ServiceAccount, PriorityClass or RuntimeClass before it asks any policy.
+    """
     spec = dict(pod["spec"])
-    for kind, field in NAMED_BY.items():
+    for kind, field in NAMED_BY.items():  # such as ServiceAccount and serviceAccountName
         if f"{kind} {spec.get(field)}" not in new_titles:
             continue
-        present_name = get(template_of(workload.live), "spec", field)
-        is_present_one_new_too = f"{kind} {present_name}" in new_titles
-        spec[field] = None if is_present_one_new_too else present_name
+        name_today = get(template_of(workload.live), "spec", field)
+        is_that_one_new_too = f"{kind} {name_today}" in new_titles
+        spec[field] = None if is_that_one_new_too else name_today
         if kind == "ServiceAccount":
             spec.pop("serviceAccount", None)  # the API server would fall back to this older spelling
     return pod | {"spec": spec}

@@ -66,18 +66,18 @@ class PodChecks:
     async def _check_object(self, tried: TriedObject, changes: list[TriedObject]) -> TriedObject:
         """Check one object of the release and, if the object gets new Pods, one of those Pods."""
         namespace = self._namespace_of(tried)
-        without_pods = await self._unchecked.report_new_labels(tried, namespace, pod=None, changes=changes)
+        checked_alone = await self._unchecked.report_new_labels(tried, namespace, pod=None, changes=changes)
         if not tried.creates_pods:
-            return without_pods
+            return checked_alone
 
         pod = build_first_pod(tried.body, namespace)
-        with_pods = await self._check_workload(tried, pod, changes)
+        checked_with_pod = await self._check_workload(tried, pod, changes)
 
-        pods_have_problem = bool(with_pods.refusal) or with_pods.doubt != without_pods.doubt
+        pods_have_problem = bool(checked_with_pod.refusal) or checked_with_pod.doubt != checked_alone.doubt
         if pods_have_problem and await self._is_daemon_set_without_nodes(tried, pod):
-            problems = "; ".join(problem for problem in (with_pods.refusal, with_pods.doubt) if problem)
-            return without_pods.noting(f"it selects no Node and so creates no Pod; once it selects one, {problems}")
-        return with_pods
+            problems = "; ".join(problem for problem in (checked_with_pod.refusal, checked_with_pod.doubt) if problem)
+            return checked_alone.noting(f"it selects no Node and so creates no Pod; once it selects one, {problems}")
+        return checked_with_pod
 
     async def _check_workload(self, workload: TriedObject, pod: JSON, changes: list[TriedObject]) -> TriedObject:
         """Run all checks of a workload's Pod. Each step adds its findings to the result."""
@@ -120,7 +120,7 @@ class PodChecks:
         response = await dry_run_pod(self._client, sent_pod)
 
         # The API server stops at a ServiceAccount or class that does not exist yet, before it asks any policy. In that
-        # case, send a stand-in: the same Pod with the workload's present ServiceAccount or class.
+        # case, send a stand-in: the same Pod with the ServiceAccount or class that the workload has today.
         if is_refusal(response):
             new_titles = titles_of_new_objects(changes, pod["metadata"]["namespace"], self._release_namespace)
             stand_in = build_stand_in(pod, workload, new_titles)
@@ -129,7 +129,9 @@ class PodChecks:
                 response = await dry_run_pod(self._client, sent_pod)
 
         if not is_refusal(response):
-            return await self._attach_admitted_pod(workload, pod, sent_pod, decode_json_response(response), changes)
+            return await self._attach_admitted_pod(
+                workload, pod, sent_pod=sent_pod, returned_pod=decode_json_response(response), changes=changes
+            )
         refused_pod = RefusedPod(
             client=self._client,
             unchecked=self._unchecked,
@@ -143,15 +145,18 @@ class PodChecks:
         return await refused_pod.interpret(response)
 
     async def _attach_admitted_pod(
-        self, workload: TriedObject, pod: JSON, sent_pod: JSON, returned_pod: JSON, changes: list[TriedObject]
+        self, workload: TriedObject, pod: JSON, *, sent_pod: JSON, returned_pod: JSON, changes: list[TriedObject]
     ) -> TriedObject:
-        """Hand the returned Pod to the simulation, unless the Pod will look different after the upgrade."""
+        """Hand the returned Pod to the simulation, unless the Pod will look different after the upgrade.
+
+        `pod` is the Pod as its controller would create it. `sent_pod` is that Pod or its stand-in.
+        """
         if await self._unchecked.loses_mutation(pod, changes):
             # The Pod may have passed only thanks to that rule, as with a webhook that adds a securityContext.
             gap = "its Pods were checked with a mutating webhook or policy that the release turns off"
             return await self._unchecked.report_gap(workload, pod, changes, gap, list(AdmissionStage))
 
-        admitted_pod = without_old_defaults(pod, sent_pod, returned_pod, changes)
+        admitted_pod = without_old_defaults(pod, sent=sent_pod, returned=returned_pod, changes=changes)
         if admitted_pod is None:
             cause = "the release changes their LimitRange or class"
             gap = f"what webhooks and policies change in its Pods is unknown, as {cause}"

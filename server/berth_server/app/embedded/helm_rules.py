@@ -146,7 +146,7 @@ class ClusterRules:
             if listed is None:
                 self._forbidden_kinds.append(kind)
                 return []
-            if listed:  # empty if this version is not served
+            if listed:  # a version that is not served gives {}; a list without items still has other keys
                 return sequence(listed, "items")
         return []
 

@@ -109,7 +109,11 @@ class Unchecked:
     async def report_new_labels(
         self, tried: TriedObject, namespace_name: str, pod: JSON | None, changes: Sequence[TriedObject]
     ) -> TriedObject:
-        """Report the rules that the release turns on by relabelling the namespace, for the object or for its Pod."""
+        """Report the rules that the release turns on by relabelling the namespace, for the object or for its Pod.
+
+        The dry runs were made under the old labels, so those rules have seen neither. With `pod=None`, only Helm's own
+        request for the object counts.
+        """
         namespace = _find_relabelled_namespace(namespace_name, changes)
         if namespace is None:
             return tried

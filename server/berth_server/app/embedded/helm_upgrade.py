@@ -71,7 +71,10 @@ class _EarlierChanges:
 
 
 class HelmUpgrade:
-    """Tries one upgrade. `last` is the revision from which Helm upgrades, or None for an install."""
+    """Tries one upgrade. `last` is the revision from which Helm upgrades, or None for an install.
+
+    With `force`, a server-side apply takes over the fields that another manager owns, instead of failing.
+    """
 
     def __init__(self, client: DryRunClient, release: HelmRelease, last: HelmRelease | None, *, force: bool) -> None:
         self._client = client
@@ -204,8 +207,8 @@ class HelmUpgrade:
 
     async def _find_deleted_objects(self) -> list[TriedObject]:
         """Return the live objects that Helm deletes, because only the last revision has them."""
-        present_keys = {self._key_of(manifest) for manifest in self._release.resources()}
-        dropped_keys = sorted(self._last_manifests.keys() - present_keys)
+        kept_keys = {self._key_of(manifest) for manifest in self._release.resources()}
+        dropped_keys = sorted(self._last_manifests.keys() - kept_keys)
         dropped = [self._last_manifests[key] for key in dropped_keys]
         if not self._release.hidden_secrets:
             return await self._look_up_dropped(dropped)

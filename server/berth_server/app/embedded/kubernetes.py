@@ -95,8 +95,8 @@ async def serving(
 ) -> AsyncIterator[tuple[str, list[str]]]:
     """Serve a snapshot of the cluster until the block ends. Yield its address and the warnings. Raises StartError.
 
-    `subjects` say what the command asks about; see `gaps` and `Question.of`. `progress` gets a line of status at each
-    step. `as_user` and `as_groups` impersonate, as in kubectl.
+    `subjects` say what the command asks about; see `gaps` and `Question.of`. `seconds` is each request's timeout.
+    `progress` gets a line of status at each step. `as_user` and `as_groups` impersonate, as in kubectl.
     """
     source = Source(kubeconfig, context, like_kubectl=True, as_user=as_user, as_groups=tuple(as_groups))
     warnings: list[str] = []
@@ -193,7 +193,9 @@ async def _start_service(
     info = ClusterInfo(connection.context, connection.server)
     lookup = ClusterLookup(connection)
     store = await stack.enter_async_context(aclosing(SnapshotStore(lister)))
-    cluster = ClusterAccess(store, "a snapshot", as_of, named=info, lookup=lookup, queue_source=QueueSource.NONE)
+    cluster = ClusterAccess(
+        store, origin="a snapshot", frozen_at=as_of, fixed_info=info, lookup=lookup, queue_source=QueueSource.NONE
+    )
 
     def new_parts() -> Parts:
         parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=cluster, may_evict=False, has_metrics=False)

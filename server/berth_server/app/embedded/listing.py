@@ -40,7 +40,8 @@ async def try_namespace_only(question: Question, store: SnapshotStore, service: 
     if question.needs_cluster(store, service.state) or question.may_wait_for_held_volume(service.state):
         return False
 
-    # The namespace in question and kube-system together show whether the former exists.
+    # Find out whether the namespace exists. kube-system always does, so it is read too: without it, a missing
+    # namespace would look as if no Namespaces were known.
     await _list_into_service(store, service, [Namespace.kind], ListScope(names={question.namespace, "kube-system"}))
     await _list_relevant_nodes(question, store, service)
     return True

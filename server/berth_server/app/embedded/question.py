@@ -26,6 +26,7 @@ from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.state.cluster import ClusterState
 
 ANY: Final = "*"
+"""In `KIND/NAME`, stands for every kind or every name. A name that was given without a kind is `*/NAME`."""
 VOLUME_KINDS: Final = (
     CSINode.kind,
     PersistentVolume.kind,
@@ -67,11 +68,14 @@ class Question(Frozen):
 
     @classmethod
     def of(cls, subjects: Collection[str], namespace: str) -> Self:
-        """Separate the subjects of the form `KIND/NAME` from the others."""
+        """Separate the subjects of the form `KIND/NAME` from the others.
+
+        If the namespace is no valid name, the names are dropped, so that the whole cluster is listed.
+        """
         general_subjects = [subject for subject in subjects if "/" not in subject]
         if not re.fullmatch(r"[a-z0-9-]+", namespace):  # the namespace would become part of request paths
             return cls(general_subjects, namespace, names=[])
-        parsed = [AskedName.parse(subject) for subject in subjects]
+        parsed = [AskedName.parse(subject) for subject in subjects]  # a general subject gets an empty name
         return cls(general_subjects, namespace, names=[asked for asked in parsed if asked.name])
 
     def asked_items(self, state: ClusterState) -> list[Item]:

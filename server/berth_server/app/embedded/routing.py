@@ -25,7 +25,9 @@ POLICIES: Final = Api("MutatingAdmissionPolicy", "admissionregistration.k8s.io",
 _LABEL: Final = "berth.dev/routing"
 """The label by which the chart's policy is found."""
 _ANNOTATION: Final = "berth.dev/config"
-_ASSUMED: Final = "so answers assume that no new Pod is routed to Berth; if some are, pass the server's --config"
+_EFFECT_OF_UNKNOWN_ROUTING: Final = (
+    "so answers assume that no new Pod is routed to Berth; if some are, pass the server's --config"
+)
 
 
 class _UnknownRoutingError(Exception):
@@ -44,7 +46,7 @@ async def with_routing(user_config: Config, connection: Connection) -> tuple[Con
     try:
         installed = await _read_installed_config(connection)
     except _UnknownRoutingError as error:
-        return user_config, f"{error}, {_ASSUMED}"
+        return user_config, f"{error}, {_EFFECT_OF_UNKNOWN_ROUTING}"
     if installed is None:
         return user_config, ""
 

@@ -137,9 +137,9 @@ async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcSer
 def _note_missing_groups(parts: Parts, lacking: frozenset[str], reporter: LoadReporter) -> None:
     """Add a note if a gang may be refused only because the files lack the PodGroups of another project."""
     # The source of a declared gang is the API group of its PodGroup, such as scheduling.volcano.sh.
-    refused = {group.source for group in parts.service.state.groups if group.refusal}
+    refused_sources = {group.source for group in parts.service.state.groups if group.refusal}
     for source, followed in FOREIGN_GROUPS.items():
-        if source in refused and followed.kind in lacking:
+        if source in refused_sources and followed.kind in lacking:
             fix = f"add `podgroups.{source}` to kubectl get"
             reporter.note(f"the dump contains no PodGroups of {source}, but the cluster may: {fix}")
 
@@ -189,7 +189,9 @@ def _build_from_files(
     store.load(loaded.objects)
     # Without a driver, nothing schedules from the queue, which then only shows an order.
     queue = QueueSource.OWN if driver else QueueSource.FILES
-    cluster = ClusterAccess(store, ", ".join(sources), loaded.as_of, lookup=FileLookup(store), queue_source=queue)
+    cluster = ClusterAccess(
+        store, origin=", ".join(sources), frozen_at=loaded.as_of, lookup=FileLookup(store), queue_source=queue
+    )
     parts = build_parts(settings, config, StdlibLog(), cluster=cluster, may_evict=driver, has_metrics=False)
     for warning in filter_warnings(parts.service.reader.engines):
         reporter.note(warning)
