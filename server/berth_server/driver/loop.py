@@ -66,8 +66,8 @@ class Driver:
 
         self._open_attempts = Tasks(finished=lambda _: self._attempt_ended.set())
         self._attempt_ended = asyncio.Event()
-        self._bind_began_at: dict[str, float] = {}
-        """When each bind or Done in progress began, by attempt id."""
+        self._writing_since: dict[str, float] = {}
+        """When each open attempt began its bind, or its Done if it has no bind, by attempt id."""
 
     async def run(self) -> None:
         """Schedule until cancelled. The server completes any binds that are still in flight."""
@@ -92,7 +92,7 @@ class Driver:
 
     def _count_stalled_binds(self) -> int:
         cutoff = self._monotonic() - STALL_SECONDS
-        return sum(1 for began_at in self._bind_began_at.values() if began_at <= cutoff)
+        return sum(1 for began_at in self._writing_since.values() if began_at <= cutoff)
 
     async def _wait_for_an_attempt_to_end(self) -> None:
         self._attempt_ended.clear()
@@ -153,7 +153,7 @@ class Driver:
 
             has_reserved_members = result.held > 0
             if has_reserved_members:
-                self._bind_began_at[popped.attempt_id] = self._monotonic()
+                self._writing_since[popped.attempt_id] = self._monotonic()
                 await self._service.bind_group(BindGroupRequest(group, self._owner, popped.attempt_id))
         except PlacementError as error:
             log_placement_error(self._log, popped, error)
@@ -163,7 +163,7 @@ class Driver:
     async def _yield_if_batch_is_slow(self) -> None:
         """Yield to the event loop once the batch has used up TURN_SECONDS.
 
-        The queue order is kept, because later plans wait for this plan's turn.
+        The queue order is kept, because this plan has its turn in `_plan_order`, and later plans wait for it to end.
         """
         if not self._pipelined and self._monotonic() >= self._yield_after:
             await asyncio.sleep(0)
@@ -182,7 +182,7 @@ class Driver:
         return result.reservation_id or None
 
     async def _bind(self, popped: PoppedItem, reservation_id: str) -> None:
-        self._bind_began_at[popped.attempt_id] = self._monotonic()
+        self._writing_since[popped.attempt_id] = self._monotonic()
         try:
             await self._service.bind(BindRequest(reservation_id, self._owner, popped.attempt_id))
         except PlacementError as error:
@@ -191,11 +191,11 @@ class Driver:
             self._log.exception("bind failed", **log_fields(popped))
 
     async def _done(self, popped: PoppedItem) -> None:
-        # Done writes the status of a cancelled or invalid item, so it can stall as a bind does.
-        self._bind_began_at.setdefault(popped.attempt_id, self._monotonic())
+        # Done writes the status of a cancelled or invalid item, so it can stall, and then counts as a stalled bind.
+        self._writing_since.setdefault(popped.attempt_id, self._monotonic())
         try:
             await self._service.done(popped.attempt_id)
         except PlacementError as error:
             log_placement_error(self._log, popped, error)
         finally:
-            self._bind_began_at.pop(popped.attempt_id, None)
+            self._writing_since.pop(popped.attempt_id, None)

@@ -28,6 +28,7 @@ from berth_server.observability.metrics import Metrics
 MAX_BODY_BYTES: Final = 32 * 2**20
 """More than gRPC allows, because a request has whole Nodes if `nodeCacheCapable` is false."""
 BODY_SECONDS: Final = 5.0
+"""How long a client may take to send the body of a request."""
 LOG_SECONDS: Final = 10.0
 """The shortest time between two log lines about failed requests."""
 _JSON: Final = {hdrs.CONTENT_TYPE: "application/json"}
@@ -138,7 +139,7 @@ class Handler:
         if not caller:
             return  # a trusted caller has no limit
         while True:
-            seconds_until_token = self._limits.rate.wait(caller, 1.0)
+            seconds_until_token = self._limits.rate.wait(caller, 1.0)  # never blocks; a call costs one token
             if seconds_until_token == 0:
                 return  # the limiter has taken a token for this call
             await sleep(self._clock, seconds_until_token)

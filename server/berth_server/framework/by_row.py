@@ -80,5 +80,5 @@ def row_leading(
     if leading is None:
         return None
     plugin, prepared = leading
-    by_row = profile.row_leaders.get(plugin.NAME)
-    return None if by_row is None else (by_row, prepared)
+    row_plugin = profile.row_leaders.get(plugin.NAME)
+    return None if row_plugin is None else (row_plugin, prepared)

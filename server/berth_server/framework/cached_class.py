@@ -144,7 +144,7 @@ def compute_class(cycle: Cycle, cycle_state: CycleState, fixed_codes: Codes) -> 
     """
     profile = cycle.profile
     view = cycle.view
-    argmax_score = cycle_state.leader
+    argmax_score = cycle_state.leader  # the ArgmaxScore that applies, alone or beside other scores
     totals: Scored | None = None
     measures: _Measures = []
     single_row_plugins = None
@@ -208,12 +208,12 @@ def _filter_rows(
         # Running a built-in filter on all rows is cheaper than selecting the feasible ones. Custom plugins are
         # promised only feasible rows.
         if codes is not None and plugin.NAME in custom:
-            verdict = call_on_feasible_rows(plugin.filter, prepared, view, rows, codes)
+            verdicts = call_on_feasible_rows(plugin.filter, prepared, view, rows, codes)
         else:
-            verdict = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
+            verdicts = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
         if offset:  # each filter numbers its reasons from 1, and the profile numbers them all in one sequence
-            verdict = verdicts_to_codes(verdict, offset)
-        codes = verdict if codes is None else np.where(codes, codes, verdict)  # an earlier rejection stays
+            verdicts = verdicts_to_codes(verdicts, offset)
+        codes = verdicts if codes is None else np.where(codes, codes, verdicts)  # an earlier rejection stays
     return np.zeros(count, np.uint8) if codes is None else codes
 
 

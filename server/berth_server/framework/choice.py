@@ -7,23 +7,18 @@ Among the feasible candidates (the rows of the pool), the order is:
 3. The candidates that have refused this item or a similar one, even if nominated; see `state.refusals`.
 """
 
-from typing import Final
-
 import numpy as np
 
+from berth_server.framework.contracts import FEASIBLE, NO_ROW
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.steering import ranking, steering_of
 from berth_server.objects.item import Item
 from berth_server.state.refusals import Refusals
 from berth_server.state.view import Rows
 
-_NO_ROW: Final = -1
-_FEASIBLE: Final = 0
-"""The filters' code for a row that no filter rejects."""
-
 
 def choose_final_row(cycle: Cycle, top_scoring_row: int, feasible: Rows | None = None) -> int:
-    """Return the row that the item goes to. Both it and `top_scoring_row` are -1 if no row is feasible.
+    """Return the row that the item goes to. Both it and `top_scoring_row` are NO_ROW if no row is feasible.
 
     Pass the `feasible` rows if only a part of the pool is allowed.
     """
@@ -33,8 +28,8 @@ def choose_final_row(cycle: Cycle, top_scoring_row: int, feasible: Rows | None =
         best_row = _apply_steering(cycle, top_scoring_row, feasible)
 
     refused_uids = candidates_that_refused(cycle.item, cycle.view.index(Refusals))
-    if best_row == _NO_ROW:
-        return _NO_ROW
+    if best_row == NO_ROW:
+        return NO_ROW
     if not cycle.item.nominated and not refused_uids:
         return best_row  # the usual case: nothing overrides the scores
 
@@ -80,10 +75,10 @@ def _best_row_avoiding(cycle: Cycle, refused_rows: list[int], feasible: Rows | N
 def _is_feasible(cycle: Cycle, row: int, known_feasible: Rows | None) -> bool:
     if known_feasible is not None:
         return row in known_feasible
-    return cycle.filter_one(row) == _FEASIBLE
+    return cycle.filter_one(row) == FEASIBLE
 
 
 def _feasible_rows(cycle: Cycle, known_feasible: Rows | None) -> Rows:
     if known_feasible is not None:
         return known_feasible
-    return np.flatnonzero(cycle.filter() == _FEASIBLE)
+    return np.flatnonzero(cycle.filter() == FEASIBLE)

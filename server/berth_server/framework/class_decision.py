@@ -12,7 +12,7 @@ from typing import Final
 import numpy as np
 
 from berth_server.framework.cached_class import CachedClass
-from berth_server.framework.contracts import Codes, Prepared
+from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes, Prepared
 from berth_server.framework.cycle import ALL, Cycle
 from berth_server.framework.cycle_state import (
     assemble,
@@ -22,12 +22,10 @@ from berth_server.framework.scored import Scored, merge_codes
 from berth_server.framework.steering import best_of_totals
 from berth_server.state.pool import Int64s
 
-_NO_ROW: Final = -1
-_FEASIBLE: Final = 0
 _TOTAL_OF_REJECTED_ROW: Final = -1
 
 RowAndCounts = tuple[int, Sequence[int]]
-"""The best row, or -1 if none is feasible, and the number of rows with each code."""
+"""The best row, or NO_ROW if none is feasible, and the number of rows with each code."""
 
 
 def decide_from_class(
@@ -38,8 +36,8 @@ def decide_from_class(
     `volatile` has the prepared values of the volatile plugins, and `has_volatile` says whether any applies to the item.
     """
     if cached.cycle_state.beside is not None:
-        # Other scores apply beside the ArgmaxScore. They may depend on where other items are, so the cycle prepares
-        # them afresh.
+        # The class has the measures of its ArgmaxScore, such as LeastLoaded for Runs, but other scores apply beside it.
+        # Those may depend on where other items are, so the cycle prepares them afresh.
         return cycle.best(cached.codes, cached.measures), cached.counts
     if cached.totals is not None and has_volatile:
         cycle.cycle_state = assemble(cycle.profile, {**cached.cycle_state.prepared, **volatile})
@@ -73,10 +71,10 @@ def _decide_with_volatile_plugins(
     codes = merge_codes(volatile_filters, cycle.view, ALL, cached.codes, cached.custom_plugins)
     has_new_rejections = codes is not cached.codes  # `merge_codes` returns its argument if it rejects nothing more
     counts = np.bincount(codes).tolist() if has_new_rejections else cached.counts
-    if counts[_FEASIBLE] == 0:
-        return _NO_ROW, counts
+    if counts[FEASIBLE] == 0:
+        return NO_ROW, counts
 
-    (feasible_rows,) = (codes == _FEASIBLE).nonzero()
+    (feasible_rows,) = (codes == FEASIBLE).nonzero()
     stable_totals = cached_totals.within(codes) if has_new_rejections else cached_totals.total
     totals = stable_totals[feasible_rows]
     for score, weight, prepared in cycle.cycle_state.scores:
@@ -110,11 +108,11 @@ def decide_on_only_row(cycle: Cycle, fixed_codes: Codes) -> RowAndCounts | None:
 
     only_row = int(fixed_codes.argmin())
     code = cycle.filter_one(only_row)
-    if code == _FEASIBLE:
+    if code == FEASIBLE:
         return only_row, counts
-    counts[_FEASIBLE] -= 1
+    counts[FEASIBLE] -= 1
     counts[code] += 1
-    return _NO_ROW, counts
+    return NO_ROW, counts
 
 
 def _may_have_earlier_rejections(cycle: Cycle, counts: list[int]) -> bool:

@@ -50,6 +50,7 @@ class ClassCache:
 
     def __init__(self) -> None:
         self._next_way = 0
+        """Counts the misses. Modulo WAYS, it picks the slot to replace when all slots are taken."""
         self._classes: OrderedDict[Hashable, CachedClass] = OrderedDict()
 
     def __len__(self) -> int:
@@ -171,7 +172,11 @@ def _prepare_stable(cycle: Cycle, volatile: Container[str]) -> _PreparedByPlugin
 
 
 def _prepare_custom_after_volatile_filters(cycle: Cycle, volatile: _PreparedByPlugin) -> _PreparedByPlugin:
-    """Prepare the custom plugins as volatile too if a volatile filter applies. They must not see rows it rejects."""
+    """Prepare the custom plugins as volatile too, if a volatile filter applies to the item.
+
+    A custom plugin is promised only feasible rows. As a part of the class it would run before the volatile filter, and
+    so see rows that this filter rejects.
+    """
     profile = cycle.profile
     if not assemble(profile, volatile).filters:
         return {}

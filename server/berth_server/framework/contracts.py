@@ -30,7 +30,11 @@ from berth_server.state.view import Rows, View
 Prepared = Any
 """Whatever a plugin's `prepare` returns. The engine only passes it back to that plugin."""
 Codes = NDArray[np.uint8]
-"""One code per row: 0 if the row is feasible, else 1 + the index of the reason in the plugin's REASONS."""
+"""One code per row: 0 if the row is feasible, else 1 + the index of the reason.
+
+A filter's own codes, also called its *verdicts*, refer to its REASONS. The codes of a cycle refer to `Profile.reasons`,
+which has the reasons of all filters.
+"""
 FEASIBLE: Final = 0
 """The code of a row that no filter has rejected."""
 NO_ROW: Final = -1
@@ -41,7 +45,7 @@ AN_OBJECT = "an object"
 
 
 class Lack(Frozen):
-    """One resource that a candidate has too little of, in whole units."""
+    """One resource that a candidate has too little of. The item `needs` more than is `free`, both in whole units."""
 
     resource: str
     needs: int

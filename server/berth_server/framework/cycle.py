@@ -180,7 +180,7 @@ class Cycle:
         if len(rows) == 1 and not self.profile.custom:
             return int(rows[0])
 
-        if self.cycle_state.beside is not None and len(rows):
+        if self.cycle_state.beside is not None and len(rows):  # an ArgmaxScore applies beside other scores
             best_row = self._best_row_without_ranking(rows, codes, measures)
             if best_row is not None:
                 return best_row
@@ -282,6 +282,8 @@ class Cycle:
     def verdicts(self, rows: slice = ALL) -> NDArray[np.uint8]:
         """Run every filter on `rows`, also after a rejection. Return the codes as uint8[active filters, rows].
 
+        Each filter's offset is already added to its verdicts, so the entries are codes of the profile.
+
         A custom filter sees only the rows that pass the built-in filters, or that could once other items are gone.
         """
         filters = self.cycle_state.filters
@@ -302,7 +304,8 @@ class Cycle:
         highest_codes = earlier_codes.max(axis=0)
         verdicts = call_on_feasible_rows(plugin.filter, prepared, self.view, rows, highest_codes)
 
-        # It runs with its failures ignored on the rows that only other items or other custom filters rule out.
+        # A row that only other items or other custom filters rule out may yet become feasible, as by an eviction. The
+        # filter runs on those rows too, with its failures ignored.
         is_rejected = highest_codes != FEASIBLE
         is_rejected_for_good = _mask_of_lasting_codes(self.profile)[earlier_codes].any(axis=0)
         positions = np.flatnonzero(is_rejected & ~is_rejected_for_good)

@@ -3,9 +3,9 @@
 A plugin whose `prepare` returns None is skipped for the rest of the cycle, as NodePorts is for a Pod without host
 ports. The other plugins are *active*.
 
-A *code* is a row's filter result, and 0 means feasible. Each filter numbers its own reasons from 1, and the profile
-numbers all reasons in one sequence. A filter's *offset* is the difference: after filters with three reasons in all, the
-next filter's code 1 is the profile's code 4.
+A *code* is a row's filter result, and 0 means feasible. The profile numbers all reasons in one sequence. Each filter
+numbers its own from 1, and returns such a number as its *verdict*. A filter's *offset* is the difference: after filters
+with three reasons in all, the next filter's verdict 1 is the code 4.
 
 Any exception from a plugin becomes a PluginError that names the plugin.
 """
@@ -52,7 +52,7 @@ class CycleState(Struct, frozen=True):
 
     @property
     def leader(self) -> tuple[ArgmaxScore, Prepared] | None:
-        """The ArgmaxScore from `leading` or `beside`, with its prepared value."""
+        """The one ArgmaxScore that applies, alone (`leading`) or with others (`beside`), and its prepared value."""
         if self.beside is None:
             return self.leading
         position, plugin = self.beside
@@ -80,14 +80,14 @@ def prepare_some(profile: Profile, item: Item, view: View, names: Iterable[str])
     return {name: guarded(name, plugins[name].prepare, item, view) for name in names}
 
 
-def assemble(profile: Profile, known: Mapping[str, Prepared | None]) -> CycleState:
-    """Build a CycleState from `known`, the prepared values by plugin name. A plugin without an entry takes no part."""
-    filters = _active_filters(profile, known)
-    scores = [(score, weight, known.get(score.NAME)) for score, weight in profile.scores]
+def assemble(profile: Profile, prepared_by_name: Mapping[str, Prepared | None]) -> CycleState:
+    """Build a CycleState from the prepared values of some plugins. A plugin without an entry takes no part."""
+    filters = _active_filters(profile, prepared_by_name)
+    scores = [(score, weight, prepared_by_name.get(score.NAME)) for score, weight in profile.scores]
 
     active: list[Plugin] = []
     skipped: list[Plugin] = []
-    for name, prepared in known.items():
+    for name, prepared in prepared_by_name.items():
         if prepared is None:
             skipped.append(profile.plugins[name])
         else:
@@ -100,19 +100,19 @@ def assemble(profile: Profile, known: Mapping[str, Prepared | None]) -> CycleSta
         index, plugin = argmax_scores[0]
         active_scores = [score for score, _, prepared in scores if prepared is not None]
         if len(active_scores) == 1:
-            leading = (plugin, known[plugin.NAME])
+            leading = (plugin, prepared_by_name[plugin.NAME])
         else:
             beside = (index, plugin)
 
-    return CycleState(filters, scores, leading, beside, known, tuple(active), tuple(skipped))
+    return CycleState(filters, scores, leading, beside, prepared_by_name, tuple(active), tuple(skipped))
 
 
-def _active_filters(profile: Profile, known: Mapping[str, Prepared | None]) -> list[ActiveFilter]:
+def _active_filters(profile: Profile, prepared_by_name: Mapping[str, Prepared | None]) -> list[ActiveFilter]:
     """Return the filters that must run for the item, in profile order."""
     filters: list[ActiveFilter] = []
     offset = 0
     for plugin in profile.filters:
-        prepared = known.get(plugin.NAME)
+        prepared = prepared_by_name.get(plugin.NAME)
         if prepared is not None:
             # A plugin that both filters and scores may have only something to score, such as a preferred spread.
             skippable = profile.skippable.get(plugin.NAME)
@@ -134,10 +134,10 @@ def _active_argmax_scores(profile: Profile, scores: list[PreparedScore]) -> list
     return found
 
 
-def verdicts_to_codes(verdict: Codes, offset: int) -> Codes:
-    """Turn one filter's own codes into the profile's codes, by adding its offset. Feasible rows stay 0."""
+def verdicts_to_codes(verdicts: Codes, offset: int) -> Codes:
+    """Turn one filter's verdicts into the profile's codes, by adding its offset. Feasible rows stay 0."""
     # On bytes, a multiplication takes half the time of `np.where`.
-    codes: Codes = (verdict + np.uint8(offset)) * (verdict != FEASIBLE)
+    codes: Codes = (verdicts + np.uint8(offset)) * (verdicts != FEASIBLE)
     return codes
 
 

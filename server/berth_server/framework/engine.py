@@ -43,7 +43,7 @@ class Engine:
         return self.profile
 
     def fresh(self) -> "Engine":
-        """Return an untraced engine with the same profile and an empty cache, for a simulation."""
+        """Return an engine with the same profile and an empty cache, for a simulation. It records no trace spans."""
         return Engine(self.profile)
 
     def cycle(self, item: Item, view: View) -> Cycle:

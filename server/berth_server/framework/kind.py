@@ -60,7 +60,7 @@ class Messages(Frozen):
     pool_metadata: Callable[[PoolKey], Mapping[str, str]]
     """Returns the error metadata that identifies a pool."""
     none: str
-    """The reason to report when the pool is empty."""
+    """The reason to report when the pool has no candidates at all."""
     rights: str
     """The RBAC name of the resource that Berth writes to assign an item, such as `pods/binding`."""
     unavailable: Sequence[str] = ("",)
@@ -68,7 +68,7 @@ class Messages(Frozen):
     phrases: Mapping[str, str] = msgspec.field(default_factory=dict)
     """The text that replaces a reason in messages. A reason without an entry is printed as it is."""
     errors: frozenset[str] = frozenset()
-    """The reasons whose `Nearest.error` is added to the status message."""
+    """The reasons for which the status message also names the mistake in what the item asks for (`Nearest.error`)."""
     wakeups: Mapping[ChangeKind, str] = msgspec.field(default_factory=dict)
     """The wake-up metric's label value for each type of change that can add free capacity."""
     causes: Mapping[ChangeKind, str] = msgspec.field(default_factory=dict)
@@ -230,7 +230,8 @@ class KindWrites(Protocol):
         Args:
             member: An item that the capacity is for, if one is known.
             preemptor: The lowercase kind of the preemptor, such as `pod` or `podgroup`.
-            mark: The value for `Item.eviction_mark`, or "" if the item is evicted alone.
+            mark: If the item's whole group is evicted, the time and a digest of the members, which the watch later
+                shows as `Item.eviction_mark`. It is "" if the item is evicted alone.
         """
         write = self.unassigned("Preempted", f"preempted to accommodate a higher priority {preemptor}")
         return EvictionWrites(announce=None, remove=write, withdraw=None)

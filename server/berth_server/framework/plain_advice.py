@@ -46,14 +46,14 @@ class _RejectionPhrases(NamedTuple):
 class PlainAdvice(KindAdvice):
     """Gives as the cause all rejections of the candidate that the fewest filters reject."""
 
-    unavailable: Sequence[str] = ()
+    reasons_without_detail: Sequence[str] = ()
     """The reasons whose details are left out, because they change all the time, as the age of a heartbeat does."""
 
     @override
     def obstacle(self, cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
         row = _nearest_row(cycle, verdicts)
         codes = _rejections_of(verdicts, row)
-        phrases = [_describe_rejection(cycle, row, code, self.unavailable) for code in codes]
+        phrases = [_describe_rejection(cycle, row, code, self.reasons_without_detail) for code in codes]
         summary = "; ".join(phrase.general for phrase in phrases)
         detail = "; ".join(phrase.specific for phrase in phrases)
         _plugin, first_reason = cycle.profile.reasons[codes[0] - 1]  # codes start at 1

@@ -54,7 +54,10 @@ class Profile:
     scores: tuple[tuple[Score, int], ...]
     """Each score plugin with its weight."""
     leaders: tuple[ArgmaxScore | None, ...]
-    """For each entry of `scores`, the plugin if it can pick its best row without a ranking, else None."""
+    """For each entry of `scores`, the plugin if it is an ArgmaxScore, else None.
+
+    An ArgmaxScore can pick its best row, the *leader*, without ranking all rows.
+    """
     incremental: tuple[IncrementalScore | None, ...]
     """For each entry of `scores`, the plugin if its cached results can be updated row by row, else None."""
     fixed: frozenset[str]
@@ -62,7 +65,8 @@ class Profile:
     volatile: Mapping[str, Plugin]
     """The plugins that the class cache runs again for each item, by name: their results depend on other rows.
 
-    It is empty if the profile has an ArgmaxScore.
+    It is empty if the profile has an ArgmaxScore, as that of Runs does. The cache runs volatile plugins on top of a
+    class's total scores, and keeps no totals for a class with an ArgmaxScore.
     """
     skippable: Mapping[str, Skippable]
     """The filters that only score some items, by name."""
@@ -347,7 +351,7 @@ def _find_volatile_plugins(
 ) -> dict[str, Plugin]:
     """Return the value of `Profile.volatile`: the plugins whose result on one row depends on other rows."""
     if any(implements(score, ArgmaxScore) for score in scores):
-        return {}
+        return {}  # the class cache has no total scores on which to run them
 
     volatile: dict[str, Plugin] = {}
     for plugin in filters:

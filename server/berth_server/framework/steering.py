@@ -47,17 +47,17 @@ class Steering:
         """Whether the row can have a cost. This is much cheaper than `costs`."""
         return row in self._wanted.row_set
 
-    def costs(self, *, by_requests: bool = False) -> Int64s:
+    def costs(self, *, capacity_only: bool = False) -> Int64s:
         """Return the cost of each row, by the usage that the cycle's view shows now.
 
-        With `by_requests`, leave out `conflicts`. That is quicker, and can only make a cost lower.
+        With `capacity_only`, ignore conflicts such as a host port. That is quicker, and can only make a cost lower.
         """
         free = self._free_capacity()
         is_in_the_way = self._takes_needed_capacity(free)
-        if not by_requests:
+        if not capacity_only:
             is_in_the_way |= self.conflicts()
 
-        # A place that one Pod has already spoilt is cheaper, so that the next Pod does not spoil a second one.
+        # Once a Pod has taken a member's place, that row only DELAYS. So the next Pod goes there, and spares the rest.
         cost_if_in_the_way = np.where(self._members_still_fit(free), DISPLACES, DELAYS)
 
         costs = np.zeros(len(self._cycle.view.columns), np.int64)
@@ -165,7 +165,7 @@ def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
         return best
 
     # Try without the conflicts first. They take a second PreFilter, and matter only if the choice is a wanted row.
-    row = _best_row_of_lowest_cost(steering.costs(by_requests=True), best, totals)
+    row = _best_row_of_lowest_cost(steering.costs(capacity_only=True), best, totals)
     if not steering.concerns(row):
         return row
     return _best_row_of_lowest_cost(steering.costs(), best, totals)

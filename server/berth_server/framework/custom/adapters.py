@@ -10,6 +10,7 @@ The prepared value and the class key are the same: the declared values of the it
 from typing import Any, Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from berth import plugins
 from berth_server.framework.contracts import Codes, Nearest, PluginError, PluginObserver
@@ -25,7 +26,7 @@ from berth_server.state.view import Rows, View
 
 LAST: Final = 2**63
 """The sort key of an item for which the plugin failed. It is larger than every valid key."""
-_MAX_SORT_KEYS: Final = 16_384
+_MAX_CACHED_SORT_KEYS: Final = 16_384
 
 
 class Adapter:
@@ -137,7 +138,7 @@ class ScoreAdapter(Adapter):
     def _ask_score(self, item: plugins.Item, candidate: plugins.Candidate) -> int:
         return score_of(self._plugin.score(item, candidate))
 
-    def _ask_array_score(self, item: plugins.Item, candidates: plugins.Candidates) -> Codes:
+    def _ask_array_score(self, item: plugins.Item, candidates: plugins.Candidates) -> NDArray[np.uint8]:
         return scores_of(self._plugin.score(item, candidates), len(candidates))
 
 
@@ -160,7 +161,7 @@ class SortAdapter(Adapter):
             key = self._caller.run(self._ask_sort_key, values)
         except PluginError:
             key = LAST
-        if len(self._sort_keys) >= _MAX_SORT_KEYS:
+        if len(self._sort_keys) >= _MAX_CACHED_SORT_KEYS:
             self._sort_keys.clear()
         self._sort_keys[values] = key
         return key

@@ -23,7 +23,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth.plugins import Reads
-from berth_server.framework.contracts import Codes, CustomPluginError, PluginError
+from berth_server.framework.contracts import CustomPluginError, PluginError
 from berth_server.framework.custom.amounts import AmountReader
 from berth_server.framework.custom.calls import PluginCaller
 from berth_server.framework.custom.views import Values, Views, candidate_values
@@ -32,6 +32,8 @@ from berth_server.objects.frozen import Mutable
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
+_AnswerArray = NDArray[np.uint8]
+"""Filter codes or scores, depending on the plugin's method. Both fit in a byte."""
 MAX_TABLES: Final = 64
 MAX_MEMO: Final = 65_536
 _UNKNOWN: Final = 255
@@ -41,10 +43,10 @@ _UNKNOWN: Final = 255
 class _Table(Mutable):
     """The cached answers for the items with one set of declared values."""
 
-    answers: Codes
+    answers: _AnswerArray
     """The answer for each slot, or _UNKNOWN."""
     amounts: Int64s
-    """int64[K, slots]: the K amounts from which each answer was computed."""
+    """int64[amounts, slots]: the amounts from which each answer was computed."""
 
 
 @dataclass
@@ -70,7 +72,7 @@ class _SlotBatch:
 
     slot_ids: Rows
     amounts: Int64s
-    """int64[K, slots of the batch]: the amounts to show to the plugin."""
+    """int64[amounts, slots of the batch]: the amounts to show to the plugin."""
 
     def part(self, positions: range) -> "_SlotBatch":
         """Return the batch of the slots at these positions."""
@@ -95,7 +97,7 @@ class Answers(ABC):
         self._views = Views(reads)
         self._memo: dict[tuple[Values, Values], int] = {}
 
-    def of_rows(self, item: Values, view: View, rows: Rows | slice) -> Codes:
+    def of_rows(self, item: Values, view: View, rows: Rows | slice) -> _AnswerArray:
         """Return the answer for each of `rows`. Raises PluginError."""
         slots = view.facet(self, self._assign_slots)  # cached in the pool, with this object as the key
         slot_ids = slots.of_row[rows]
@@ -143,7 +145,7 @@ class Answers(ABC):
         except CustomPluginError as error:
             raise error.on(view.columns.names[row]) from error
 
-    def tentative(self, item: Values, view: View, rows: Rows) -> Codes:
+    def tentative(self, item: Values, view: View, rows: Rows) -> _AnswerArray:
         """Like `of_rows`, for rows that other filters reject. The answer is 0 where the plugin fails."""
         slots = view.facet(self, self._assign_slots)
         amounts = self._amounts.of_rows(view, rows, len(rows))
@@ -154,7 +156,7 @@ class Answers(ABC):
         answers = self._compute_where_possible(item, slots, batch)
         return answers[position_of_row]
 
-    def _compute_where_possible(self, item: Values, slots: _Slots, batch: _SlotBatch) -> Codes:
+    def _compute_where_possible(self, item: Values, slots: _Slots, batch: _SlotBatch) -> _AnswerArray:
         """Return the answer for each slot of the batch, or 0 for a slot on which the plugin fails."""
         size = len(batch.slot_ids)
         answers = np.zeros(size, np.uint8)
@@ -192,12 +194,12 @@ class Answers(ABC):
             return True
         return False
 
-    def _compute_unreported(self, item: Values, slots: _Slots, batch: _SlotBatch) -> Sequence[int] | Codes:
+    def _compute_unreported(self, item: Values, slots: _Slots, batch: _SlotBatch) -> Sequence[int] | _AnswerArray:
         """Ask the plugin about a batch. A failure is raised, but is not reported to the plugin's observer."""
         return self._caller.run(self._compute, item, slots, batch, counts_errors=False)
 
     @abstractmethod
-    def _compute(self, item: Values, slots: _Slots, batch: _SlotBatch) -> Sequence[int] | Codes:
+    def _compute(self, item: Values, slots: _Slots, batch: _SlotBatch) -> Sequence[int] | _AnswerArray:
         """Ask the plugin about the slots of the batch."""
 
     @abstractmethod
@@ -268,13 +270,13 @@ class SimpleAnswers(Answers):
 class ArrayAnswers(Answers):
     """The answers of an ArrayFilter or ArrayScore, which is called once with arrays for many candidates."""
 
-    def _compute(self, item: Values, slots: _Slots, batch: _SlotBatch) -> Codes:
+    def _compute(self, item: Values, slots: _Slots, batch: _SlotBatch) -> _AnswerArray:
         # One array for each declared value: first the names, labels and annotations, then the amounts.
         metadata_columns = [column.take(batch.slot_ids) for column in slots.columns]
         amount_columns = [column.copy() for column in batch.amounts]
         item_view = self._views.item(item)
         candidates_view = self._views.candidates(metadata_columns + amount_columns, len(batch.slot_ids))
-        answers: Codes = self._ask(item_view, candidates_view)
+        answers: _AnswerArray = self._ask(item_view, candidates_view)
         return answers
 
     def _compute_one(self, item: Values, candidate: Values) -> int:

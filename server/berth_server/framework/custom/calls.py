@@ -11,13 +11,15 @@ from time import perf_counter
 from typing import Any, Final, TypeVar
 
 import numpy as np
+from numpy.typing import NDArray
 
 from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, Codes, CustomPluginError, PluginObserver
 
 T = TypeVar("T")
 _MAX_PROBLEM_LENGTH: Final = 200
 """The longest description of a failure, in characters."""
-_MAX_SORT_KEY: Final = 2**63
+_SORT_KEY_BOUND: Final = 2**63
+"""A sort key is a signed 64-bit integer, so it is smaller than this."""
 _NUMBER_KINDS: Final = "iuf"
 """numpy's letters for signed integers, unsigned integers and floats."""
 
@@ -114,7 +116,7 @@ def score_of(answer: Any) -> int:
     raise BadAnswerError(f"score returned {reprlib.repr(answer)}; it must return a number from 0 to {MAX_NODE_SCORE}")
 
 
-def scores_of(answer: object, count: int) -> Codes:
+def scores_of(answer: object, count: int) -> NDArray[np.uint8]:
     """Convert the answer of an ArrayScore to integers."""
     if not isinstance(answer, np.ndarray) or answer.dtype.kind not in _NUMBER_KINDS or answer.shape != (count,):
         raise BadAnswerError(f"score returned {_describe_value(answer)}; it must return an array of {count} numbers")
@@ -128,7 +130,7 @@ def scores_of(answer: object, count: int) -> Codes:
 
 def sort_key_of(answer: Any) -> int:
     """Convert the answer of a QueueSort to an integer."""
-    if isinstance(answer, Integral) and -_MAX_SORT_KEY <= int(answer) < _MAX_SORT_KEY:
+    if isinstance(answer, Integral) and -_SORT_KEY_BOUND <= int(answer) < _SORT_KEY_BOUND:
         return int(answer)
     raise BadAnswerError(f"sort_key returned {reprlib.repr(answer)}; it must return a 64-bit integer")
 

@@ -187,9 +187,7 @@ class Backtracker:
         feasible = feasible_among(cycle, rows)
 
         usable = feasible if self._are_independent else _rows_that_may_become_feasible(cycle, rows)
-        copies_by_row = count_copies_by_capacity(
-            cycle, member_class.unplaced_count
-        )  # how many members the free capacity takes
+        copies_by_row = count_copies_by_capacity(cycle, member_class.unplaced_count)
         most_that_fit = min(member_class.unplaced_count, int(copies_by_row[usable].sum()))
         candidates = uids_best_first(cycle, feasible) if len(feasible) else []
         size = sum(amount for _resource, amount in cycle.item.requests)

@@ -30,7 +30,7 @@ from berth_server.state.view import Rows
 NO_ROW: Final = -1
 """In the grid, a cell that is only padding. In a result, a member that fits nowhere in the domain."""
 MIN_MERGED: Final = 8
-"""Fewer members than this are faster to place one at a time."""
+"""The fewest members that are merged into a batch, and placed by one sort. Fewer are faster to place one at a time."""
 _MAX_MERGED: Final = 16_384
 """The upper limit on members times domains in one batch. Sorting a batch of this size takes a few milliseconds."""
 

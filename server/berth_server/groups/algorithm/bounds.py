@@ -31,8 +31,8 @@ from berth_server.state.view import Rows, View
 Mask = NDArray[np.bool_]
 _RowOrder = tuple[Hashable, int]
 """Identifies which candidate is in which row. Arrays from two views can be combined only if this value is equal."""
-_COMPARED: Final = 8
-"""A member is compared with this many earlier classes, so that members that all differ take linear time."""
+_MAX_COMPARED_CLASSES: Final = 8
+"""A member is compared with at most this many earlier classes, so that members that all differ take linear time."""
 
 
 def classify(members: Sequence[Item], *, by_labels: bool) -> list[list[Item]]:
@@ -48,7 +48,7 @@ def classify(members: Sequence[Item], *, by_labels: bool) -> list[list[Item]]:
 
 def _add_to_class(item: Item, classes: list[list[Item]]) -> None:
     """Add the item to one of the latest classes that has its spec, or else to a new class."""
-    for members_of_class in classes[-_COMPARED:]:
+    for members_of_class in classes[-_MAX_COMPARED_CLASSES:]:
         spec = members_of_class[0].spec
         # Replicas usually share one spec object, and identity is quick to check.
         if spec is item.spec or spec == item.spec:
@@ -205,11 +205,12 @@ class _Counter(Frozen):
         if not label:
             return self._sum_by_place(exclusion.place_of_row, exclusion.rows.astype(np.int64))
         domains = view.domains(label)
-        lacks_label = exclusion.rows & ~domains.present
+        has_label = domains.present
+        lacks_label = exclusion.rows & ~has_label
         limit_per_row = np.where(lacks_label, unlimited, 0)
 
         # Only the first row of each pair of place and domain counts 1, so the sum over a place counts its domains.
-        labelled_rows = np.flatnonzero(exclusion.rows & domains.present)
+        labelled_rows = np.flatnonzero(exclusion.rows & has_label)
         pair_numbers = exclusion.place_of_row[labelled_rows] * len(domains.values) + domains.codes[labelled_rows]
         _, first_of_each_pair = np.unique(pair_numbers, return_index=True)
         limit_per_row[labelled_rows[first_of_each_pair]] = 1

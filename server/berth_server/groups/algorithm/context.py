@@ -35,7 +35,7 @@ from berth_server.state.view import Rows, View
 T = TypeVar("T")
 CHUNK: Final = 64
 """The number of members or domains to process between two chances to pause."""
-_NOWHERE: Final = np.zeros(0, np.intp)
+_NO_ROWS: Final = np.zeros(0, np.intp)
 Pause = Callable[[], Awaitable[bool]]
 """Yields to the event loop if a pause is due, and returns whether it did."""
 
@@ -173,7 +173,7 @@ class PlacementContext:
             return np.arange(len(view.columns))
         # Split the enclosing region by the innermost label, and take the part that has this region's value.
         label, value = region[-1]
-        return self._domains(view, region[:-1], label).get(value, _NOWHERE)
+        return self._domains(view, region[:-1], label).get(value, _NO_ROWS)
 
     def _domains(self, view: View, region: Region, label: str) -> Mapping[str, Rows]:
         """Group the rows of the region by their value of `label`."""
@@ -183,7 +183,9 @@ class PlacementContext:
         return self._cached_domains[key]
 
     def placements(self, group: Tree, region: Region) -> list[Region]:
-        """Return the regions in which to try the group: one per domain of its topology key in `region`, in name order.
+        """Return the places in which to try the group: one per domain of its topology key in `region`, in name order.
+
+        "Placement" is kube-scheduler's word for such a place. No member is placed here.
 
         If the group has no topology key, the result is just `region`. If it has scheduled members, the result is
         limited to their domain. Raises PinnedError.
@@ -204,7 +206,7 @@ class PlacementContext:
             return []
         return [(*region, (group.key, pinned_value))]
 
-    def nominated(self, group: Tree, places: Sequence[Region]) -> Region | None:
+    def nominated_place(self, group: Tree, places: Sequence[Region]) -> Region | None:
         """Return the place to which the group's pending members are nominated. None if that is no place, or several."""
         # A place also has the keys of the ancestors. Rack 1 of zone a is not rack 1 of zone b.
         keys = [key for key, _value in places[0]]  # all places have the same keys

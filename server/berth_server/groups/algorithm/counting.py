@@ -111,10 +111,10 @@ class CountingEvaluator(DomainEvaluator):
     async def _place(self, rows: Rows, count: int) -> list[int]:
         """Return the row of each of the first `count` members, if they are placed on these `rows` of one domain."""
         self._subject.shapes.reset()
-        grid = BatchPlacer(self._subject.context, [rows])
+        placer = BatchPlacer(self._subject.context, [rows])
         chosen: list[int] = []
-        for batch in grid.batches([_ONLY_SHAPE] * count):
-            (rows_in_domain,) = await grid.place(self._shape, batch.stop - batch.start)
+        for batch in placer.batches([_ONLY_SHAPE] * count):
+            (rows_in_domain,) = await placer.place(self._shape, batch.stop - batch.start)
             chosen += rows_in_domain.tolist()
         return chosen
 
@@ -135,9 +135,7 @@ def count_fitting_members(shapes: Shapes, rows: Rows | slice) -> Int64s:
     """
     shapes.reset()
     member_count = len(shapes.of_member)
-    by_capacity = count_copies_by_capacity(shapes.distinct[0].cycle, member_count)[
-        rows
-    ]  # how many members the free capacity takes
+    by_capacity = count_copies_by_capacity(shapes.distinct[0].cycle, member_count)[rows]
     # `low` members are known to fit on each row, and more than `high` do not.
     low = np.zeros(len(by_capacity), np.int64)
     high = np.full(len(by_capacity), member_count, np.int64)

@@ -81,7 +81,7 @@ async def _evaluate_once(
     outcome = replace(outcome, skipped=greedy.has_skipped)
     if outcome.fits and not outcome.placed:
         # Only the root fails for placing no member. A child that needs no more members must not fail its parent.
-        return turn_into_failure(outcome, NOBODY)
+        return turn_into_failure(outcome, NOBODY)  # the message "no pods were schedulable"
     return outcome
 
 

@@ -90,9 +90,8 @@ def _choose_row(cycle: Cycle, rows: Rows, codes: Codes) -> int:
     feasible = rows[codes == 0]
     is_whole_pool = len(rows) == len(cycle.view.columns)  # `choose` has shortcuts, but needs a code for every row
     top_scoring = cycle.choose(codes) if is_whole_pool else cycle.score(feasible).best()
-    return choose_final_row(
-        cycle, top_scoring, feasible
-    )  # a nomination, steering or an earlier refusal can override the scores
+    # A nomination, steering or an earlier refusal can override the scores.
+    return choose_final_row(cycle, top_scoring, feasible)
 
 
 def _place_member(context: PlacementContext, item: Item, cycle: Cycle, row: int) -> Placed:

@@ -34,7 +34,7 @@ from berth_server.groups.algorithm.shortfall import composite_failure, failed_ou
 from berth_server.groups.model.outcome import EVERYWHERE, Outcome, OutcomeCode, Region
 from berth_server.groups.model.tree import Composite, Leaf, Tree, pending_members
 
-NOWHERE: Final = "no feasible placements found"
+_NO_PLACE_MESSAGE: Final = "no feasible placements found"
 
 
 class GreedyPass:
@@ -72,7 +72,7 @@ class GreedyPass:
         if not places and is_finished(group):
             return await self._place_group(group, region)  # all its members have succeeded, so it needs no domain
         if not places:
-            return failed_outcome(group, NOWHERE)
+            return failed_outcome(group, _NO_PLACE_MESSAGE)
 
         best = await self._try_nominated_place(group, places)
         if best is None and isinstance(group, Leaf):
@@ -98,7 +98,7 @@ class GreedyPass:
         """
         if len(places) == 1:
             return None
-        place = self._context.nominated(group, places)
+        place = self._context.nominated_place(group, places)
         if place is None:
             return None
 

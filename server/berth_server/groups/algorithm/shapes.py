@@ -69,7 +69,7 @@ class Shape:
             self._steering.conflicts()  # fills its cache now, because the live state may change before `keys` runs
 
         self._predictable_plugins: set[str] = set()
-        """The names of the filters that can predict how members affect each other."""
+        """The names of the `Repeatable` filters that have predicted how these members affect each other."""
         self._repelling_filters: list[_RepellingFilter] = []
         for name, (codes, codes_with_member) in _predict_repulsions(cycle).items():
             self._predictable_plugins.add(name)
@@ -110,7 +110,7 @@ class Shape:
         active_scores = [plugin for plugin, _weight, prepared in cycle_state.scores if prepared is not None]
         # A FIXED score does not depend on usage. A SCALED score is normalized by the scores of the other rows.
         simple_scores = [plugin for plugin, _weight, _prepared in self._scores if plugin.FIXED or not plugin.SCALED]
-        return len(simple_scores) + len(self._repeatable_scores) == len(active_scores)
+        return len(simple_scores) + len(self._predictable_scores) == len(active_scores)
 
     def has(self, item: Item) -> bool:
         """Whether the item has this shape. The caller has already checked its pool and requests."""
@@ -171,7 +171,7 @@ class Shape:
         np.putmask(keys[0], rejected != 0, INFEASIBLE)
         return keys
 
-    def _keys_from_total_score(self, rows: Rows, rejected: Codes) -> Int64s:
+    def _keys_from_total_score(self, rows: Rows, rejected: NDArray[np.uint8]) -> Int64s:
         # A higher score gives a smaller key. Scores often tie, and adding the row breaks these ties, so that
         # BatchPlacer sorts fewer offers.
         pool_size = len(self.cycle.view.columns)
@@ -193,11 +193,11 @@ class Shape:
         for plugin, _, prepared in self._scores:
             if plugin.SCALED:
                 yield guarded(plugin.NAME, plugin.score, prepared, self.cycle.view, rows)
-        for score, prepared in self._repeatable_scores:
+        for score, prepared in self._predictable_scores:
             yield guarded(score.NAME, score.score, prepared, self.cycle.view, rows)
 
-    def _run_filters(self, rows: Rows) -> Codes:
-        """Return a nonzero value for each of `rows` that a filter rejects."""
+    def _run_filters(self, rows: Rows) -> NDArray[np.uint8]:
+        """Return a nonzero value for each of `rows` that a filter rejects. The values do not say which filter."""
         view = self.cycle.view
         custom = self.cycle.profile.custom
         rejected = np.zeros(len(rows), np.uint8)
@@ -208,7 +208,7 @@ class Shape:
                 rejected |= guarded(plugin.NAME, plugin.filter, prepared, view, rows)
         return rejected
 
-    def _total_score(self, rows: Rows, rejected: Codes) -> Int64s:
+    def _total_score(self, rows: Rows, rejected: NDArray[np.uint8]) -> Int64s:
         """Return the weighted sum of the scores of each row, without the scores that `scaled` yields."""
         total = np.zeros(len(rows), np.int64)
         for plugin, weight, prepared in self._scores:
@@ -231,8 +231,8 @@ class Shape:
         return scores
 
     @cached_property
-    def _repeatable_scores(self) -> list[tuple[Score, Prepared]]:
-        """The scores of the predictable plugins. Placing a member does not change these scores."""
+    def _predictable_scores(self) -> list[tuple[Score, Prepared]]:
+        """The scores of the `_predictable_plugins`. Placing a member does not change these scores."""
         scores = self.cycle.cycle_state.scores
         return [(plugin, prepared) for plugin, _, prepared in scores if plugin.NAME in self._predictable_plugins]
 
