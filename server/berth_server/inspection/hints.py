@@ -130,7 +130,7 @@ class _RejectionHints:
                 free = view.columns.capacity[index, rows] - view.used[index, rows]
                 lacks_capacity |= free < amount
 
-        is_unavailable = view.columns.availability[rows] != 0
+        is_unavailable = view.columns.availability[rows] != 0  # any other code says why a candidate accepts no items
         is_useless = lacks_capacity & is_unavailable
         useful_rows: Rows = rows[~is_useless]
         return useful_rows

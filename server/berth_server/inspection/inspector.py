@@ -102,6 +102,7 @@ class Inspector(Inspection):
     @override
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
         request = await self._reports.before_simulation(request)
+        # A request `repeats` if it places its whole list of steps in rounds, as `copies` and `fill` ask.
         can_have_remedies = not request.repeats and not request.preempt
         if request.remedies and can_have_remedies:
             return await simulate_with_remedies(self._simulator, request)

@@ -216,7 +216,7 @@ def _summarize_candidate(
     is_overcommitted = False
     for resource, amount in sorted(capacity.items()):
         used = use.get(resource, 0)
-        capacity_and_use[resource] = (amount, min(used, MAX_UNITS))
+        capacity_and_use[resource] = (amount, min(used, MAX_UNITS))  # the ledger's exact sum may exceed an int64
         if used > amount:
             is_overcommitted = True
 

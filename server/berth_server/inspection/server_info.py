@@ -18,7 +18,8 @@ def describe_views(service: PlacementService) -> list[ViewInfo]:
     """Describe the server's view of each watched kind."""
     views = []
     for kind, view in service.ingest.views.items():
-        # `absent` says why the kind could not be listed, if so.
+        # `absent` says why the kind could not be listed, if so. If the cluster may have such objects all the same, as
+        # when Berth lacks the right to list them, the limitation tells the user what Berth cannot do without them.
         limitation = ""
         if view.absent and view.absent.hides_objects:
             limitation = service.kinds.followed[kind].limitation

@@ -24,8 +24,11 @@ def leaf_outcome(
 
 
 def _outcome_without_required_member(leaf: Leaf, region: Region, refusal: Refused) -> Outcome:
-    """No other member can replace a required one, such as the master among workers. So the group stops there."""
-    # Required members come first, so this stops early. That matters, because it runs for each topology domain.
+    """No other member can replace a required one, such as the master among workers. So the group stops there.
+
+    Only the members before the refused one count as found, however many later ones would fit.
+    """
+    # This search runs for each topology domain, but it is short, because required members come first in `pending`.
     members_before_it = next(index for index, item in enumerate(leaf.pending) if item.uid == refusal.item.uid)
     return _outcome_from_counts(leaf, region, found=members_before_it, unschedulable=1, refused=(refusal,))
 

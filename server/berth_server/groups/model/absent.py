@@ -118,7 +118,8 @@ def _may_have_been_replaced(failed: Item, last_created: int) -> bool:
 def _count_expected(state: ClusterState, group: Group, jobs: Sequence[JobProgress], live: Sequence[Item]) -> int:
     """Count the members that exist or that a controller has announced, by the table at the top of this file."""
     all_members = [state.items[uid] for uid in state.groups.linked(group)]
-    expected_by_controller = Counter(revision_name(item) for item in live)  # the keys have the form `Kind/name`
+    # `revision_name` is the `Kind/name` of a Pod's direct controller, and so equals that controller's `title`.
+    expected_by_controller = Counter(revision_name(item) for item in live)
     # A StatefulSet whose Pods are all being deleted has no live member, but it will replace them.
     for owner in {owner_of(item) for item in all_members}:
         replicas = owner.replicas(state.related, group.namespace)

@@ -91,7 +91,11 @@ def refusal_of(group: Group) -> str:
 def assemble(
     state: ClusterState, root: Group, *, takes_part: Predicate, is_gated: Predicate, member: str = ""
 ) -> ReadyTree | IncompleteTree | InvalidTree:
-    """Build the tree below `root` from the current state, in one step. See Roster for the arguments."""
+    """Build the tree below `root` from the current state, in one step.
+
+    `takes_part` checks that an unscheduled member can be placed now, and `is_gated` checks for scheduling gates. If
+    runs overlap, the tree is built for the run of the member with the UID `member`, or else for the run tried first.
+    """
     roster = Roster(state, takes_part=takes_part, is_gated=is_gated, member=member)
     roster.add(members_below(state, root))
     return assemble_from(state, root, roster)
@@ -151,7 +155,16 @@ def _build_leaf(state: ClusterState, group: Group, roster: Roster) -> Leaf:
     missing_members = max(minimum - len(members.seats) - len(pending), 0)
     succeeded = min(wave.excused, missing_members)
     seats = tuple(sorted(members.seats))
-    return Leaf(group.name, minimum, tuple(pending), seats, group.key, group.uid, succeeded, required)
+    return Leaf(
+        name=group.name,
+        minimum=minimum,
+        pending=tuple(pending),
+        seats=seats,
+        key=group.key,
+        uid=group.uid,
+        succeeded=succeeded,
+        required=required,
+    )
 
 
 def _sort_by_priority_and_age(members: list[Item]) -> None:

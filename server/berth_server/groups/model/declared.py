@@ -41,6 +41,7 @@ def declared_group(
 ) -> Group:
     """Return the Group, named `name`, that the members of a run declare.
 
+    Only the latest run's group has the gang's own name, so the PodGroup is looked up by the name that the members use.
     `given` is another project's PodGroup from a manifest. It replaces the stored PodGroup.
     """
     members = with_current_templates(related, namespace, _deciding_members(run))
@@ -71,7 +72,7 @@ def declared_group(
         gang=minimum > 1,
         key=pod_group.key or annotated.key,
         priority=_lowest_priority(members),
-        has_priority=False,
+        has_priority=False,  # the priority is derived from the members, and no `spec.priority` states it
         all_together=disruption_mode == "all",
         arrival=pod_group.arrival or _first_arrival(members),
         source=source,
@@ -101,7 +102,8 @@ def _is_pod_group_awaited(
     is_unseen = not pod_group.minimum and not pod_group.refusal  # a missing PodGroup has empty terms
     if is_unseen and source != LABEL:
         return True
-    return pod_group is not given and is_listing_failing(related, source)
+    is_from_cluster = pod_group is not given  # a PodGroup from a manifest needs no listing
+    return is_from_cluster and is_listing_failing(related, source)
 
 
 def _describe_missing_minimum(source: str) -> str:

@@ -33,7 +33,8 @@ def drafted_group(
     """Return the group of the run that the `new` members would be part of, or None if nothing declares a gang.
 
     `new` are the Pods of the manifests, and `stored` are the gang's members in the cluster. `pod_group` is another
-    project's PodGroup from the manifests, if they have one.
+    project's PodGroup from the manifests, if they have one. `name` is the group's name. It is also the name of the
+    gang, as the members declare it, unless the group is that of an earlier run.
     """
     new_names = {item.name for item in new}
     # A manifest replaces the stored member of the same name, unless that member is assigned or reserved.

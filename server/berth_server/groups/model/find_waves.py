@@ -141,7 +141,7 @@ def _succeeded_members(group: Group, pods: _MemberPods) -> list[Item]:
 
 
 def _uids_of_past_runs(group: Group, pods: _MemberPods) -> set[str]:
-    """Return the UIDs of the ended Pods that belong to a finished run. No member may belong to a Job."""
+    """Return the UIDs of the ended Pods that belong to a finished run. This is only for groups without Jobs."""
     if not pods.live or not pods.ended:
         return set()
     if pods.live[0].kind != BasePod.kind:
@@ -165,7 +165,8 @@ def _uids_of_past_runs(group: Group, pods: _MemberPods) -> set[str]:
 def _current_runs(state: ClusterState, group: Group, memberships: Sequence[Membership]) -> list[GangRun]:
     """Return the runs in a PodGroup of the Workload API that each need its minimum. Such a PodGroup can outlive runs.
 
-    Runs stay separate only if they repeat a workload, as two Jobs of a CronJob do, or if a run's Jobs are unseen.
+    Runs stay separate only if they repeat a workload, as two Jobs of a CronJob do, or if a run's Jobs are unseen:
+    they are deleted, or so new that the watch has shown only their Pods.
     """
     all_runs = runs_of(state, group.namespace, group.name, memberships, group.minimum, live_pods={}, placed={})
     runs = [run for run in all_runs if run.has_live_member]
@@ -223,8 +224,11 @@ class _WaveSortKey(NamedTuple):
     is_placed: bool
     """Whether all members are assigned."""
     is_unreserved: bool
+    """Whether none of the unassigned members has a reservation."""
     is_incomplete: bool
+    """Whether the wave still waits for members to be created."""
     is_not_nominated: bool
+    """Whether no candidate is held for any of the unassigned members."""
     missing: int
     """How many more members the wave must place to have its minimum, but at least 1."""
     has_minimum: bool

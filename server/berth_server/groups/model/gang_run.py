@@ -87,6 +87,7 @@ class GangRun(Mutable):
     replicas: int = 0
     """The number of Pods that its other controllers want. For a controller that does not say, its live Pods count."""
     minimum: int = 0
+    """The highest minimum that the run's controllers or the gang's PodGroup state, or 0 if none states one."""
     wants_all: bool = False
     """Whether the run has a Job with `min-count: all`, which is a gang of its own."""
     is_presumed_whole: bool = False
@@ -138,7 +139,7 @@ class GangRun(Mutable):
     @property
     def is_whole(self) -> bool:
         """Whether the run's Jobs have the minimum, or are assumed to, so that the run needs no further Job."""
-        return self.is_presumed_whole or self.minimum <= max(self.size, 1)  # any run has a minimum of 1
+        return self.is_presumed_whole or self.minimum <= max(self.size, 1)  # any run reaches a minimum of 1
 
     @property
     def has_enough_replicas(self) -> bool:

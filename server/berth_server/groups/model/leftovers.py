@@ -78,7 +78,7 @@ class _ControllerCheck:
 
 
 def uids_of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
-    """Return the UIDs of the Pods whose run had finished before a later Pod was created. No Pod may belong to a Job.
+    """Return the UIDs of the Pods whose run had finished before a later Pod was created. Not for the Pods of Jobs.
 
     A run has finished when all its Pods have ended, and its minimum has succeeded. Until then a new Pod is a retry. The
     Pods are read in order of age, and after each ended Pod, the loop asks whether the next Pod begins a new run.
@@ -96,9 +96,10 @@ def uids_of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
         ended.add(pod)
         if has_succeeded(pod):
             succeeded_in_current_run += 1
-        if succeeded_in_current_run < _minimum_of(pod, minimum) or ended.await_retry():
+        if succeeded_in_current_run < _minimum_of(pod, minimum) or ended.is_retry_expected():
             continue
-        if ended.ended_before(next_pod, minimum, placed_later=placed_count - next_index):
+        placed_later = placed_count - next_index  # this assumes that each ended Pod up to here has had a Node
+        if ended.ended_before(next_pod, minimum, placed_later=placed_later):
             start_of_current_run = next_index
             succeeded_in_current_run = 0
     return {pod.uid for pod in oldest_first[:start_of_current_run]}
@@ -118,7 +119,7 @@ class _EndedPods:
         if not pod.succeeded and pod.ended is not None:
             self._last_failure_time = max(self._last_failure_time, pod.ended)
 
-    def await_retry(self) -> bool:
+    def is_retry_expected(self) -> bool:
         """Return True if a Pod with a controller has failed, and no Pod has been created since.
 
         With a minimum of 4 among 5 Pods, the operator still retries the fifth, perhaps after the others have succeeded.

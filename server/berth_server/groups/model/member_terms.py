@@ -47,7 +47,10 @@ def with_current_templates(related: RelatedObjects, namespace: str, members: lis
 
 
 def _newness_of_template(related: RelatedObjects, namespace: str, pod: Membership) -> tuple[object, ...]:
-    """Return a sort key that is largest for the Pod with the newest template."""
+    """Return a sort key that is largest for the Pod with the newest template.
+
+    A Deployment numbers the templates of its ReplicaSets. That number is the `revision` of the terms.
+    """
     # A controller that the watch has not shown yet is newer than every controller that the watch has shown.
     is_unseen = pod.owner.stored(related, namespace) is None
     terms = _template_terms(related, namespace, pod)

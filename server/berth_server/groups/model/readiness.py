@@ -33,7 +33,10 @@ class Count(Protocol):
 
 
 class UpperBound(NamedTuple):
-    """A Count that is made without a pass over the members, and may therefore be too high."""
+    """A Count that is only a number, and that may be too high if it was made without a pass over the members.
+
+    The count of a composite's ready children is one too: it is as exact as the counts of those children.
+    """
 
     size: int
     absent: int = 0
@@ -101,9 +104,8 @@ def _field_to_lower(state: ClusterState, group: Group) -> str:
 
 def describe_missing_task(group: Group, wave: Wave) -> str:
     """Describe the first task, such as "master", that has fewer members than its own minimum. "" if there is none."""
-    lacking_by_task = (
-        lacking_members_by_task(group, wave.live) - wave.excused_by_task
-    )  # succeeded members make up for some
+    # Members that have succeeded make up for some of the lacking ones.
+    lacking_by_task = lacking_members_by_task(group, wave.live) - wave.excused_by_task
     if not lacking_by_task:
         return ""
     task = next(iter(lacking_by_task))

@@ -101,7 +101,8 @@ def count_wave(
 def _count_pods_outside(jobs: Sequence[JobProgress], pods: Sequence[Item]) -> int:
     """Count the Pods whose direct controller is none of these Jobs."""
     job_titles = {job.owner.title for job in jobs}
-    return sum(1 for pod in pods if revision_name(pod) not in job_titles)  # both have the form `Kind/name`
+    # `revision_name` is the `Kind/name` of a Pod's direct controller, and so equals that controller's `title`.
+    return sum(1 for pod in pods if revision_name(pod) not in job_titles)
 
 
 def _count_excused(minimum: int, done: int, owed: int) -> int:

@@ -32,7 +32,7 @@ from berth_server.objects.workload import revision_name
 from berth_server.placement.context.reader import Reader
 
 _WAITING_FOR_TERMINATION: Final = "WaitingForTermination"
-_REASONS_OF_MISSING_NODES: Final = (FitReason.MEMBER_OF_GROUP.value, wording.INSUFFICIENT, wording.TOO_SMALL)
+_REASONS_THAT_MORE_NODES_MAY_FIX: Final = (FitReason.MEMBER_OF_GROUP.value, wording.INSUFFICIENT, wording.TOO_SMALL)
 """With these causes, the owner of a group may be waiting for an autoscaler."""
 _BLOCKS_ITSELF: Final = (
     "The rollout blocks itself: the Deployment keeps the old Pod until the new one is ready."
@@ -104,7 +104,7 @@ class Advisor:
             remedies = await self._remedies.find_changes(goal)
 
         facts = []
-        if reason in _REASONS_OF_MISSING_NODES:
+        if reason in _REASONS_THAT_MORE_NODES_MAY_FIX:
             facts += await self._remedies.facts_of_autoscalers(goal)
         facts += await self._remedies.facts_of_controller(item)
         return _with_remedies(answer, wait.with_facts(*facts), remedies)

@@ -90,7 +90,8 @@ class CauseFinder:
         wait = own_cause or self._cause_of_unplaced(evaluation, rejection, is_stored=is_stored)
 
         is_only_rejected = rejection and not own_cause and not item.group
-        if not is_stored and not is_only_rejected:
+        keeps_cause = is_stored or is_only_rejected
+        if not keeps_cause:
             wait = replace(wait, cause=None)
         nearest_row = rejection.nearest_row if rejection else None
         return replace(wait, nearest_row=nearest_row)

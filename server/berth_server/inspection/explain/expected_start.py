@@ -37,7 +37,10 @@ class _CapacityOpening(NamedTuple):
 
     seconds_from_now: float
     new_slots: int
-    """How many more rivals must run on that candidate from then on, to keep the item waiting."""
+    """How many more rivals must run on that candidate from then on, to keep the item waiting.
+
+    A *slot* is the place of one such rival. While the item waits, each slot uses up the rivals' total run time.
+    """
 
 
 async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool) -> ExpectedStart | None:

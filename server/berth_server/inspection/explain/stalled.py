@@ -106,10 +106,14 @@ def _describe_controllers(reader: Reader, controllers: Sequence[Related]) -> lis
     causes = stalls.causes_of_uncreated_pods(controllers, reader.state.related)
     entries = []
     for controller, cause in zip(controllers, causes, strict=True):
-        missing = _missing_replicas_of(controller)
-        kind, _, name = top_owner(missing.owners).partition("/")
-        uncreated_count = missing.wanted - missing.created
-        entries.append(Stalled(controller.namespace, kind, name, cause, uncreated_count, missing.wanted, lack=missing))
+        replicas = _missing_replicas_of(controller)
+        kind, _, name = top_owner(replicas.owners).partition("/")
+        uncreated_count = replicas.wanted - replicas.created
+        entries.append(
+            Stalled(
+                controller.namespace, kind, name, cause, missing=uncreated_count, wanted=replicas.wanted, lack=replicas
+            )
+        )
     return entries
 
 

@@ -197,6 +197,7 @@ class RemedyFinder:
             self._effort_for_waiting.spend(len(self._reader.state.candidates) * len(members))
         except search.OutOfEffortError:
             return False
+        # The cluster and the members stay as they are, hence NO_CHANGE. Only the tree gives way to a flat gang.
         without_keys = replace(pending_set, tree=as_gang(members), must_place_all=True)
         candidate_names = await place_on_trial(self._reader, without_keys, NO_CHANGE, self._read.profile, self._pause)
         return candidate_names is not None

@@ -143,7 +143,8 @@ def as_gang(items: Sequence[Item]) -> Leaf:
 
 
 def is_manifest(item: Item) -> bool:
-    """Whether the item comes from the request. An item of the cluster has no simulated admission."""
+    """Whether the item comes from the request, and is not in the cluster."""
+    # `admitted` says what the API server would do with a manifest, so an item of the cluster has None.
     return item.admitted is not None
 
 

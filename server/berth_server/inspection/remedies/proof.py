@@ -174,6 +174,7 @@ async def place_on_trial(
     context = PlacementContext(reader.state, reader.engines_of(profile), reader.kinds, trial, pause)
     # Items without a group are placed one by one, so an arrangement that only a search finds would not happen.
     is_real_group = bool(pending_set.item.group)
+    # `skip` saves work in the topology domains that cannot win. The placements are the same.
     outcome = await evaluate(context, tree, search=is_real_group, skip=True)
 
     if not outcome.fits:

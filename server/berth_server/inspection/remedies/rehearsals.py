@@ -112,6 +112,7 @@ def _apply_proposal(owner: Participant, rollout: CurrentRollout, proposal: Propo
     if proposal.edit is None:
         return
 
+    # A model's `target` is the revision that it rolls out. The edited template becomes a further revision, named NEW.
     owner.factory.derive(NEW, model.target, proposal.edit)
     policy = model.policy
     is_policy_known = rollout.is_stateful_set or rollout.stated_policy is not None
@@ -198,5 +199,6 @@ def _helps_although_unfinished(rehearsal: Rehearsal, proposal: Proposal, outcome
     if stops_more_pods or only_waits:
         return False
     are_all_placed = bool(outcome.nodes) and all(outcome.nodes)
+    # An unattached Pod waits for a volume that another Node has. On a dead Node, no Pod starts.
     can_all_start = not rehearsal.unattached and rehearsal.dead.isdisjoint(outcome.nodes)
     return are_all_placed and can_all_start

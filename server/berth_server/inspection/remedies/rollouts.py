@@ -137,7 +137,8 @@ class CurrentRollout:
 
         manifest = pod_manifest(stored.manifest(item.namespace), self._current_revision)
         if self.is_stateful_set and manifest.numbered and not needs_of(item).ephemeral:
-            # The Pod with the same ordinal inherits the claims, and so their zone.
+            # The Pod with the same ordinal inherits the claims, and so their zone. `numbered` builds that Pod. The
+            # claims of ephemeral volumes are not inherited, because the old Pod owns them.
             manifest, *_claims = manifest.numbered(index)
         return reader.hypothetical(manifest, "template", is_copy=True)
 
@@ -177,7 +178,7 @@ class CurrentRollout:
     def ladders(self) -> Iterator[Ladder]:
         """Propose NO_CHANGE if a rollout is under way. To wait, or to unblock the rollout, may be all that it takes."""
         if self.is_updating and not self._model.policy.is_paused:
-            yield Ladder([NO_CHANGE], lambda _: NO_CHANGE)
+            yield Ladder(parts=[NO_CHANGE], propose=lambda _parts: NO_CHANGE)
 
     def acts_on(self, proposal: Proposal) -> bool:
         """Whether the controller would create or delete Pods after the change, so that it needs a rehearsal."""

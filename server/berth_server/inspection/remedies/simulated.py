@@ -56,7 +56,14 @@ async def simulate_with_remedies(simulator: Simulator, request: SimulateRequest)
 
     effort = search.Effort(search.WORK_FOR_ONE_REQUEST, clock, request.read)
     failed_fields = tuple(step_result.step.field for step_result in findings.step_results if not step_result.fits)
-    prover = _RequestProver(simulator, request, findings.pool, failed_fields, effort, object_count)
+    prover = _RequestProver(
+        simulator=simulator,
+        request=request,
+        pool=findings.pool,
+        failed_fields=failed_fields,
+        effort=effort,
+        object_count=object_count,
+    )
     remedies = await search.find_remedies(findings.ladders, prover.prove)
 
     step_results = _add_phrases(findings.step_results, remedies.proven)
@@ -130,7 +137,9 @@ async def _find_shortage(
             return None  # it cannot be scheduled as it is, for example because it is invalid
         cycle = reader.new_cycle(item, request.read.profile)
         domain = search.nearest_domain(result.group)
-        shortage = Shortage(cycle, cycle.verdicts(), reader.state, missing_count, result.placements, domain)
+        shortage = Shortage(
+            cycle, cycle.verdicts(), reader.state, missing=missing_count, placed=result.placements, domain=domain
+        )
         if _fits_nowhere(shortage):
             break
     return shortage

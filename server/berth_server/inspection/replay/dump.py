@@ -122,6 +122,7 @@ async def take(service: PlacementService, config: Config, as_of: int | None, *, 
         monotonic=service.clock.monotonic(),
         as_of=as_of,
         redacted=redact,
+        # The defaults for flags, and the users of client certificates, are left out of a dump.
         config=replace(config, settings={}, certificates={}),
     )
     dump = Dump(
@@ -223,7 +224,7 @@ def read(data: bytes, registry: Registry) -> Dump:
     try:
         if format_version == 1:
             format1.migrate(document)
-        old_values.migrate(document)
+        old_values.migrate(document)  # older versions stored some related objects in a shorter form
         return _decode_document(document, registry, format_version)
     except UnknownNameError as error:
         raise DumpError(f"the dump is damaged or of a newer version ({error}); upgrade Berth") from None

@@ -68,7 +68,7 @@ class Restored:
         self._service.state.take_events()
 
     def _put(self, table: Table, key: Any, value: Any) -> None:
-        """Store a value in one table of the state. `Table` says what the key and the value are."""
+        """Store a value in one table of the state. The table HOLDS has the reservations, by the UID of their item."""
         state = self._service.state
         match table:
             case Table.RELATED:
@@ -122,7 +122,8 @@ class Restored:
 
 def _pulse_for(candidate: Candidate, availability: int) -> Pulse:
     """Return the status of the heartbeat with which the candidate has this code of availability."""
-    # A candidate has a code for a fresh, a stale and a skewed heartbeat. `Pulse` numbers these in the same order.
+    # A candidate has the code `unavailable` for a fresh heartbeat. If it sends heartbeats, `silent` has the codes for a
+    # stale and for a skewed one. `Pulse` numbers these three in the same order.
     codes_by_pulse = [candidate.unavailable]
     if candidate.silent:
         codes_by_pulse += candidate.silent
