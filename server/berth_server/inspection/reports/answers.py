@@ -25,7 +25,8 @@ from berth_server.state.cluster import ClusterState
 MAX_REPORTS: Final = 8
 _MAX_MEMBERS: Final = 16
 """If Events must be listed for each object, at most this many other members of a group are looked up."""
-_OF_BERTH: Final = "berth.dev/scheduler"
+_BERTH_PROGRAM: Final = "berth.dev/scheduler"
+"""The program that Berth's own Events name as their writer."""
 _PULL_FAILURES: Final = ("ErrImagePull", "ImagePullBackOff")
 """A kubelet alternates between these two states, and announces each with its bare name."""
 
@@ -134,11 +135,13 @@ class NamespaceReports:
 
     def _controllers_of(self, entry: Stalled) -> list[subjects.ReportSubject]:
         """Return the owners of the missing Pods, from the nearest one up. Without a status, only the top is known."""
+        # `lack` is what the controller's status says about the missing Pods. A title is a `Kind/name`.
         titles = entry.lack.owners if entry.lack else [f"{entry.kind}/{entry.name}"]
         return [subjects.subject_for_title(self._state, entry.namespace, title) for title in reversed(titles)]
 
     async def _ask_kueue(self, entry: Stalled, owners: Sequence[subjects.ReportSubject]) -> kueue.Unadmitted | None:
-        # Kueue holds a workload by suspending it. Berth cannot see that of a custom resource, which has no `wanted`.
+        # Kueue holds a workload by suspending it. Berth cannot see whether a custom resource is suspended, so it
+        # asks about each. Such an entry has `wanted` 0, because Berth does not know how many Pods it wants.
         may_be_suspended = entry.cause.reason == SUSPENDED or not entry.wanted
         if not may_be_suspended:
             return None
@@ -187,7 +190,7 @@ def _is_refusal_by_scheduler(event: Event, pod: Item) -> bool:
     if event.reason != events.FAILED_SCHEDULING:
         return False
     has_unknown_writer = not event.program
-    return has_unknown_writer or event.program in (pod.scheduler, _OF_BERTH) or event.text == pod.message
+    return has_unknown_writer or event.program in (pod.scheduler, _BERTH_PROGRAM) or event.text == pod.message
 
 
 def _explains_refusal(answer: ExplainResult, pod: Item) -> bool:

@@ -32,7 +32,6 @@ _NEEDLESS_REMEDIES: Final = (RemedyKind.REQUESTS, RemedyKind.SELECTOR, RemedyKin
 """The remedies that are not shown while a Node is coming."""
 _GROWTH: Final = re.compile(r" ([0-9]{1,6})->([0-9]{1,6})")
 """The old and the new size of a node group, as in `[{general 0->4 (max: 12)}]`."""
-# A member with a problem, such as a refusal, says most about its group. Next is a member whose Node is coming.
 _RELEVANCE_OF_PROBLEM: Final = 3
 _RELEVANCE_OF_COMING_NODE: Final = 2
 
@@ -150,6 +149,7 @@ def _meaning_of(event: Event, now: int, nodes: NodeArrivals) -> ReportMeaning:
     named = _NAMED_NODE.search(event.text)
     if named and not nodes.is_starting(named[1]):
         return ReportMeaning.NODE_EXISTS
+    # After STARTS_WITHIN, both autoscalers by default give up on a new Node.
     is_overdue = event.first_seen and now - event.first_seen > STARTS_WITHIN
     return ReportMeaning.NODE_OVERDUE if is_overdue else ReportMeaning.NODE_COMING
 
@@ -160,6 +160,11 @@ def decisions_for_group(decisions_of_members: Sequence[Sequence[Report]]) -> Seq
 
 
 def _relevance(decisions: Sequence[Report]) -> int:
+    """Return how much the decisions about one member say about its group.
+
+    A member with a problem, such as a refusal, says most. Next is a member whose Node is coming. A member with both
+    counts as the latter, because one autoscaler may add the Node that another has refused.
+    """
     meanings = {report.meaning for report in decisions}
     if ReportMeaning.NODE_COMING in meanings:
         return _RELEVANCE_OF_COMING_NODE

@@ -27,6 +27,8 @@ CREATING: Final = "ContainerCreating"
 FAILED_SCHEDULING: Final = "FailedScheduling"
 _PULLING: Final = "Pulling"
 """Not a warning, but all that a kubelet says while it fetches a large image."""
+_FAILED_CREATE: Final = REFUSED
+"""The reason FailedCreate, with which a controller reports that it could not create a Pod."""
 _SANDBOX: Final = "FailedCreatePodSandBox"
 _OF_CONTAINERS: Final = (_PULLING, "Pulled", "Created", "Started")
 _OF_VOLUMES: Final = ("FailedAttachVolume", "FailedMount", "FailedMapVolume")
@@ -35,12 +37,12 @@ _BEFORE_BINDING: Final = (FAILED_SCHEDULING, "FailedBinding", "FailedResourceCla
 _ENDED_BY: Final[dict[str, tuple[str, ...]]] = {
     "FailedAttachVolume": ("SuccessfulAttachVolume",),
     "ProvisioningFailed": ("ProvisioningSucceeded",),
-    REFUSED: ("SuccessfulCreate", "Suspended"),
+    _FAILED_CREATE: ("SuccessfulCreate", "Suspended"),
     _PULLING: ("Pulled", "Failed"),
     "Failed": ("Started",),
 }
 """The reason of a warning -> the reasons of later Events that end it, for the same container, volume or object."""
-_ATTEMPTS: Final = (FAILED_SCHEDULING, REFUSED, _SANDBOX, "ProvisioningFailed")
+_ATTEMPTS: Final = (FAILED_SCHEDULING, _FAILED_CREATE, _SANDBOX, "ProvisioningFailed")
 """Each such Event is the result of a whole attempt, and replaces that of the one before."""
 _VOLUME: Final = re.compile(r'for volume "([^"]*)"')
 _GENERATED_ID: Final = re.compile(r"[0-9a-f-]{16,}")
@@ -115,7 +117,7 @@ def _topic_of(event: Event) -> Hashable:
 
 def is_outdated(event: Event, subject: ReportSubject, pod: Item) -> bool:
     """Whether the present state of a Pod, or of its claim or owner, shows that a warning no longer holds."""
-    if event.reason == REFUSED:  # a controller's FailedCreate
+    if event.reason == _FAILED_CREATE:
         return subject.has_all_pods
     if event.reason in _BEFORE_BINDING:
         return _is_bound(subject, pod)

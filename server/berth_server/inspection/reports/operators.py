@@ -39,6 +39,7 @@ async def with_deployments(reading: Reading, steps: Sequence[Step]) -> list[Step
 
 
 async def _list_deployments(reading: Reading, namespace: str) -> _ListedDeployments:
+    # `Conditioned` decodes any kind, and has the metadata with the owner references.
     page = await reading.first_page([DEPLOYMENTS], Conditioned, namespace)
     names_by_controller = defaultdict(list)
     for name, (deployment, *_) in page.by_name.items():

@@ -24,9 +24,9 @@ from berth_server.state.cluster import ClusterState
 
 _BUILT_IN: Final = {kind.lower(): api for kind, api in WORKLOAD_APIS.items()}
 _READABLE: Final = _BUILT_IN | {kind.lower(): api for kind, api in INTERMEDIATE_APIS.items()}
-_OF_RAY: Final = r"raycluster/{name}(-raycluster)?-[bcdfghjklmnpqrstvwxz2456789]{{5}}"
+_RAY_CLUSTER_TITLE: Final = r"raycluster/{name}(-raycluster)?-[bcdfghjklmnpqrstvwxz2456789]{{5}}"
 """KubeRay appends five random characters, from the alphabet that Kubernetes uses for generated names."""
-_CREATED_BY: Final = {"rayjob": _OF_RAY, "rayservice": _OF_RAY, "trainjob": "jobset/{name}"}
+_TITLE_OF_CHILD: Final = {"rayjob": _RAY_CLUSTER_TITLE, "rayservice": _RAY_CLUSTER_TITLE, "trainjob": "jobset/{name}"}
 """The kind of an owner -> the pattern for the title of what its operator creates."""
 _ONLY_DIRECT_PODS: Final = (
     "Across namespaces, Berth finds only the Pods that a custom resource owns directly."
@@ -42,7 +42,10 @@ class Owned(NamedTuple):
 
 
 def is_custom(kind: str) -> bool:
-    """Whether Pods may belong to a workload of this kind without showing it."""
+    """Whether Pods may belong to a workload of this kind without showing it, as those of a RayJob do.
+
+    A JobSet, a LeaderWorkerSet and a RayCluster are custom resources too, but their Pods name them.
+    """
     return kind.lower() not in (*_BUILT_IN, "pod", "podgroup", "jobset", "leaderworkerset", "raycluster")
 
 
@@ -108,6 +111,7 @@ class _OwnerGraph:
         """List the readable kinds that have Pods here, and note each of their objects under its owners."""
         kinds_with_pods = {_kind_of(title) for title in self.top_owners}
         for kind in sorted(kinds_with_pods & _READABLE.keys()):
+            # `Conditioned` decodes any kind, and has the metadata with the owner references.
             page = await reading.first_page([_READABLE[kind]], Conditioned, namespace)
             if page.truncated_api:
                 reading.note_limit(page.truncated_api)
@@ -176,9 +180,9 @@ def _is_named_after_any(title: str, owners: Iterable[str]) -> bool:
     """Whether a known operator would give this name to what it creates for one of the `owners`."""
     for owner in owners:
         kind, _, name = owner.partition("/")
-        if kind not in _CREATED_BY:
+        if kind not in _TITLE_OF_CHILD:
             continue
-        pattern = _CREATED_BY[kind].format(name=re.escape(name))
+        pattern = _TITLE_OF_CHILD[kind].format(name=re.escape(name))
         if re.fullmatch(pattern, title):
             return True
     return False

@@ -121,8 +121,8 @@ class ReportStep:
         """Add what the named workload's own spec and status say, such as that it is paused or does not exist."""
         if not self._is_for_whole_workload(request):
             return answer
-        typed_kind, _, name = request.workload.partition("/")
-        key = OwnerKey(request.namespace, _built_in_spelling(typed_kind), name)
+        kind_as_typed, _, name = request.workload.partition("/")
+        key = OwnerKey(request.namespace, _built_in_spelling(kind_as_typed), name)
         workload, is_absent = await workloads.look_up(reading, key)
         if is_absent:
             return _with_absent_workload(answer, key.kind)
@@ -150,14 +150,14 @@ class ReportStep:
         """Look for a workload that only its reports show to be waiting, such as a custom resource that Kueue holds."""
         if not self._is_for_whole_workload(request):
             return answer
-        typed_kind, _, name = request.workload.partition("/")
-        watched_kind = self._watched_spelling(typed_kind)
+        kind_as_typed, _, name = request.workload.partition("/")
+        watched_kind = self._watched_spelling(kind_as_typed)
         if watched_kind:
             subject = subject_for_title(self._reader.state, request.namespace, f"{watched_kind}/{name}")
             if subject.stored is None or subject.has_all_pods:
                 return answer  # Events outlive their object and its trouble
 
-        kind = watched_kind or typed_kind
+        kind = watched_kind or kind_as_typed
         bare_entry = Stalled(request.namespace, kind, name, Cause(NOT_CREATED, "none names it as its owner"))
         entry = await self._reports_in(reading, request.namespace).complete_workload(bare_entry)
         if entry == bare_entry:  # there are no reports about it

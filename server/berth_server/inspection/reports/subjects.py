@@ -17,7 +17,8 @@ from berth_server.objects.reports import Event, Reference
 from berth_server.objects.workload import top_owner
 from berth_server.state.cluster import ClusterState
 
-_OF_NODE: Final = "Node/"
+_NODE_OWNER_PREFIX: Final = "Node/"
+"""Begins the owner of a static Pod, which a kubelet runs from a file."""
 
 
 class ReportSubject(NamedTuple):
@@ -33,7 +34,11 @@ class ReportSubject(NamedTuple):
 
     @property
     def has_all_pods(self) -> bool:
-        """Whether it is a controller that is known to lack no Pod. After a failure, a Job's status cannot tell."""
+        """Whether it is a controller that is known to lack no Pod.
+
+        That is never known of a Job. Once one of its Pods has failed, its controller waits on purpose, so Berth counts
+        no Pod as missing.
+        """
         return self.kind != JOB and self.stored is not None and self.stored.missing_replicas is None
 
     def is_named_by(self, reference: Reference) -> bool:
@@ -61,14 +66,14 @@ def subject_for_title(state: ClusterState, namespace: str, title: str, since: in
 
 def subject_for_pod(pod: Item) -> ReportSubject:
     """Return the subject for a Pod. A kubelet knows a static Pod by another UID than the API server does."""
-    is_static = any(owner.startswith(_OF_NODE) for owner in pod.owners)
+    is_static = any(owner.startswith(_NODE_OWNER_PREFIX) for owner in pod.owners)
     return ReportSubject(POD, pod.name, "" if is_static else pod.uid, pod.arrival)
 
 
 def pod_with_claims_and_owners(state: ClusterState, pod: Item) -> list[ReportSubject]:
     """Return the Pod, its claims, and its owners from the nearest one up."""
     device_claims_from_templates = [f"ResourceClaim/{name}" for _entry, name in routing_of(pod).made_claims if name]
-    owners = [owner for owner in reversed(pod.owners) if not owner.startswith(_OF_NODE)]
+    owners = [owner for owner in reversed(pod.owners) if not owner.startswith(_NODE_OWNER_PREFIX)]
     titles = dict.fromkeys([*pod.claim_names, *device_claims_from_templates, *owners])
     others = [subject_for_title(state, pod.namespace, title, since=pod.arrival) for title in titles]
     return [subject_for_pod(pod), *others]

@@ -20,7 +20,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.admission import Admission
 
-_INDEXED_LABEL: Final = 128
+_BYTES_PER_INDEXED_LABEL: Final = 128
 """The bytes that one label counts for. Numbered copies differ in their labels, so the state indexes those of each."""
 
 
@@ -68,7 +68,7 @@ class Creator:
         """Create an item without its claims. Its size counts against the limit, with what admission has added."""
         item = self._reader.hypothetical(what, field, is_copy=True)
         assert item.admitted is not None  # every item from a manifest has the result of its admission
-        size_of_label_index = _INDEXED_LABEL * len(item.labels)
+        size_of_label_index = _BYTES_PER_INDEXED_LABEL * len(item.labels)
         self._limits.created += max(item.admitted.size, size_of_label_index)
         return item
 

@@ -132,7 +132,7 @@ class Placer:
                 placed = placed_by_preemption
                 verdict = self.verdict_if_placed(item)
             else:
-                return self._rejected_everywhere(result, item, has_preempted=self._preemptor is not None)
+                return self._rejected_everywhere(result, item, may_preempt=self._preemptor is not None)
 
             candidate = self._fork.candidates[placed.candidate]
             placements[candidate.name] += 1
@@ -239,22 +239,25 @@ class Placer:
         return self.evaluation(item).if_unjudged() or FITS
 
     def explain_rejection(
-        self, result: StepResult, item: Item, rows: Sequence[int], *, has_preempted: bool
+        self, result: StepResult, item: Item, rows: Sequence[int], *, may_preempt: bool
     ) -> StepResult:
-        """Add to the result why an item fits on none of the `rows` or, if `rows` is empty, on no candidate at all."""
+        """Add to the result why an item fits on none of the `rows` or, if `rows` is empty, on no candidate at all.
+
+        `may_preempt` says whether the simulation looks for victims for this item.
+        """
         evaluation = self.evaluation(item)
         if obstacle := evaluation.obstacle():
             return replace(result, last=obstacle)
         if rows:
             return _rejected_on_rows(result, evaluation, rows)
-        return self._rejected_everywhere(result, item, has_preempted=has_preempted)
+        return self._rejected_everywhere(result, item, may_preempt=may_preempt)
 
-    def _rejected_everywhere(self, result: StepResult, item: Item, *, has_preempted: bool) -> StepResult:
+    def _rejected_everywhere(self, result: StepResult, item: Item, *, may_preempt: bool) -> StepResult:
         """Add to the result why an item fits nowhere, and hints at what would help."""
         evaluation = self.evaluation(item)
         diagnosis = evaluation.diagnosis()
         # The diagnosis may have a caveat that preemption was not tried, which is wrong for a simulation that preempts.
-        caveats = evaluation.caveats() if has_preempted else diagnosis.caveats
+        caveats = evaluation.caveats() if may_preempt else diagnosis.caveats
         new_caveats = tuple(caveat for caveat in caveats if caveat not in result.caveats)
         diagnosis = replace(diagnosis, caveats=new_caveats)
 

@@ -5,6 +5,8 @@ The scheduler's own planner chooses the victims. They are deleted from the fork 
 
 The copies that a step places are never victims, so a later step never undoes an earlier one. Victims stay gone, except
 in a forecast, where their controllers replace them.
+
+The argument `result` is the result so far of the step that preempts. The victims are reported under that step.
 """
 
 from collections import Counter
@@ -77,9 +79,9 @@ class Preemptor:
 
         return reset
 
-    async def for_item(self, step: StepResult, item: Item) -> Placed | None:
+    async def for_item(self, result: StepResult, item: Item) -> Placed | None:
         """Evict for an item that does not fit. Return its placement, or None if nothing was evicted."""
-        return await self.carry_out(step, item, await self.plan(item))
+        return await self.carry_out(result, item, await self.plan(item))
 
     async def plan(
         self, item: Item, spared: Container[str] = (), *, by_defaults: bool = False
@@ -100,9 +102,9 @@ class Preemptor:
         preemptor = replace(item, uid=item.uid or "simulation:preemptor")
         return await planner.for_item(preemptor, pause=self._limits.check)
 
-    async def carry_out(self, step: StepResult, item: Item, plan: Preemption | NoPreemption) -> Placed | None:
+    async def carry_out(self, result: StepResult, item: Item, plan: Preemption | NoPreemption) -> Placed | None:
         """Evict the victims of a plan, and return the item's placement. Without a plan, only note the reason."""
-        self._record_plan(step, item.priority, plan)
+        self._record_plan(result, item.priority, plan)
         if isinstance(plan, NoPreemption):
             return None
 
@@ -110,16 +112,16 @@ class Preemptor:
         candidate_uid = plan.placed[0].candidate
         row = cycle.view.columns.row_of_uid[candidate_uid]
         placed = Placed(item, candidate_uid, cycle.reserve(row))
-        await self._evict(step, plan)
+        await self._evict(result, plan)
         return placed
 
-    async def for_tree(self, step: StepResult, ready: ReadyTree, before: Outcome, explain: Explain) -> Outcome:
+    async def for_tree(self, result: StepResult, ready: ReadyTree, before: Outcome, explain: Explain) -> Outcome:
         """Evict for the members that `before` does not place. Return the outcome of the whole tree afterwards."""
         if not _evictions_may_help(ready.tree, before):
             return before
         plan = await self._planner.for_tree(ready, pause=self._limits.check, after=before)
         root = ready.objects[ready.tree.uid]
-        self._record_plan(step, root.priority, plan)
+        self._record_plan(result, root.priority, plan)
         if isinstance(plan, NoPreemption):
             return before
 
@@ -128,7 +130,7 @@ class Preemptor:
         after = await evaluate(self._context_without_victims(plan), nominated_tree, explain)
         if len(after.placed) <= len(before.placed):
             return before
-        await self._evict(step, plan)
+        await self._evict(result, plan)
         return after
 
     def _nominate_members(self, tree: Tree, placements: Sequence[Placed]) -> Tree:
@@ -140,31 +142,31 @@ class Preemptor:
 
         return _map_pending_members(tree, nominate)
 
-    def with_preemptions(self, step: StepResult, snapshot: SnapshotInfo) -> StepResult:
+    def with_preemptions(self, result: StepResult, snapshot: SnapshotInfo) -> StepResult:
         """Add the preemptions of a step to its result, if it needed any."""
-        key = result_key(step)
+        key = result_key(result)
         summary = self._summaries.get(key)
         if summary is None:
-            return step
+            return result
 
         # A tree may have reached its minimum although no eviction could help its other members.
-        is_fitting_tree = step.fits and step.group is not None
+        is_fitting_tree = result.fits and result.group is not None
         outcome_without_victims = PreviewOutcome.FITS if is_fitting_tree else PreviewOutcome.UNSCHEDULABLE
         empty_preview = PreviewResult(
-            snapshot, step.name.title, outcome_without_victims, priority=self._priorities[key]
+            snapshot, result.name.title, outcome_without_victims, priority=self._priorities[key]
         )
-        preview = replace(summary.describe(empty_preview), verdict=step.verdict)
+        preview = replace(summary.describe(empty_preview), verdict=result.verdict)
 
-        if preview.evictions.victims and not self._knows_budgets(step):
-            return replace(step, preemption=preview, caveats=(*step.caveats, NO_BUDGETS))
-        return replace(step, preemption=preview)
+        if preview.evictions.victims and not self._knows_budgets(result):
+            return replace(result, preemption=preview, caveats=(*result.caveats, NO_BUDGETS))
+        return replace(result, preemption=preview)
 
-    def _knows_budgets(self, step: StepResult) -> bool:
-        return all(self._planner.knows_budgets(pool.kind) for pool in step.pools)
+    def _knows_budgets(self, result: StepResult) -> bool:
+        return all(self._planner.knows_budgets(pool.kind) for pool in result.pools)
 
-    def _record_plan(self, step: StepResult, priority: int, plan: Preemption | NoPreemption) -> None:
+    def _record_plan(self, result: StepResult, priority: int, plan: Preemption | NoPreemption) -> None:
         """Note for the step's result that it has tried to preempt and, if there is no plan, why."""
-        key = result_key(step)
+        key = result_key(result)
         self._priorities[key] = priority
         summary = self._summaries.setdefault(key, EvictionSummary())
         summary.refusal = plan if isinstance(plan, NoPreemption) else None
@@ -177,17 +179,17 @@ class Preemptor:
         trial = Trial(self._fork, leaving_uids, plan.departed)
         return PlacementContext(self._fork, self._engines, self._reader.kinds, trial, self._limits.check)
 
-    async def _evict(self, step: StepResult, plan: Preemption) -> None:
+    async def _evict(self, result: StepResult, plan: Preemption) -> None:
         """Delete the victims and the terminating items that the plan awaits. Charge the victims' budgets."""
-        await self._summaries[result_key(step)].add(self._fork, plan, self._limits.pause)
+        await self._summaries[result_key(result)].add(self._fork, plan, self._limits.pause)
         self._spent.update({(use.budget.uid, use.budget.version): use.evictions for use in plan.budgets})
         async for item in self._limits.pause.each([*plan.items, *plan.awaited]):
             self._fork.delete(item.uid)
 
 
-def result_key(step: StepResult) -> str:
+def result_key(result: StepResult) -> str:
     """Identify a step by its path in the request. The items that a drain evicts have none, so their title serves."""
-    return step.step.field or step.name.title
+    return result.step.field or result.name.title
 
 
 def _evictions_may_help(tree: Tree, outcome: Outcome) -> bool:

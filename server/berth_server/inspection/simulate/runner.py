@@ -70,10 +70,14 @@ class Runner:
         # that they have cached for real items.
         engines = {kind: engine.fresh() for kind, engine in reader.engines_of(read.profile).items()}
         creator = Creator(reader, limits, fork.is_running)
+        # A forecast always needs a preemptor, for the Pods whose own scheduler would evict. The placers get it only if
+        # the request asks for preemption.
         self._preemptor = Preemptor(planner, reader, fork, engines, limits)
-        preemptor = self._preemptor if request.preempt else None
-        self._placer = Placer(reader, fork, engines, creator, limits, preemptor)
-        self._tree_placer = TreePlacer(reader, fork, engines, creator, limits, snapshot, read, preemptor)
+        preemptor_if_asked = self._preemptor if request.preempt else None
+        self._placer = Placer(reader, fork, engines, creator, limits, preemptor_if_asked)
+        self._tree_placer = TreePlacer(
+            reader, fork, engines, creator, limits, snapshot=snapshot, read=read, preemptor=preemptor_if_asked
+        )
         self._existing = ExistingPods(reader, fork, creator, limits)
         self.survey = Survey(
             reader, fork, creator, self._placer, self._preemptor, limits, always_preempts=request.preempt

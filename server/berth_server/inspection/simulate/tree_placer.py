@@ -80,7 +80,10 @@ class TreePlacer:
         self._described_domains = 0
 
     def forget_results(self) -> None:
-        """Allow detailed results again, because the caller has dropped the earlier ones."""
+        """Allow detailed results again, because the caller has dropped the earlier ones.
+
+        To bound the size of a response, results become brief once many members or domains have been described.
+        """
         self._described_members = 0
         self._described_domains = 0
 

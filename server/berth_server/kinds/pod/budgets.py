@@ -68,14 +68,14 @@ def budget_of(resource: PodDisruptionBudget) -> Related:
 
     # The eviction of an unready Pod does not count while the budget has all the healthy Pods that it needs.
     always_evicts_unready = spec.unhealthy_pod_eviction_policy == "AlwaysAllow"
-    ignores_unready = always_evicts_unready or _has_enough_healthy_pods(status)
+    covers_unready = not (always_evicts_unready or _has_enough_healthy_pods(status))
 
     budget = Budget(
         metadata.namespace,
         _selector_of(spec),
         allowed=disruptions_allowed,
         disrupted=frozenset(status.disrupted_pods or ()),
-        covers_unready=not ignores_unready,
+        covers_unready=covers_unready,
         min_available=spec.min_available if desired_healthy is None else desired_healthy,
         max_unavailable=spec.max_unavailable,
         evicts_unready=always_evicts_unready,

@@ -139,6 +139,7 @@ def _count_blocking_pods(pending: Item, view: View) -> Iterator[Int64s]:
     for _term, pods_per_node in anti_affinity_of_placed:
         yield pods_per_node
     for term in needs.affinities.repelled:
+        # This counts in every namespace that has a matching Pod, and so may find too many. The filters decide.
         yield view.counts(term.selector, *view.namespaces(term.selector))
     for spread in needs.spreads:
         yield view.counts(spread.selector, pending.namespace)

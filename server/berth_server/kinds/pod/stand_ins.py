@@ -31,7 +31,7 @@ _REQUESTS: Final = (
     "status.initContainerStatuses",
 )
 """The fields that a Pod's requests are computed from."""
-_ALL_SLOTS: Final = 2**20
+_POD_COUNT_THAT_FILLS_NODE: Final = 2**20
 """More Pods than any Node allows."""
 _HIGHEST_PRIORITY: Final = 2**31 - 1
 
@@ -59,7 +59,7 @@ def stand_in_for(remains: Remains, translated: Seen) -> Seen | Hides:
 def _stand_in_for_pod(item: Item, remains: Remains) -> Item:
     """Assume the worst for each lost field of a Pod: it fills its Node, and cannot be preempted."""
     if remains.lacks(*_REQUESTS):
-        requests = dict(item.requests) | {PODS: _ALL_SLOTS}
+        requests = dict(item.requests) | {PODS: _POD_COUNT_THAT_FILLS_NODE}
         item = replace(item, requests=tuple(sorted(requests.items())))
     if remains.lacks("spec.priority"):
         item = replace(item, priority=_HIGHEST_PRIORITY)  # no preemptor is known to outrank it

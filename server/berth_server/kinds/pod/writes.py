@@ -29,7 +29,7 @@ The next leader takes the reservation over from there. See `placement.callers.re
 RECORD_PREFIX: Final = "a controller has reserved its Node: "
 """In the message for RESERVED_BY_CALLER, this text precedes the reservation as JSON."""
 DISRUPTION_TARGET: Final = "DisruptionTarget"
-_PREEMPTION: Final = "PreemptionByScheduler"
+_PREEMPTION_REASON: Final = "PreemptionByScheduler"
 _EVALUATED: Final = OwnCondition(EVALUATION_COMPLETED, TRUE, "DeferredPodResize", observes=True)
 RESIZE_EVALUATED: Final = StatusPatch({}, [_EVALUATED])
 """Says that the deferred resize of a Pod fits its Node, so that nobody else needs to be evicted for it."""
@@ -88,11 +88,11 @@ class PodWrites(KindWrites):
         """
         scheduler = "berth" if member is None else routing_of(member).scheduler
         message = f"{scheduler}: preempting to accommodate a higher priority {preemptor}"
-        announced = [OwnCondition(DISRUPTION_TARGET, TRUE, _PREEMPTION, message, observes=True)]
+        announced = [OwnCondition(DISRUPTION_TARGET, TRUE, _PREEMPTION_REASON, message, observes=True)]
         called_off = "the preemption was called off"
         if mark:
             group_message = f"its group is evicted as a whole ({mark})"
-            announced.append(OwnCondition(GROUP_EVICTION, TRUE, _PREEMPTION, group_message))
+            announced.append(OwnCondition(GROUP_EVICTION, TRUE, _PREEMPTION_REASON, group_message))
             # With the mark, the withdrawal always changes the Pod. So an announcement of unknown outcome can no longer
             # be applied after it.
             called_off += f" ({mark})"

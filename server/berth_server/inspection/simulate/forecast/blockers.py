@@ -29,9 +29,9 @@ from berth_server.objects.item import Item
 from berth_server.placement.cycle.admission import EXCEEDED_QUOTA
 
 COMPLETES: Final = StepForecast(Completion.COMPLETES)
-_RELAX: Final = "relax its requests or rules"
-_BUDGET: Final = "DisruptionBudget"
-_FOR_CLAIMS: Final = (
+_ADVICE_TO_RELAX: Final = "relax its requests or rules"
+_BUDGET_REASON: Final = "DisruptionBudget"
+_KINDS_FOR_CLAIMS: Final = (
     *("PersistentVolumeClaim", "PersistentVolume", "StorageClass"),
     *("ResourceClaim", "ResourceClaimTemplate", "DeviceClass"),
 )
@@ -114,7 +114,7 @@ def _of_pending_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
     if pod.item.kind != POD:  # a Run
         return StepForecast(Completion.STUCK, verdict, "add a Runtime Pod that it fits on, or lower its requests")
     if owner.daemon_row(pod) is not None:  # a DaemonSet's Pod can use no other Node
-        return StepForecast(Completion.STUCK, verdict, f"make room on the Pod's own Node, or {_RELAX}")
+        return StepForecast(Completion.STUCK, verdict, f"make room on the Pod's own Node, or {_ADVICE_TO_RELAX}")
     return _with_advice_on_new_node(verdict, _zones_that_help(rehearsal.survey, owner, pod, verdict))
 
 
@@ -130,10 +130,10 @@ def _with_advice_on_new_node(verdict: Verdict, zones: set[str]) -> StepForecast:
     """Explain a Pod that fits nowhere. Advise a new Node only if there are `zones` in which that would help."""
     if not zones:
         is_tied_by_volume = verdict.reason in VOLUME_REACH
-        fix = f"the Pod needs {REMEDIES[verdict.reason]}" if is_tied_by_volume else _RELAX
+        fix = f"the Pod needs {REMEDIES[verdict.reason]}" if is_tied_by_volume else _ADVICE_TO_RELAX
         return StepForecast(Completion.STUCK, verdict, f"{fix}; one more Node like the present ones would not help")
-    anywhere = f"add a Node that the Pod fits on, or {_RELAX}"
-    in_zone = f"add a Node in zone {join_first_few(sorted(zones), ' or ')}, or {_RELAX}"
+    anywhere = f"add a Node that the Pod fits on, or {_ADVICE_TO_RELAX}"
+    in_zone = f"add a Node in zone {join_first_few(sorted(zones), ' or ')}, or {_ADVICE_TO_RELAX}"
     fix = anywhere if NO_ZONE in zones else in_zone
     # A caller who may not list Nodes gets `public_fix`, which names no zone.
     return StepForecast(Completion.STUCK, verdict, fix, public_fix=anywhere)
@@ -158,7 +158,7 @@ def _hook_runs_too_early(verdict: Verdict, survey: Survey, pod: Item) -> bool:
         # The API server has refused the hook's Pod. Would it accept the Pod now that the release's objects are there?
         return survey.creator.admission.refusal([pod]) is None
     if verdict.reason in OF_CLAIMS:
-        return any(kind in _FOR_CLAIMS for kind in _kinds_created_by_release(survey))
+        return any(kind in _KINDS_FOR_CLAIMS for kind in _kinds_created_by_release(survey))
     return False
 
 
@@ -175,8 +175,8 @@ def with_why_pending(rehearsal: Rehearsal, result: StepResult, pending: Sequence
     # and would count twice.
     item = replace(pending[0].item, admitted=None)
     own_rows = _daemon_rows(owner, pending)
-    has_preempted = rehearsal.scheduler.preempts(item)
-    return rehearsal.survey.placer.explain_rejection(result, item, own_rows, has_preempted=has_preempted)
+    may_preempt = rehearsal.scheduler.preempts(item)
+    return rehearsal.survey.placer.explain_rejection(result, item, own_rows, may_preempt=may_preempt)
 
 
 def _daemon_rows(owner: Participant, pods: Sequence[OwnedPod]) -> list[int]:
@@ -194,17 +194,19 @@ def of_eviction(rehearsal: Rehearsal, pod: OwnedPod, budgets: Sequence[BudgetMod
     if len(budgets) > 1:
         names = " and ".join(budget.name for budget in budgets[:2])
         message = f"{_title(pod)} cannot be evicted, because it has several PodDisruptionBudgets: {names}"
-        return _stuck(_BUDGET, message, "let only one of them select it")
+        return _stuck(_BUDGET_REASON, message, "let only one of them select it")
 
     (budget,) = budgets
     refusal = f"PodDisruptionBudget {budget.name} refuses the eviction of {_title(pod)}"
     if budget.budget.is_failing:  # as when the controller of its Pods has no scale
-        return _stuck(_BUDGET, f"{refusal}: it cannot count its Pods", "give the budget a number as its minAvailable")
+        return _stuck(
+            _BUDGET_REASON, f"{refusal}: it cannot count its Pods", "give the budget a number as its minAvailable"
+        )
 
     verb = "is" if budget.healthy == 1 else "are"
     message = f"{refusal}: {budget.needed} must stay ready, and {budget.healthy} {verb}"
     if not pod.is_ready:
-        return _stuck(_BUDGET, message, "set the budget's unhealthyPodEvictionPolicy to AlwaysAllow")
+        return _stuck(_BUDGET_REASON, message, "set the budget's unhealthyPodEvictionPolicy to AlwaysAllow")
     return _of_exhausted_budget(rehearsal, rehearsal.owner_of(pod), budget, message)
 
 
@@ -212,17 +214,17 @@ def _of_exhausted_budget(rehearsal: Rehearsal, owner: Participant, budget: Budge
     """Explain a budget with too few ready Pods. If it only waits for another Pod, the fix is for that Pod."""
     if owner.refusal is not None:
         cause = explain_stuck_controller(rehearsal, owner)
-        return _stuck(_BUDGET, f"{message}; a Pod is missing, and {cause.verdict.message}", cause.fix)
+        return _stuck(_BUDGET_REASON, f"{message}; a Pod is missing, and {cause.verdict.message}", cause.fix)
 
     unavailable_pods = [pod for pod in budget.pods if not pod.is_available]
     needs_every_pod = budget.needed >= budget.expected  # then it refuses even if all its Pods are ready
     if not unavailable_pods or needs_every_pod:
-        return _stuck(_BUDGET, message, "relax the budget, so that one more Pod may be unavailable")
+        return _stuck(_BUDGET_REASON, message, "relax the budget, so that one more Pod may be unavailable")
 
     awaited_pod = unavailable_pods[0]
     cause = of_pod(rehearsal, awaited_pod)
     pending_note = "" if awaited_pod.node else f"{_title(awaited_pod)} is Pending: "
-    return _stuck(_BUDGET, f"{message}; {pending_note}{cause.verdict.message}", cause.fix)
+    return _stuck(_BUDGET_REASON, f"{message}; {pending_note}{cause.verdict.message}", cause.fix)
 
 
 def of_bare_pod(pod: OwnedPod) -> StepForecast:

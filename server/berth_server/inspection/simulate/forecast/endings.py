@@ -17,7 +17,10 @@ FEWEST_REHEARSALS: Final = 4
 _USUAL_REHEARSALS: Final = 20
 _MOST_REHEARSALS: Final = 100
 _MAX_CYCLES: Final = 4000
-"""Bounds the rehearsals of a large change by their work, so that the answer does not depend on the machine."""
+"""The scheduling cycles that all rehearsals together may take, unless FEWEST_REHEARSALS need more.
+
+A large change is bounded by its work and not only by time, so that the answer does not depend on the machine.
+"""
 PLAIN_REHEARSAL: Final = 0
 """The number of the first rehearsal, in which nothing varies."""
 _PESSIMISTIC_REHEARSAL: Final = 1

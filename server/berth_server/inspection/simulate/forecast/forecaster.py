@@ -165,14 +165,14 @@ class Forecaster:
 
         drain = DrainRehearsal(rehearsal, self._drained)
         await drain.prepare(self._evicted)
-        failure = await _failure_of(drain.play())
-        results = await drain.results(failure)
+        why_broken_off = await _run_play(drain.play())
+        results = await drain.results(why_broken_off)
 
         upgrade = UpgradeRehearsal(rehearsal)
         await upgrade.prepare(steps)
-        if failure is None:
-            failure = await _failure_of(upgrade.play(place_others, forces_stuck_rollouts=forces_stuck_rollouts))
-        results += await upgrade.results(failure)
+        if why_broken_off is None:
+            why_broken_off = await _run_play(upgrade.play(place_others, forces_stuck_rollouts=forces_stuck_rollouts))
+        results += await upgrade.results(why_broken_off)
         # If the play was broken off before it placed the other steps, they still need their results.
         results += other_results or await self._place_others()
 
@@ -182,7 +182,7 @@ class Forecaster:
             rehearsal.chance,
             cycles=_total_cycles(rehearsal, other_results),
             was_tight=rehearsal.was_tight,
-            is_broken_off=failure is not None,
+            is_broken_off=why_broken_off is not None,
         )
         self._longest_seconds = max(self._longest_seconds, clock.monotonic() - started)
         return self._ending_on_fork
@@ -196,7 +196,7 @@ class Forecaster:
         return rehearsal
 
 
-async def _failure_of(play: Awaitable[None]) -> Verdict | None:
+async def _run_play(play: Awaitable[None]) -> Verdict | None:
     """Run a play. Return why it was broken off, or None if it got to its end."""
     try:
         await play

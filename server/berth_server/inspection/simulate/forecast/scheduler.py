@@ -31,7 +31,7 @@ from berth_server.state.fork import Fork
 
 _NO_ROW: Final = -1
 """The row of an item that fits nowhere."""
-_LEAST_SCORED: Final = 100
+_FEASIBLE_NODES_TO_FIND: Final = 100
 """In a larger cluster, kube-scheduler may stop its search at this many feasible Nodes."""
 
 
@@ -83,11 +83,11 @@ class RehearsedScheduler:
 
     def _rows_to_score(self, item: Item, feasible_rows: NDArray[np.intp]) -> NDArray[np.intp]:
         """Berth scores all feasible Nodes. kube-scheduler may score only 100 consecutive ones, from any start."""
-        if len(feasible_rows) <= _LEAST_SCORED or self._is_scheduled_by_berth(item):
+        if len(feasible_rows) <= _FEASIBLE_NODES_TO_FIND or self._is_scheduled_by_berth(item):
             return feasible_rows
         offset = self._chance.one_of(range(len(feasible_rows)))
         rotated_rows = np.roll(feasible_rows, offset)
-        return np.sort(rotated_rows[:_LEAST_SCORED])
+        return np.sort(rotated_rows[:_FEASIBLE_NODES_TO_FIND])
 
     def preempts(self, item: Item) -> bool:
         """Whether the item's scheduler would look for victims."""
@@ -100,6 +100,7 @@ class RehearsedScheduler:
             return False
         if self._is_scheduled_by_berth(item):
             return survey.preemptor.is_enabled
+        # kube-scheduler preempts. Berth cannot know whether a third scheduler does, so each rehearsal guesses.
         return item.scheduler == DEFAULT_SCHEDULER or self._chance.assumes("whether its scheduler preempts")
 
     async def preempt(self, result: StepResult, item: Item, daemon_row: int | None) -> PlaceByPreemption | None:

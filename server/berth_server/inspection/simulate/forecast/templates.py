@@ -28,13 +28,13 @@ from berth_server.objects.item import Item
 
 NEW: Final = "(new)"
 """The revision of a template that the cluster does not have."""
-_OF_CLUSTER: Final = "the stored template"
+_STORED_TEMPLATE_FIELD: Final = "the stored template"
 """Takes the place of the path in the request, for a manifest that comes from the cluster."""
 _ANY_REPLICA: Final = -1
 """Takes the place of the replica's number in the key of a cached Pod."""
 # Caveats. Each names what Berth did not evaluate.
-_UNKNOWN: Final = "the template of an earlier revision, which Berth cannot read"
-_RESIZED: Final = "the template of a Pod that has changed since it was created; Berth places a copy of that Pod"
+_UNKNOWN_TEMPLATE: Final = "the template of an earlier revision, which Berth cannot read"
+_CHANGED_POD: Final = "the template of a Pod that has changed since it was created; Berth places a copy of that Pod"
 
 
 class _PodManifest(NamedTuple):
@@ -141,10 +141,10 @@ class PodFactory:
             return None
         what = pod_manifest(stored.manifest(self._census.key.namespace), revision)
         try:
-            self.admitted(what, _OF_CLUSTER)
+            self.admitted(what, _STORED_TEMPLATE_FIELD)
         except PlacementError:  # an invalid template in the cluster is no error of the request
             return None
-        return _PodManifest(what, _OF_CLUSTER)
+        return _PodManifest(what, _STORED_TEMPLATE_FIELD)
 
     async def _make_from_manifest(self, manifest: _PodManifest, index: int) -> Item:
         what, field = manifest
@@ -158,7 +158,7 @@ class PodFactory:
 
     async def _make_by_guess(self, index: int) -> Item:
         """Make a Pod of a revision with no template and no Pod, from any other template or Pod of the workload."""
-        self.caveats[_UNKNOWN] = None
+        self.caveats[_UNKNOWN_TEMPLATE] = None
         for revision in (*self._census.stored, self._applied_revision):
             if manifest := self._manifest_of(revision):
                 return await self._make_from_manifest(manifest, index)
@@ -204,9 +204,9 @@ class PodFactory:
             return False
         if _sets_node_name(from_template):
             return False  # a copy would lose the template's nodeName
-        # Berth cannot know why the Pods differ.
-        has_no_webhook = self._chance.assumes("whether a webhook changes new Pods, as the running ones suggest")
-        return not has_no_webhook
+        # Berth cannot know why the Pods differ. `assumes` is True for the good end, in which no webhook is at work.
+        follows_template = self._chance.assumes("whether a webhook changes new Pods, as the running ones suggest")
+        return not follows_template
 
     def _pending_copy(self, pod: Item) -> Item:
         if pod.uid not in self._copies:
@@ -216,7 +216,7 @@ class PodFactory:
     def _make_pending_copy(self, pod: Item) -> Item:
         """Return a pending copy of an existing Pod, which takes as much of the quotas as the original frees."""
         if pod.kind == POD and pod.owners and _has_changed(pod):
-            self.caveats[_RESIZED] = None
+            self.caveats[_CHANGED_POD] = None
         copy = self._survey.reader.kind(pod).simulation.recreated(pod)
         from_template = self.typical(self._census.revision_of(pod)) or self.typical(self._applied_revision)
         admitted = None if from_template is None else self._survey.creator.admission.of_copy(pod, from_template)

@@ -81,6 +81,7 @@ class UpgradeRehearsal:
 
     async def _run_pre_upgrade_hooks(self) -> None:
         """Run the pre-upgrade hooks as Helm does: by weight and then by name, before the release's other objects."""
+        # `starts_early` marks every pre-upgrade hook. One in the phase NEVER, such as a suspended Job, starts no Pod.
         early_workloads = [workload for workload in self._workloads if workload.policy.starts_early]
         hooks = [hook for hook in early_workloads if hook.policy.phase is not ReleasePhase.NEVER]
         if not hooks:

@@ -59,8 +59,9 @@ def manifest_after_dry_run(policy: UpdatePolicy, manifest: HypotheticalItem) -> 
         return None
     original_metadata = at(msgspec.json.decode(manifest.manifest), "metadata")
     metadata = {"name": original_metadata.get("name"), "namespace": manifest.namespace}
-    admitted_pod = msgspec.json.decode(policy.admitted)
-    return pod_manifest(admitted_pod | {"metadata": metadata}, "admitted")
+    # `policy.admitted` has the workload's kind and spec after the dry run, but no metadata.
+    admitted_workload = msgspec.json.decode(policy.admitted)
+    return pod_manifest(admitted_workload | {"metadata": metadata}, revision="admitted")
 
 
 def _maybe_keep_omitted_rules(rehearsal: Rehearsal, workload: ReleaseWorkload) -> None:
@@ -89,7 +90,7 @@ def _maybe_keep_omitted_rules(rehearsal: Rehearsal, workload: ReleaseWorkload) -
 
     metadata = {"name": census.key.name, "namespace": census.key.namespace}
     spec = msgspec.json.decode(policy.spec) | {"template": merged_template}
-    workload.manifest = pod_manifest({"kind": census.key.kind, "metadata": metadata, "spec": spec}, "merged")
+    workload.manifest = pod_manifest({"kind": census.key.kind, "metadata": metadata, "spec": spec}, revision="merged")
     workload.policy = replace(policy, template=msgspec.json.encode(merged_template))
 
 

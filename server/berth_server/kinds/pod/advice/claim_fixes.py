@@ -25,7 +25,10 @@ _MAX_CLASSES: Final = 4
 
 
 def propose_claim_fixes(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:
-    """Yield the fixes for each claim of the Pod that has no volume."""
+    """Yield the fixes for each claim of the Pod that has no volume.
+
+    A `Ladder` is a series of ever larger proposals. A claim's fix has no degrees, so each ladder has a single one.
+    """
     view = rejections.view
     for use in rejections.needs.claims:
         if use in rejections.needs.ephemeral:

@@ -36,7 +36,10 @@ _UNINITIALIZED: Final = "node.cloudprovider.kubernetes.io/uninitialized"
 
 
 def with_evidence(cause: Cause, shortage: Shortage, row: int) -> Cause:
-    """Return the cause with further facts about each rejection of the example Node, which is in `row`."""
+    """Return the cause with further facts about each rejection of the example Node, which is in `row`.
+
+    `shortage` has the Pod's scheduling cycle, and the result of every filter for every Node.
+    """
     if cause.reason in _NOT_MEANT_FOR_NODE:
         return cause
     rejections = NodeRejections(shortage.cycle, shortage.verdicts)

@@ -46,7 +46,10 @@ _FreeAmounts = Mapping[str, Int64s]
 
 
 def propose_lower_requests(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:
-    """Yield a ladder of ever lower requests for each option."""
+    """Yield a ladder for each option: proposals of ever lower requests, of which the first that helps is best.
+
+    An option has the highest request worth trying, for each resource that it lowers.
+    """
     view = rejections.view
     placed_copies = _count_placed_copies(view, shortage)
     has_other_obstacle = rejections.rejected_for_other_than([*CAPACITY, _SPREAD])
@@ -231,6 +234,7 @@ def _cap_requests(caps: _Amounts, pod: Item) -> Item:
 
 def _format_exactly(resource: str, units: int) -> str:
     """Format a request exactly, because users copy it into a manifest. A long number also gets its rounded size."""
+    # All three functions format an amount. `of_item` does so without rounding.
     exact = of_item(POD, resource, units)
     is_short = exact == needed(POD, resource, units)  # `needed` rounds only long numbers
     return exact if is_short else f"{exact} ({rounded(POD, resource, units)})"

@@ -51,7 +51,7 @@ _PENALTY_OUTSIDE_DOMAIN: Final = 3
 
 
 def propose_more_nodes(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:
-    """Yield a ladder of one, two, three and more new Nodes for each model."""
+    """Yield a ladder for each model: proposals of one, two and more new Nodes. The first that helps is best."""
     view = rejections.view
     rows = _sort_best_model_first(rejections, _rows_worth_copying(rejections), shortage.domain)
     traits = _traits_of_nodes(rejections)
