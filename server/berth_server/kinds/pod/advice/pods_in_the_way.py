@@ -64,6 +64,7 @@ def _find_user_of_claim(rejections: NodeRejections, state: ClusterState) -> PodI
     """Find the user of one of the Pod's ReadWriteOncePod claims. That user can be on any Node."""
     view = rejections.view
     exclusive_claims = _read_write_once_pod_claims(rejections)
+    # Counting the Pods with each claim on each Node is cheap, and shows on which Nodes to look for the Pod itself.
     user_counts = [view.having(use, use.namespace) for use in exclusive_claims]
     for other_row in _rows_to_search(user_counts):
         for other in _pods_on(rejections, state, other_row):
@@ -85,15 +86,15 @@ def _read_write_once_pod_claims(rejections: NodeRejections) -> list[ClaimUse]:
 def _find_pod_with_anti_affinity(rejections: NodeRejections, state: ClusterState, row: int) -> PodInTheWay | None:
     """Find a Pod whose required anti-affinity excludes the pending one. It can be anywhere in the Node's domain."""
     view = rejections.view
-    repelling_terms = view.terms_selecting(rejections.item, lambda placed: placed.role is TermRole.REPELS)
+    repelling_terms = view.terms_selecting(rejections.item, lambda term: term.role is TermRole.REPELS)
     pod_counts = []
-    for placed, pods_per_node in repelling_terms:
-        is_in_reach = _nodes_in_reach(rejections, placed.term, row)
+    for placed_term, pods_per_node in repelling_terms:
+        is_in_reach = _nodes_in_reach(rejections, placed_term.term, row)
         pod_counts.append(np.where(is_in_reach, pods_per_node, 0))
 
     for other_row in _rows_to_search(pod_counts):
         for other in _pods_on(rejections, state, other_row):
-            for term in needs_of(other).affinities.repelled:
+            for term in needs_of(other).affinities.repelled:  # its required anti-affinity terms
                 if _nodes_in_reach(rejections, term, row)[other_row]:
                     return PodInTheWay(other, f"on {view.columns.names[other_row]} has such an anti-affinity")
     return None

@@ -39,7 +39,8 @@ def _propose_nodes_back_in_service(rejections: NodeRejections) -> Iterator[Ladde
     """Propose to uncordon, and to repair, the Nodes that nothing else keeps the Pod from."""
     # Spreading may reject a Node only for now, until other Pods of the request are placed.
     is_otherwise_fine = ~rejections.rejected_for_other_than([CORDON, TAINT, "TopologySpread"])
-    is_otherwise_fine &= ~rejections.tainted(*LASTING, TaintRole.TRANSITION)  # no repair removes such taints
+    # No repair removes a LASTING taint, which a whole node group has, or the temporary taint of a transition.
+    is_otherwise_fine &= ~rejections.tainted(*LASTING, TaintRole.TRANSITION)
     is_otherwise_fine &= ~rejections.starting  # a new Node gets ready by itself
 
     is_only_cordoned = rejections.cordoned() & ~rejections.unhealthy

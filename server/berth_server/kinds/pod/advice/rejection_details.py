@@ -55,7 +55,8 @@ def _format_request(resource: str, units: int) -> str:
 def _note_of_filter(rejections: NodeRejections, row: int, reason: str) -> str:
     """Return the filter's own note on why it rejects the Node, or else kube-scheduler's phrase for the reason."""
     miss = miss_of_node(rejections, row, reason)
-    # A note that describes only this Node is no message for all of them. `example_facts` quotes such a note instead.
+    # The message is about all Nodes, so it cannot use a note on the labels that only this Node lacks. The module
+    # `example_facts` quotes such a note instead. A miss has the row NO_ROW if its note is about no particular Node.
     holds_for_all_nodes = miss is not None and miss.row == NO_ROW
     if reason == "NodeAffinity" and not holds_for_all_nodes:
         return "no Node meets all conditions of the node selector and affinity"

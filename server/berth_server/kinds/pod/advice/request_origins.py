@@ -51,6 +51,7 @@ def _default_requests(rejections: NodeRejections, resource: str) -> dict[str, in
 
 def _largest_container(rejections: NodeRejections, resource: str) -> RequestSource | None:
     """Return the container that requests the most of a resource, or None for the plain request of a single one."""
+    # The Pod's parser has picked that container already: `sources` has at most one entry for each resource.
     for container in rejections.needs.asked.sources:
         if container.resource == resource:
             return container

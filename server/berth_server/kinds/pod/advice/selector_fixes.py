@@ -20,11 +20,13 @@ from berth_server.objects.advice import Remedy, RemedyKind, SelectorFix
 from berth_server.objects.item import Item
 from berth_server.state.view import Rows, View
 
-_ALTERNATIVES: Final = 4
-"""The most labels of a Pod that are checked for a mistake, and the most corrections proposed for each."""
+_MAX_CHECKED_LABELS: Final = 4
+"""The most labels of a Pod that are checked for a mistake."""
+_MAX_CORRECTIONS: Final = 4
+"""The most corrections that are proposed for one label."""
 _MAX_COMPARED: Final = 200
 """The most labels whose spelling is compared. A key such as the host name has thousands of values."""
-_SIMILAR_KEY: Final = 0.6
+_MIN_KEY_SIMILARITY: Final = 0.6
 """The similarity, from 0 to 1, at which one label key may be a misspelling of another."""
 _PLATFORMS: Final = {
     OS: ("linux", "windows"),
@@ -52,14 +54,14 @@ def propose_selector_fixes(rejections: NodeRejections) -> Iterator[Ladder]:
     if not len(usable_rows):
         return
 
-    for key, accepted_values in _required_labels(rejections.item)[:_ALTERNATIVES]:
+    for key, accepted_values in _required_labels(rejections.item)[:_MAX_CHECKED_LABELS]:
         existing_values = view.domains(key).values
         if any(value in existing_values for value in accepted_values):
             continue
         suspect = _NodeLabel(key, accepted_values[0])  # of several values, only the first is corrected
         if suspect.value in _PLATFORMS.get(key, ()):
             continue
-        for label in _similar_labels(view, usable_rows, suspect)[:_ALTERNATIVES]:
+        for label in _similar_labels(view, usable_rows, suspect)[:_MAX_CORRECTIONS]:
             fix = SelectorFix(suspect.key, suspect.value, label.key, label.value)
             yield Ladder([fix], _build_proposal)
 
@@ -116,7 +118,7 @@ def _is_similar_key(key: str, other_key: str) -> bool:
     """
     _, _, name = key.rpartition("/")
     _, _, other_name = other_key.rpartition("/")
-    return _similarity(name, other_name) >= _SIMILAR_KEY
+    return _similarity(name, other_name) >= _MIN_KEY_SIMILARITY
 
 
 def _similarity(text: str, other: str) -> float:

@@ -100,7 +100,7 @@ def _cause_of_missing_pods(controller: Related, policies: Policies) -> Cause:
         detail = f": {missing.message}" if missing.message else ""
         return Cause(REFUSED, f"the API server refuses them{detail}")
 
-    # The other controllers report a refusal only as an Event. A quota is the usual reason.
+    # The controller's status gives no reason. A refusal may show only as an Event, and a quota is its usual cause.
     quotas = policies.of(ResourceQuota, controller.namespace)
     clause = (
         f"ResourceQuota {join_first_few(quotas, ' or ')} may refuse them" if quotas else "they have not been created"
@@ -134,7 +134,8 @@ def skipped_nodes(daemon: Item, view: View) -> Iterator[str]:
         selection = _describe_selection(daemon)
         yield f"The DaemonSet leaves out {unselected_count} of {total} Nodes, because it selects only {selection}."
 
-    tainted_count = np.count_nonzero(is_selected & ~tolerated(view, needs.tolerations))
+    has_only_tolerated_taints = tolerated(view, needs.tolerations)
+    tainted_count = np.count_nonzero(is_selected & ~has_only_tolerated_taints)
     if tainted_count:
         yield f"The DaemonSet leaves out {tainted_count} of {total} Nodes, because it does not tolerate their taints."
 

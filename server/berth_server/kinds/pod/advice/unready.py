@@ -4,7 +4,13 @@
 is on node-1, and its container app is in CrashLoopBackOff". If the Node is gone or unreachable, that is the cause
 instead.
 
-A `Stall` is one problem from the Pod's status, such as the state of one container. `model.readiness` extracts them.
+A `Stall` is one problem from the Pod's status, such as the state of one container. `model.readiness` extracts them,
+and `routing_of(pod)`, the Pod-specific part of an item's status, has them in these fields:
+
+- `obstacles`: all that keeps a bound Pod from being ready.
+- `restarts`: the containers of a running Pod that have restarted.
+- `stall`: what the kubelet reports about a Pod that has not started, has failed, or waits for a resize.
+- `deletion`: the finalizers that keep a Pod that is being deleted.
 """
 
 import shlex
@@ -27,7 +33,7 @@ from berth_server.objects.workload import revision_name
 from berth_server.state.view import View
 
 NODE_GONE: Final = "NodeGone"
-_STATES: Final = {
+_STATE_PHRASES: Final = {
     readiness.INIT_RUNNING: "has not finished",
     readiness.NOT_READY: "has not passed its startup or readiness probe",
     readiness.STILL_RUNNING: "still runs, although another has completed",
@@ -105,9 +111,9 @@ def _terminating_on_unreachable_node(pod: Item, cause: Cause, conditions: list[s
 
     facts = list(conditions)
     if routing_of(pod).deletion:
-        # The old message names the finalizers, which keep the Pod even after its Node is deleted.
-        old_message, *_ = cause.as_facts("Besides")
-        facts.append(old_message)
+        # The message that is replaced below names the finalizers, which keep the Pod even after its Node is deleted.
+        replaced_message, *_ = cause.as_facts("Besides")
+        facts.append(replaced_message)
     return replace(
         cause,
         message=f"it is terminating on {node_name}, which is unreachable",
@@ -236,7 +242,7 @@ def _describe_state(stall: Stall) -> str:
         subject += f" {stall.container}"
 
     if stall.reason != readiness.RESTARTED:
-        state = _STATES.get(stall.reason, f"is in {stall.reason}")
+        state = _STATE_PHRASES.get(stall.reason, f"is in {stall.reason}")
         return f"{subject} {state}"
     if stall.restarts:
         return f"{subject} has restarted {counted(stall.restarts, 'time')}"
@@ -257,7 +263,7 @@ def _describe_stalls(pod: Item, stalls: Sequence[Stall]) -> Iterator[str]:
         if stall.last_exit:
             yield _describe_last_exit(stall)
 
-        has_log = stall.last_exit or stall.reason in _STATES
+        has_log = stall.last_exit or stall.reason in _STATE_PHRASES
         if stall.container and has_log:
             yield _point_to_log(pod, stall)
 

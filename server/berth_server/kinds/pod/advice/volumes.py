@@ -30,7 +30,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.state.view import View
 
-_PROTECTION: Final = "kubernetes.io/pvc-protection"
+_PROTECTION_FINALIZER: Final = "kubernetes.io/pvc-protection"
 
 
 def describe_unusable_volumes(item: Item, view: View, related: Iterable[Related]) -> Iterator[str]:
@@ -80,8 +80,8 @@ def describe_deleted_claim(name: str, claim: ClaimFacts | None) -> Iterator[str]
     if claim is None or claim.deletion is None:
         return
     yield f"Claim {name} is {held_by(claim.deletion)}."
-    if _PROTECTION in claim.deletion.message:
-        yield f"Kubernetes keeps {_PROTECTION} until no Pod on a Node uses the claim."
+    if _PROTECTION_FINALIZER in claim.deletion.message:
+        yield f"Kubernetes keeps {_PROTECTION_FINALIZER} until no Pod on a Node uses the claim."
 
 
 def describe_volume_locations(item: Item, view: View) -> Iterator[str]:
@@ -150,6 +150,7 @@ def _lost_node_of(volume: VolumeFacts, view: View) -> str | None:
 
 def _find_rule_naming_one_node(term: NodeTerm) -> NodeRequirement | None:
     """Return a requirement such as `kubernetes.io/hostname in (n1)`, if the term has one."""
+    # Drivers of local storage have their own keys for a Node's name. NAME_LABELS has the endings, such as `/node`.
     for rule in term.requirements:
         if rule.key.endswith(NAME_LABELS) and rule.operator is NodeOperator.IN and len(rule.values) == 1:
             return rule

@@ -24,7 +24,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.updates import Strategy, UpdatePolicy
 
 NO_SLOT: Final = -1
-"""A Pod's *slot* is its ordinal in a StatefulSet, or the row of its Node in a DaemonSet. Any other Pod has this."""
+"""The slot of a Pod that has none. A *slot* is an ordinal of a StatefulSet, or the row of a DaemonSet's Node."""
 
 
 class OwnedPod(Mutable, eq=False):
@@ -101,7 +101,8 @@ class ControllerModel(ABC):
 
     def lift_limits(self) -> None:
         """Let the controller create all wanted Pods at once, to find out whether they would fit."""
-        # A partition of None would give some new Pods of a StatefulSet the old template, so it becomes 0.
+        # The partition is None for a StatefulSet without `rollingUpdate`, which may give new Pods the old template.
+        # With a partition of 0, they all get the new one.
         self.policy = replace(self.policy, is_parallel=True, is_paused=False, partition=self.policy.partition or 0)
 
     @property

@@ -91,10 +91,9 @@ class Census:
     @property
     def newest(self) -> StoredController | None:
         """The controller with the latest template, among those that are not being deleted. None if there is none."""
-        # A controller that is being deleted is stored without a selector and a template. `serial` numbers the
-        # templates.
-        present = (stored for stored in self.stored.values() if stored.spec.selector or stored.spec.template)
-        return max(present, key=lambda stored: stored.serial, default=None)
+        # A controller that is being deleted is stored without a selector and a template.
+        undeleted = (stored for stored in self.stored.values() if stored.spec.selector or stored.spec.template)
+        return max(undeleted, key=lambda stored: stored.serial, default=None)  # a later template has a higher serial
 
     @cached_property
     def by_revision(self) -> dict[str, list[Item]]:
@@ -142,6 +141,8 @@ class Census:
         """
         if not self.controllers:
             return ""
+        # A digest is computed from the template's content, and is not a revision in this module's sense. Each related
+        # object has the digest of its controller's template in the field `revision`.
         digest = revisions.revision_of(msgspec.json.decode(template))
         for revision, controller in zip(self.stored, self.controllers, strict=True):
             if digest and controller.revision == digest:
@@ -179,7 +180,8 @@ class Census:
 
     def _infer_revision_from_pods(self, stored: StoredController) -> str:
         """Return the current revision of a controller whose status does not name it, such as a DaemonSet."""
-        # A Pod of the controller's current generation has the hash in its label.
+        # Here a revision is the hash of a template. A Pod of the controller's current generation, which is stored as
+        # `serial`, has that hash in its label.
         for item in self.live:
             if item.labels.get("pod-template-generation") == str(stored.serial):
                 return item.labels.get(REVISION_LABEL, _UNKNOWN_REVISION)

@@ -22,9 +22,9 @@ class SetSize(Frozen):
     """The size of a ReplicaSet, and what its Deployment noted in annotations when it last scaled the ReplicaSet."""
 
     size: int
-    desired: int
+    noted_replicas: int
     """The Deployment's `replicas` at that time."""
-    allowed: int
+    noted_max_total: int
     """The Deployment's `replicas` plus maxSurge at that time."""
 
 
@@ -88,7 +88,7 @@ class DeploymentModel(ControllerModel):
         Follows `syncDeployment` and `isScalingEvent`.
         """
         before = dict(self._sets)
-        have_replicas_changed = any(replica_set.desired != self.wanted for replica_set in before.values())
+        have_replicas_changed = any(replica_set.noted_replicas != self.wanted for replica_set in before.values())
         if self.policy.is_paused or have_replicas_changed:
             self._scale_to_replicas()
         elif self.policy.strategy is Strategy.ROLLING:
@@ -209,7 +209,7 @@ def _proportional_size(replica_set: SetSize, new_total: int) -> int:
 
     Follows `GetReplicaSetProportion`.
     """
-    old_total = max(replica_set.allowed, 1)
+    old_total = max(replica_set.noted_max_total, 1)
     return int(replica_set.size * new_total / old_total + 0.5)  # halves are rounded up
 
 

@@ -72,7 +72,7 @@ def _build_stateful_set_model(
     controller: StoredController | None, policy: UpdatePolicy, wanted: int, target: str
 ) -> StatefulSetModel:
     if controller is None:
-        return StatefulSetModel(policy, wanted, target, target, is_serial=False)
+        return StatefulSetModel(policy, wanted, target, current=target, is_serial=False)
 
     # An API server with the feature MaxUnavailableStatefulSet fills in maxUnavailable. Without the feature, the
     # controller replaces one Pod at a time.
@@ -126,7 +126,7 @@ def _replica_set_sizes(replica_sets: Mapping[str, StoredController], active_pods
 
 
 def _target_of_deployment(replica_sets: Mapping[str, StoredController], sizes: dict[str, int]) -> str:
-    """Return the revision with the highest serial number. Among equals, the youngest ReplicaSet wins."""
+    """Return the revision of the latest template, which has the highest `serial`. Among equals, the youngest wins."""
 
     def serial_of(revision: str) -> int:
         return replica_sets[revision].serial if revision in replica_sets else 0

@@ -10,7 +10,7 @@ from typing import Any, Final
 from berth_server.kinds.pod.simulation.admission.values import containers, objects_in_list
 from berth_server.objects.template import JSON, at
 
-_RULES: Final = (
+_PLACEMENT_FIELDS: Final = (
     *("nodeSelector", "affinity", "tolerations", "topologySpreadConstraints"),
     *("priorityClassName", "runtimeClassName", "hostNetwork", "resources"),
 )
@@ -19,10 +19,10 @@ _RULES: Final = (
 def keep_omitted(spec: JSON, running: JSON) -> list[str]:
     """Add to a manifest's Pod `spec`, in place, what only the `running` spec has. Return a name for each addition."""
     additions = []
-    for rule in _RULES:
-        was_added = _fill_in(spec, rule, running.get(rule))
+    for field in _PLACEMENT_FIELDS:
+        was_added = _fill_in(spec, field, running.get(field))
         if was_added:
-            additions.append(rule)
+            additions.append(field)
     return additions + _keep_omitted_containers(spec, running)
 
 

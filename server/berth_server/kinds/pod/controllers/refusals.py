@@ -75,7 +75,8 @@ def _check_leftover_rolling_update(census: Census, policy: UpdatePolicy, chance:
         return None
     if policy.is_merged:
         return None  # the manifest comes from an API server and shows the result, which `_check_manifest` has checked
-    # For any other manifest Berth cannot know, and each rehearsal assumes one answer.
+    # Whether the field stays depends on how the manifest is applied. Berth cannot know that, so each rehearsal assumes
+    # one answer.
     if chance.assumes("whether the upgrade removes the default rollingUpdate, which server-side apply does not"):
         return None
 
@@ -103,7 +104,8 @@ def _has_rolling_update(stored: StoredController | None) -> bool:
     """Whether the running workload is known to have the field `rollingUpdate`."""
     if stored is None:
         return False
-    # Berth stores no Deployments. Only a rolling one allows its ReplicaSet more Pods than it desires.
+    # Berth stores no Deployments, but a ReplicaSet records its Deployment's `replicas` as `desired`, and `replicas`
+    # plus maxSurge as `allowed`. Only a Deployment with `rollingUpdate` has a surge.
     has_surge = (stored.allowed or 0) > (stored.desired or 0)
     return has_surge or bool(at(stored.spec.update_strategy, "rollingUpdate"))
 

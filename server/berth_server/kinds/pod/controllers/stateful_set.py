@@ -41,14 +41,14 @@ class StatefulSetModel(SlottedModel):
         """Follows `getStatefulSetMaxUnavailable`."""
         if self.policy.strategy is not Strategy.ROLLING:
             return RolloutLimits(max_surge=0, max_unavailable=0)
-        configured = self.policy.max_unavailable.of(len(self._updated_ordinals), round_up=False)
+        configured = self.policy.max_unavailable.of(len(self._ordinals_to_update), round_up=False)
         max_unavailable = 1 if self._is_serial else max(configured, 1)
         return RolloutLimits(max_surge=0, max_unavailable=max_unavailable)
 
     @override
     def keeps(self, pod: OwnedPod) -> bool:
         """Whether the controller has no reason to replace the Pod. Below the partition it keeps an old revision."""
-        is_below_partition = self._is_wanted(pod.slot) and pod.slot not in self._updated_ordinals
+        is_below_partition = self._is_wanted(pod.slot) and pod.slot not in self._ordinals_to_update
         return super().keeps(pod) or (is_below_partition and not pod.is_terminating)
 
     @property
@@ -105,7 +105,7 @@ class StatefulSetModel(SlottedModel):
 
         With the policy Parallel, the controller does not wait for such a Pod to be ready before it deletes the Pod.
         """
-        return self.policy.is_parallel and new.revision != self.target and new.slot in self._updated_ordinals
+        return self.policy.is_parallel and new.revision != self.target and new.slot in self._ordinals_to_update
 
     def _scale_in_order(self) -> NextStep:
         """Create the lowest missing Pod, or delete the highest surplus one. Any unavailable Pod before it blocks.
@@ -139,7 +139,7 @@ class StatefulSetModel(SlottedModel):
         return NextStep(delete=[pod for pod in pods if not self.keeps(pod)])
 
     def _slots_to_update_now(self) -> list[int]:
-        unavailable_slots = sorted(slot for slot in self._unsettled if slot in self._updated_ordinals)
+        unavailable_slots = sorted(slot for slot in self._unsettled if slot in self._ordinals_to_update)
         if self._is_serial:
             slots = [*unavailable_slots, *self._outdated]
             return [max(slots)] if slots else []
@@ -183,6 +183,6 @@ class StatefulSetModel(SlottedModel):
         return range(self.policy.first_ordinal, self.policy.first_ordinal + self.wanted)
 
     @property
-    def _updated_ordinals(self) -> range:
+    def _ordinals_to_update(self) -> range:
         """The ordinals that a rolling update replaces: those from the partition up."""
         return self._ordinals[self.policy.partition :]

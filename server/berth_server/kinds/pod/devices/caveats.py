@@ -139,6 +139,7 @@ def _why_allocation_is_barred(item: Item, view: View) -> str:
     routing = routing_of(item)
     if not routing.allocates:
         return _ALLOCATION_IS_OFF
-    # An old API version is no obstacle for another scheduler's Pod: that scheduler can write the served version.
+    # Berth cannot write claims in a cluster that serves only an old version of their API. That is no obstacle for
+    # another scheduler's Pod, because that scheduler can write the served version.
     is_allocated_by_berth = routing.holds_devices
     return why_claims_unwritable(view) if is_allocated_by_berth else ""

@@ -15,10 +15,10 @@ PYTHON_CALL_STEPS: Final = 150
 """The steps of calling a function that Berth implements in Python."""
 PYTHON_VALUE_STEPS: Final = 60
 """The steps that it takes to pass one item of a list or map to Python. A quantity is the most expensive."""
-_QUANTITY_TEXT: Final = 200
-"""The longest canonical form of a quantity."""
-_NUMBER_TEXT: Final = 1400
-"""The longest number that `format` can print."""
+_MAX_QUANTITY_LENGTH: Final = 200
+"""The length of the longest canonical form of a quantity."""
+_MAX_NUMBER_LENGTH: Final = 1400
+"""The length of the longest number that `format` can print."""
 
 MAP_INSERT: Final = "cel.@mapInsert"
 """The internal function to which the macros `transformMap` and `transformMapEntry` expand."""
@@ -106,14 +106,14 @@ def _estimate_regex_call(function: str, arguments: Sequence[ValueSize]) -> CallC
 def _estimate_quantity_call(function: str, arguments: Sequence[ValueSize]) -> CallCost:
     """Estimate a function on quantities or versions."""
     # Parsing a long version in Python takes far longer than copying it.
-    excess_text = sum(max(size.text - _QUANTITY_TEXT, 0) for size in arguments)
+    excess_text = sum(max(size.text - _MAX_QUANTITY_LENGTH, 0) for size in arguments)
     steps = PYTHON_CALL_STEPS + 10 * excess_text
     if function in _READ_QUANTITIES:
         return CallCost(unknown_scalar(), steps)
 
     first, _, _ = _first_three(arguments)
     normalized_text = first.text + 4  # normalizing can add 4 characters to a version, as from `1` to `1.0.0`
-    return CallCost(unknown_scalar(max(normalized_text, _QUANTITY_TEXT)), steps)
+    return CallCost(unknown_scalar(max(normalized_text, _MAX_QUANTITY_LENGTH)), steps)
 
 
 def _estimate_string_call(function: str, arguments: Sequence[ValueSize]) -> CallCost | None:
@@ -129,7 +129,7 @@ def _estimate_string_call(function: str, arguments: Sequence[ValueSize]) -> Call
             item = first.item or NO_SIZE
             return CallCost(unknown_scalar(first.count * (item.text + second.text)))
         case "format":
-            return CallCost(unknown_scalar(first.text + _NUMBER_TEXT * second.weight))
+            return CallCost(unknown_scalar(first.text + _MAX_NUMBER_LENGTH * second.weight))
         case "string" | "quote":
             # An escape lengthens a character, and a number or a time becomes a short text.
             return CallCost(unknown_scalar(4 * arguments[-1].text + 40))

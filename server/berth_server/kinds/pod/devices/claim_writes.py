@@ -98,6 +98,7 @@ class _DevicePreBind(Frozen):
 
     def step_for(self, assumption: Assumption, pod_claim: PodClaim | None) -> PreBindStep:
         """Return the next step for one assumption. `pod_claim` is its claim, or None if the Pod's spec lacks it."""
+        # The claim for extended resources is not in the Pod's spec, and its assumption has no claim UID.
         claim_uid = devices_of(assumption).uid
         is_for_extended_resources = pod_claim is None and not claim_uid
         if is_for_extended_resources:
@@ -156,7 +157,8 @@ class _DevicePreBind(Frozen):
         if shown_assumption is not None and shown_assumption != assumption:
             return Fail(f"{claim.title} is being allocated for another Pod")
 
-        # For the check, the shared table of devices in use must have everything but this claim's own choice.
+        # `show` switches the shared table of devices in use to these assumptions. The claim's own is left out, or the
+        # check would find the chosen devices taken.
         index.usage.show(other_assumptions, released=frozenset())
         allocation = allocation_of(devices_of(assumption).allocation)
         if loss := self._describe_lost_device(claim, allocation):

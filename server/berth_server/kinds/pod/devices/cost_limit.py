@@ -25,8 +25,9 @@ MAX_SELECTORS: Final = 100
 MAX_TEXT: Final = 32 * 1024
 """The most characters in the selectors of one Pod. This bounds the time that it takes to compile them."""
 _BASE_STEPS: Final = 1_000_000
+"""The steps that a Pod's selectors may take in all, before _STEPS_PER_DEVICE is added for each device."""
 _STEPS_PER_DEVICE: Final = 10_000
-"""What each device adds to a Pod's allowance: enough for several ordinary selectors, even if no devices are equal."""
+"""What each device adds to a Pod's limit: enough for several ordinary selectors, even if no devices are equal."""
 _LOOKUP_STEPS: Final = 40
 """The steps that it takes to find the cached result of an equal device."""
 _MAX_CACHED_COMBINATIONS: Final = 256

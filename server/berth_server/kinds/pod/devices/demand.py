@@ -75,7 +75,7 @@ class Demand:
         If these Nodes need a claim for extended resources, `extra` is that claim and `spec` is its ExtendedClaim as
         JSON.
         """
-        self._show_usage()
+        self._switch_shared_usage()
         builder = VariantBuilder(self.item, self.view, self.index, self._assumed)
         variant = builder.build(rows, claims, extra, spec)
         self.variants.append(variant)
@@ -107,9 +107,9 @@ class Demand:
         return codes
 
     def _filter_variant(self, variant: Variant, rows: Rows) -> Codes:
-        if variant.leftover_claim is not None:
+        if variant.leftover_claim is not None:  # a claim from an earlier attempt has to be deleted first
             return np.full(len(rows), DeviceReason.UNAVAILABLE, np.uint8)
-        if variant.declined:
+        if variant.declined:  # the selectors are too expensive to evaluate
             return np.full(len(rows), DeviceReason.SELECTOR_LIMIT, np.uint8)
 
         is_usable = np.ones(len(rows), np.bool_)
@@ -213,7 +213,7 @@ class Demand:
 
         The searches read the shared table of devices in use, so they are valid only until another Demand is used.
         """
-        self._show_usage()
+        self._switch_shared_usage()
         layout = self.index.layout(self.view)
         for row in rows:
             claims = self.variant(row).pending
@@ -224,10 +224,10 @@ class Demand:
         return DeviceSearch(shape_of(claims), self.index.classes, site, self.index.usage.uses, NODE_STEPS)
 
     def _search_nodes(self, variant: Variant, rows: Rows) -> Codes:
-        self._show_usage()
+        self._switch_shared_usage()
         return search_nodes(variant.pending, rows, self.index.layout(self.view), self.index)
 
-    def _show_usage(self) -> None:
+    def _switch_shared_usage(self) -> None:
         """Switch the table of devices in use, which all Demands share, to this Demand's view."""
         self.index.usage.show(self._assumed, self._released)
 

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from berth_server.framework.contracts import Nearest
+from berth_server.framework.contracts import NO_ROW, Nearest
 from berth_server.kinds.pod.devices.allocator import DeviceSearch
 from berth_server.kinds.pod.devices.claims import MAX_DEVICES, Claim, Option
 from berth_server.kinds.pod.devices.conditions import failed_device
@@ -21,11 +21,10 @@ from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
 from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows
 
-_NO_ROW: Final = -1
-"""As the row of a `Nearest`: no Node is closer to fitting than another."""
 _FREE: Final = ""
 """The obstacle of a device that has none."""
-_MAX_EXPRESSION: Final = 120
+_MAX_QUOTED_LENGTH: Final = 120
+"""The most characters of a selector that a message quotes."""
 _MAX_CHECKS: Final = 100_000
 """The most pairs of a request and a device to compare in finding the nearest Node. That work blocks the event loop."""
 
@@ -81,7 +80,7 @@ def detail(demand: Demand, row: int, code: int) -> str:
         return _describe_shortage(demand, row)
     if code == DeviceReason.SELECTOR_LIMIT:
         return demand.variant(row).declined  # names the selector that is too expensive
-    # Search the Node again for the message. If that search has none, the filter's had too few steps left for this Node.
+    # Search the Node again for the message. If this search has none, the filter had run out of steps before this Node.
     return demand.solve(row).message or "the search used up its steps on other Nodes"
 
 
@@ -94,9 +93,9 @@ def nearest(demand: Demand, rows: Rows, code: int) -> Nearest:
     first_row = int(rows[0])
     refusal = _refusal_on_all_nodes(demand, code)
     if refusal is not None:
-        return Nearest(_NO_ROW, refusal.message, missing_kind=refusal.missing_kind, error=refusal.error)
+        return Nearest(NO_ROW, refusal.message, missing_kind=refusal.missing_kind, error=refusal.error)
     if code == DeviceReason.SELECTOR_LIMIT:
-        return Nearest(_NO_ROW, detail(demand, first_row, code))
+        return Nearest(NO_ROW, detail(demand, first_row, code))
 
     row = _row_with_least_shortfall(demand, rows) if code == DeviceReason.INSUFFICIENT else first_row
     return Nearest(row, detail(demand, row, code))
@@ -239,6 +238,6 @@ def _describe_competition(supplies: list[_Supply]) -> str:
 
 def _shorten(expression: str) -> str:
     one_line = " ".join(expression.split())
-    if len(one_line) <= _MAX_EXPRESSION:
+    if len(one_line) <= _MAX_QUOTED_LENGTH:
         return one_line
-    return f"{one_line[:_MAX_EXPRESSION]}..."
+    return f"{one_line[:_MAX_QUOTED_LENGTH]}..."

@@ -86,8 +86,9 @@ def why_unavailable(view: View) -> str:
     """Return why this cluster cannot serve extended resources with claims, or "" if it can."""
     if reason := why_claims_unwritable(view):
         return reason
-    # With its feature gate off, the API server drops `extendedResourceName`, and also the Pod's status that names the
-    # claim. Only the implicit name of a class would then get this far, and its Pod could never be bound.
+    # If the feature gate for extended resources is off, the API server drops `extendedResourceName`, and also the Pod's
+    # status that names the claim. A Pod can still request `deviceclass.resource.kubernetes.io/<class>`, which every
+    # class backs implicitly, but that Pod could never be bound.
     if view.index(DeviceIndex).has_extended_resource_name():
         return ""  # the gate must be on
     return why_extended_unsupported(view)

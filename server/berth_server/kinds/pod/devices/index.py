@@ -56,7 +56,11 @@ class DeviceIndex:
         self._slices: dict[PoolId, dict[str, SliceSpec]] = {}
         self._rules: dict[str, RuleSpec] = {}
         self.kept: dict[PoolId, dict[str, Counters]] = {}
-        """The counters of allocated devices that their slices no longer show. See `kept_counters`."""
+        """The counters of allocated devices that their slices no longer show, by pool and device name.
+
+        Without them, the devices that overlap with such a device would look free. The module `kept_counters` stores
+        them as related objects of the kind KEPT_COUNTERS.
+        """
 
         self._built_pools: dict[PoolId, DevicePool] = {}
         """The pools that have been built since their last change."""
@@ -106,7 +110,10 @@ class DeviceIndex:
         return self._slices.get(pool, {})
 
     def allocated(self, pool: PoolId) -> set[str]:
-        """Return the names of the pool's devices that are in a stored allocation. Reservations do not count."""
+        """Return the names of the pool's devices that are in a stored allocation. Reservations do not count.
+
+        This switches the shared `usage` to a view without assumptions.
+        """
         self.usage.show(assumed={}, released=frozenset())
         return {name for _, _, name in self.usage.uses.in_pool(pool)}
 
@@ -133,7 +140,10 @@ class DeviceIndex:
         return max(backers, key=lambda device_class: device_class.created, default=None)
 
     def conflicts(self) -> dict[DeviceId, list[Claim]]:
-        """Return the devices that several stored allocations use, at least one exclusively, with their claims."""
+        """Return the devices that several stored allocations use, at least one exclusively, with their claims.
+
+        This switches the shared `usage` to a view without assumptions.
+        """
         self.usage.show(assumed={}, released=frozenset())
         claims_by_device: dict[DeviceId, list[Claim]] = {}
         for device, shares in self.usage.uses.items():

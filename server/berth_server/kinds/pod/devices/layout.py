@@ -28,12 +28,15 @@ from berth_server.state.view import Rows, View
 UNKNOWN: Final = -1
 """The filter code of a Site that has no cached result."""
 
-# The values of `SiteResults.warmth`, which says on which of a Site's devices `warm_up` has evaluated the selectors.
+# Evaluating selectors on many devices would block the event loop, and a search cannot pause. So the module `warm_up`
+# evaluates them beforehand in short steps, which fills the devices' caches. These are the values of
+# `SiteResults.warmth`, which says on which of a Site's devices that has been done.
 COLD = 0
 """On no device."""
 FIRST_FREE = 1
 """On the first free devices, which are all that the search is likely to look at."""
 ALL_DEVICES = 2
+"""On every device, so that no allocation makes the Site cold again."""
 
 _MAX_SHAPES: Final = 64
 _NEW_SITE: Final = -1

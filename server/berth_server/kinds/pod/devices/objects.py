@@ -16,8 +16,8 @@ class Fields(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     """The options that all structs of this module share."""
 
 
-def _detected(name: str) -> Any:
-    """Declare a field whose content Berth does not read. `name` is the field's name in JSON."""
+def _presence_only(name: str) -> Any:
+    """Declare a field of which Berth only checks whether it is set. `name` is the field's name in JSON."""
     return msgspec.field(default=None, name=name)
 
 
@@ -55,8 +55,8 @@ class Value(Fields, frozen=True):
 
     value: Quantity = 0
     request_policy: RequestPolicy | None = None
-    alpha_policy: Any = _detected("consumptionPolicy")
-    alpha_source: Any = _detected("valueFrom")
+    alpha_policy: Any = _presence_only("consumptionPolicy")
+    alpha_source: Any = _presence_only("valueFrom")
 
 
 class CounterSet(Fields, frozen=True):
@@ -65,7 +65,7 @@ class CounterSet(Fields, frozen=True):
     name: str = ""
     counter_set: str = ""
     counters: dict[str, Value] | None = None
-    alpha_groups: Any = _detected("compatibilityGroups")
+    alpha_groups: Any = _presence_only("compatibilityGroups")
 
 
 class DeviceTaint(Fields, frozen=True):
@@ -96,8 +96,8 @@ class DeviceSpec(Reach, frozen=True):
     binding_conditions: list[str] | None = None
     binding_failure_conditions: list[str] | None = None
     allow_multiple_allocations: bool | None = None
-    beta_resources: Any = _detected("nodeAllocatableResources")
-    alpha_mappings: Any = _detected("nodeAllocatableResourceMappings")
+    beta_resources: Any = _presence_only("nodeAllocatableResources")
+    alpha_mappings: Any = _presence_only("nodeAllocatableResourceMappings")
 
 
 class PoolSpec(Fields, frozen=True):
@@ -137,7 +137,7 @@ class ClassSpec(Fields, frozen=True):
     selectors: list[DeviceSelector] | None = None
     config: list[dict[str, Any]] | None = None
     extended_resource_name: str | None = None
-    alpha_request: Any = _detected("extendedResourceRequest")
+    alpha_request: Any = _presence_only("extendedResourceRequest")
 
 
 class RuleSelector(Fields, frozen=True):
@@ -188,7 +188,7 @@ class ExactRequest(Fields, frozen=True):
     admin_access: bool | None = None
     tolerations: list[DeviceToleration] | None = None
     capacity: CapacityRequests | None = None
-    alpha_attributes: Any = _detected("derivedAttributes")
+    alpha_attributes: Any = _presence_only("derivedAttributes")
 
 
 class DeviceRequest(Fields, frozen=True):

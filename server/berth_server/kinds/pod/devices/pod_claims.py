@@ -177,7 +177,8 @@ class _TemplateEntry(Frozen):
         for claim in self.index.linked(self.group.uid):
             if claim.stored.controller == self.group.uid and claim.stored.entry == self.entry.name:
                 return claim
-        # All members get the same made-up name, so that they share one imagined claim.
+        # All members get the same made-up name, so that they share one imagined claim. The prefix OF_GROUP has a
+        # slash, which no real name has.
         name = f"{OF_GROUP}{self.group.name}/{self.entry.name}"
         return Claim(self.item.namespace, name, requests, origin=origin)
 
