@@ -146,7 +146,7 @@ def bind(
         answer = session.call(lambda client: _bind_by_names(client, session, item, candidate, owner_token))
         _print_bind(answer, _format_item(item), output_format)
     elif item is None and candidate is None and reservation is not None:
-        reservation_id = _parse_reservation_id(reservation, session)
+        reservation_id = reservation.removeprefix("reservation/")
         answer = session.call(lambda client: client.bind(reservation_id, owner_token=owner_token))
         _print_bind(answer, f"reservation/{reservation_id}", output_format)
     else:

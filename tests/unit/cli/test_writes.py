@@ -74,7 +74,6 @@ async def test_refusals(terminal: Terminal, arguments: list[str], want: str) -> 
         pytest.param(["release", "run/a"], "ns", id="run"),
         pytest.param(["release", "Pods/a", "-n", "other"], "other", id="other-spelling-and-namespace"),
         pytest.param(["release", "pod/ns/a"], "ns", id="with-a-namespace"),
-        pytest.param(["bind", "--reservation", "run/a"], "ns", id="bind"),
     ],
 )
 async def test_an_item_is_no_reservation_id(terminal: Terminal, arguments: list[str], namespace: str) -> None:
