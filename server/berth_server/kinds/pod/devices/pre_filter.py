@@ -29,9 +29,8 @@ def demand_of(item: Item, view: View, assumed: Assumed | None = None) -> Demand 
     chosen. By default those are the allocations of all reservations, and of the holds that count against this Pod.
     """
     index = view.index(DeviceIndex)
-    extended_classes = extended.delegated_resources(
-        item, view
-    )  # the classes that provide resources such as example.com/gpu
+    # An extended resource, such as `example.com/gpu`, may be served by the devices of a DeviceClass.
+    extended_classes = extended.delegated_resources(item, view)
     claims = _evaluable_claims(item, view, index)
     if isinstance(claims, DeviceRefusal):
         return Demand(item, view, {}, refusal=claims)

@@ -41,6 +41,7 @@ def _declare_watch(
 
 _CLAIMS: Final = _declare_watch(ResourceClaim, "resourceclaims", namespaced=True, has_status=True)
 _INVENTORY: Final = (
+    # An older cluster serves DeviceClasses too, but by default they back no extended resources there.
     replace(_declare_watch(DeviceClass, "deviceclasses"), complete_since=_EXTENDED_SINCE),
     _declare_watch(ResourceSlice, "resourceslices"),
     _declare_watch(DeviceTaintRule, "devicetaintrules", has_status=True, older_versions=("v1beta2", "v1alpha3")),
@@ -64,7 +65,8 @@ _CLAIM_WRITE_RIGHTS: Final = (
 )
 """The (verb, subresource) rights on claims that allocation needs.
 
-`get` and `update` are there because a patch that is refused for changing a claim's raw JSON is repeated as an update.
+A claim can have raw JSON in an immutable field. A patch re-encodes that JSON, which the API server may refuse as a
+change. Berth then reads the claim and writes it back whole, which needs `get` and `update`.
 """
 
 

@@ -24,7 +24,7 @@ Selectors = tuple[str, ...]
 """The expressions that a device must all pass: those of a class, and then those of a request."""
 Verdict = bool | str
 """Whether one expression selects a device, or the message of its error."""
-Objection = bool | tuple[int, str]
+CombinedVerdict = bool | tuple[int, str]
 """True if all selectors accept a device, False if one rejects it, or the index and the error of one that fails."""
 
 _MAX_BYTES: Final = 10 * 1024
@@ -73,16 +73,19 @@ def has_library() -> bool:
     return find_spec("cel_expr_python") is not None
 
 
-def first_objection(selectors: Selectors, device: Properties) -> Objection:
-    """Evaluate the selectors in order, up to the first that does not accept the device. The result is cached."""
-    objection: Objection | None = device.verdicts.get(selectors)
-    if objection is None:
-        objection = _evaluate_in_order(selectors, device)
-        _cache_result(device, selectors, objection)
-    return objection
+def first_objection(selectors: Selectors, device: Properties) -> CombinedVerdict:
+    """Return the verdict of the first selector that does not accept the device, or True if all accept it.
+
+    An error comes with the index of its selector. The result is cached.
+    """
+    result: CombinedVerdict | None = device.verdicts.get(selectors)
+    if result is None:
+        result = _evaluate_in_order(selectors, device)
+        _cache_result(device, selectors, result)
+    return result
 
 
-def _evaluate_in_order(selectors: Selectors, device: Properties) -> Objection:
+def _evaluate_in_order(selectors: Selectors, device: Properties) -> CombinedVerdict:
     for position, expression in enumerate(selectors):
         result = verdict(expression, device)
         if result is False:
@@ -105,7 +108,7 @@ def verdict(expression: str, device: Properties) -> Verdict:
     return result
 
 
-def _cache_result(device: Properties, key: str | Selectors, result: Verdict | Objection) -> None:
+def _cache_result(device: Properties, key: str | Selectors, result: Verdict | CombinedVerdict) -> None:
     if len(device.verdicts) >= _MAX_VERDICTS:
         oldest_key = next(iter(device.verdicts))
         del device.verdicts[oldest_key]

@@ -135,7 +135,11 @@ class StoredClaim(Fields, frozen=True):
 
 
 class StoredCounters(Fields, frozen=True):
-    """What the allocated devices of one pool consume, if its slices no longer say so."""
+    """What the allocated devices of one pool consume, if its slices no longer say so.
+
+    For example, a driver removes an allocated partition of a GPU from its slices. Berth *keeps* the partition's
+    counters, such as its memory, because the partitions that overlap it would otherwise look free.
+    """
 
     pool: PoolId
     devices: dict[str, list[tuple[str, str, str]]]
@@ -222,8 +226,8 @@ def slice_of(related: Related) -> SliceSpec:
     return _slice_decoder.decode(related.value.json)
 
 
-def replica_slices(node: str, name: str, related: Iterable[Related]) -> Iterator[Related]:
-    """Yield copies of the ResourceSlices of `node` for its simulated copy `name`. The copies get pools of their own."""
+def replica_slices(node: str, new_node: str, related: Iterable[Related]) -> Iterator[Related]:
+    """Yield copies of the ResourceSlices of `node` for its simulated copy `new_node`, with pools of their own."""
     node_field = f'"nodeName":{to_json(node)}'
     for stored in related:
         # Search the JSON text first, to avoid parsing the slices of all other Nodes.
@@ -234,9 +238,9 @@ def replica_slices(node: str, name: str, related: Iterable[Related]) -> Iterator
             continue
 
         # A pool that is named after its Node is named after the copy. Any other gets the copy as a prefix.
-        pool_name = name if spec.pool.name == node else f"{name}/{spec.pool.name}"
-        copied_spec = replace(spec, node_name=name, pool=replace(spec.pool, name=pool_name))
-        yield _related_without_resource(stored.kind, f"{name}/{stored.name}", copied_spec)
+        pool_name = new_node if spec.pool.name == node else f"{new_node}/{spec.pool.name}"
+        copied_spec = replace(spec, node_name=new_node, pool=replace(spec.pool, name=pool_name))
+        yield _related_without_resource(stored.kind, f"{new_node}/{stored.name}", copied_spec)
 
 
 def kept_object(pool: PoolId, kept: Mapping[str, Counters]) -> Related:

@@ -123,7 +123,7 @@ def _devices_that_end_the_search(shape: Sequence[Requests], options: Sequence[Op
     That is the total that the requests ask for. With constraints or a request for all devices, the search may look at
     every device, and the result is infinity.
     """
-    asks_for_all_devices = any(not option.count for option in options)
+    asks_for_all_devices = any(option.wants_all for option in options)
     has_constraints = any(requests.spec.constraints for requests in shape)
     if asks_for_all_devices or has_constraints:
         return inf

@@ -24,7 +24,10 @@ class ExtendedRequest(Frozen):
     position: int
     """The container's index, with init containers first."""
     rank: int
-    """The resource's index among the container's sorted requests."""
+    """The resource's index among the container's sorted requests.
+
+    With `position`, it names the request in the claim, as in `container-0-request-2`.
+    """
     exits: bool
     """Whether the container is an init container that exits before the later ones start."""
 

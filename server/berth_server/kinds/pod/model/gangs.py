@@ -44,13 +44,15 @@ def with_gang(item: Item, pod: Pod, is_ours: Callable[[Item], bool], *, accepts_
 
     if declaration.name:
         return replace(item, declaration=declaration, group=group, owner_uid=owner_uid_of(pod.metadata))
+
+    # Without a name, Berth cannot tell which gang the Pod declares, so there is no group in which it could wait.
     if declaration.accepts_split:
         return item
     return _blocked_by_caveat(item, declaration)
 
 
 def _blocked_by_caveat(item: Item, declaration: Declaration) -> Item:
-    """Keep a Pod from being bound if Berth cannot tell which gang it declares, so that no group could wait for it."""
+    """Return the Pod with a caveat, which keeps it from being bound."""
     needs = needs_of(item)
     caveat = f"Gang ({declaration.refusal})"  # the refusal says what Berth cannot honour
     blocked_needs = replace(needs, caveats=(*needs.caveats, caveat))

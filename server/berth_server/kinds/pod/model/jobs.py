@@ -162,7 +162,7 @@ def _count_owed(spec: JobSpec, size: int, done: int) -> int:
     return max(min(size, remaining), 0)
 
 
-def _group_and_declaration(spec: JobSpec, job: PodMeta) -> tuple[str, Declaration | None]:
+def _group_and_declaration(spec: JobSpec, metadata: PodMeta) -> tuple[str, Declaration | None]:
     """Return the name of the group of a Job's Pods or "", and the gang that the template's metadata declares or None.
 
     If the Job uses the Workload API, any such declaration is ignored.
@@ -172,7 +172,7 @@ def _group_and_declaration(spec: JobSpec, job: PodMeta) -> tuple[str, Declaratio
         case JobPodSpec(scheduling_group={"podGroupName": str(name)}):
             return name, None
 
-    uses_workload_api = spec.scheduling is not None or not _WORKLOAD_ANNOTATIONS.isdisjoint(job.annotations or ())
+    uses_workload_api = spec.scheduling is not None or not _WORKLOAD_ANNOTATIONS.isdisjoint(metadata.annotations or ())
     if uses_workload_api:
         return "", None
     declaration = gang_declared_in(template.metadata)
@@ -181,14 +181,14 @@ def _group_and_declaration(spec: JobSpec, job: PodMeta) -> tuple[str, Declaratio
     return declaration.name, declaration
 
 
-def _as_gang_owner(job: PodMeta) -> GangOwner:
-    """Return a Job as the owner of a gang's members.
+def _as_gang_owner(metadata: PodMeta) -> GangOwner:
+    """Return the Job with this metadata as the owner of a gang's members.
 
     A Job that was created by hand from a CronJob can have any name, so only its owner reference shows the CronJob.
     """
-    cron_jobs = [title for title in owners_of(job) if title.startswith("CronJob/")]
-    titles = (*cron_jobs, f"{JOB}/{job.name}") if cron_jobs else owners_above(JOB, job)
-    return GangOwner(titles, job.uid, job_set_of(job.labels or {}))
+    cron_jobs = [owner for owner in owners_of(metadata) if owner.startswith("CronJob/")]  # each is a `Kind/name`
+    owners = (*cron_jobs, f"{JOB}/{metadata.name}") if cron_jobs else owners_above(JOB, metadata)
+    return GangOwner(owners, metadata.uid, job_set_of(metadata.labels or {}))
 
 
 def _evictions_left(spec: JobSpec, status: JobStatus) -> int | None:
@@ -223,10 +223,7 @@ def _action_on_eviction(policy: Any, exit_code: int) -> str:
 
 
 def missing_of_job(job: Job, wanted: int) -> MissingReplicas | None:
-    """Return what a Job lacks of the `wanted` Pods that it owes, or None.
-
-    After a failure the Job controller waits on purpose, so those Pods do not count as missing.
-    """
+    """Return what a Job lacks of the `wanted` Pods that it owes, or None."""
     spec = job.spec or JobSpec()
     status = job.status or JobStatus()
     active = status.active or 0
@@ -239,5 +236,5 @@ def missing_of_job(job: Job, wanted: int) -> MissingReplicas | None:
     if status.start_time is None:
         return None  # the Job controller has not started the Job yet
     if status.failed:
-        return None
+        return None  # after a failure, the Job controller waits on purpose before it creates a Pod
     return missing

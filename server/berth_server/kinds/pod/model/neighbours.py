@@ -16,6 +16,7 @@ from berth_server.objects.workload import controller_name
 AUTOSCALED: Final = "berth.dev/autoscaled"
 """A label of a Node, `true` or `false`. It overrides what Berth infers."""
 VOLCANO_SCHEDULER: Final = "volcano-scheduler"
+"""The `program` by which `runs_program` recognizes the Pods of Volcano's scheduler."""
 _KARPENTER_POOL_LABEL: Final = "karpenter.sh/nodepool"
 _NODE_GROUP_LABELS: Final = (
     _KARPENTER_POOL_LABEL,

@@ -57,7 +57,10 @@ class NodeFacts:
 
     @property
     def traits(self) -> "NodeFacts":
-        """The facts that belong to `Candidate.traits`. The images are left out, because they change often."""
+        """The facts that the state compares to see whether the Node has changed.
+
+        The images are left out, because they change often and only affect a score.
+        """
         return replace(self, images=None)
 
     @property

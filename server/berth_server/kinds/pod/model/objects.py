@@ -19,8 +19,10 @@ POD: Final = "Pod"
 """The kind of the items."""
 NODE: Final = "Node"
 """The kind of the candidates."""
-EVALUATION_COMPLETED: Final = "SchedulerEvaluationCompleted"
 RESIZE_PENDING: Final = "PodResizePending"
+"""The condition with which a kubelet says that it has deferred the resize of a Pod, or finds it infeasible."""
+EVALUATION_COMPLETED: Final = "SchedulerEvaluationCompleted"
+"""The condition with which Berth says that a deferred resize fits its Node, so that nobody else need be evicted."""
 
 
 class SecurityContext(msgspec.Struct, frozen=True, gc=False, rename="camel", omit_defaults=True):

@@ -24,7 +24,7 @@ _KINDS_OF_APPS: Final = ("StatefulSet", "DaemonSet", "ReplicaSet")
 
 
 def owners_of(metadata: PodMeta) -> tuple[str, ...]:
-    """Return the `Kind/name` of the workloads that a Pod belongs to, top first."""
+    """Return the `Kind/name` of the workloads that a Pod or a Job belongs to, top first."""
     for reference in metadata.owner_references or ():
         if reference.controller:
             labels = metadata.labels or {}
@@ -42,7 +42,7 @@ def owner_uid_of(metadata: PodMeta) -> str:
     """Return the UID of a Pod's direct controller, or "".
 
     The UID gets the prefix NAMESAKE if the controller's kind only shares its name with a kind of `apps`, as
-    OpenKruise's StatefulSet does.
+    OpenKruise's StatefulSet does. Berth does not watch such a controller, and must not take its absence for a deletion.
     """
     for reference in metadata.owner_references or ():
         if reference.controller and reference.uid:

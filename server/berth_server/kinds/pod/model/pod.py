@@ -44,9 +44,13 @@ class Routing(Frozen):
     extended_claim: str = ""
     """The claim for extended resources that the status names."""
     allocates: bool = True
-    """False if the Pod is this server's, and the server may not allocate devices."""
+    """False if the Pod is this server's and may need devices, but the configuration turns their allocation off."""
     holds_devices: bool = False
-    """Whether this server allocates the Pod's devices, so that a hold of the Pod covers them."""
+    """Whether this server allocates the Pod's devices, so that a hold of the Pod covers them.
+
+    This is not the same as `allocates`, which is also True for another scheduler's Pod and for a Pod without devices.
+    Both depend on the configuration, so `kinds.pod.eligibility` sets them after `build_routing`.
+    """
     is_ours: bool = False
     """Whether the Pod names this server. If not, its nomination counts as in kube-scheduler: on its Node alone."""
     failed_by_node: bool = False

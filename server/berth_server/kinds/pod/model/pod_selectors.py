@@ -4,7 +4,8 @@ Placement needs their selectors. A Pod without spread constraints of its own is 
 Pods of its Services and its controller. So the state stores one Selector for each object. An object that selects
 nothing, or everything, is not stored.
 
-The other fields, such as the template and the status, are for `controllers` and `stored`.
+A controller's other fields, such as its template and its status, tell which gang it declares, how many Pods it has
+failed to create, and which Pods it would create next.
 """
 
 from typing import Any, ClassVar, Final
@@ -31,7 +32,10 @@ class OwnerReference(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class PodMeta(ObjectMeta, frozen=True, rename="camel"):
-    """The fields of a Pod's `metadata` that Berth reads."""
+    """The fields that Berth reads from the `metadata` of a Pod, or of a Pod's controller, such as a Job.
+
+    One struct serves both, because a controller has owners too.
+    """
 
     owner_references: list[OwnerReference] | None = None
     deletion_grace_period_seconds: int | None = None

@@ -8,7 +8,10 @@ one entry in matchLabels has TERM + REQUIREMENT = 10 points.
 from typing import Any, Final
 
 MAX_STORED_POINTS: Final = 2048
-"""The limit for a Pod of the cluster. The API server has none, so one Pod could otherwise cost the leader its Lease."""
+"""The limit for a Pod that is stored in the cluster. A manifest that a caller sends has a lower one.
+
+The API server has no such limit, so one Pod could otherwise block the leader until it loses its Lease.
+"""
 
 # What one label, one container, one requirement of a selector, and so on, costs.
 LABEL: Final = 1
@@ -19,7 +22,9 @@ CLAIM: Final = 4
 RESOURCE: Final = 8
 TERM: Final = 8
 COMPARISON: Final = 32
+"""A requirement with the operator Gt or Lt."""
 TERM_ACROSS_NAMESPACES: Final = 48
+"""A term with a namespaceSelector."""
 _MATCH_FIELDS_PER_POINT: Final = 16
 """Entries of `matchFields` are cheap: a list of Nodes needs one for each Node, and each costs only a lookup."""
 _FIELDS_WITH_REQUIREMENTS: Final = (
@@ -32,7 +37,11 @@ _FIELDS_WITH_REQUIREMENTS: Final = (
 
 
 def selector_points(field: str, value: Any) -> int:
-    """Return the points of all selectors and terms in the JSON value of a field, whatever its shape."""
+    """Return the points of all selectors and terms in the JSON value of a field, whatever its shape.
+
+    The name `field` matters only if the value is itself a set of requirements, as that of `nodeSelector` is. Otherwise
+    it may be "".
+    """
     points = 0
     match_fields = 0
     to_visit = [(field, value)]  # each JSON value, with the key under which it stands

@@ -133,7 +133,15 @@ def _stall_of(container: ContainerStatus, *, is_init: bool) -> Stall:
     elif previous_run:
         last_exit = _describe_exit(previous_run)
         restarted_at = time_of(previous_run.finished_at)
-    return Stall(reason, shortened(container.name), message, is_init, last_exit, restarts, restarted_at)
+    return Stall(
+        reason,
+        container=shortened(container.name),
+        message=message,
+        is_init=is_init,
+        last_exit=last_exit,
+        restarts=restarts,
+        restarted_at=restarted_at,
+    )
 
 
 def _reason_and_message(state: ContainerState, *, is_ready: bool) -> tuple[str, str]:

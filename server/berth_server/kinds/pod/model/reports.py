@@ -116,10 +116,10 @@ def is_starting(conditions: Iterable[NodeCondition], created: int) -> bool:
     unhealthy = [condition for condition in conditions if _is_unhealthy(condition)]
     if not unhealthy:
         return False
-    return all(_is_due_to_start(condition, created) for condition in unhealthy)
+    return all(_is_caused_by_startup(condition, created) for condition in unhealthy)
 
 
-def _is_due_to_start(condition: NodeCondition, created: int) -> bool:
+def _is_caused_by_startup(condition: NodeCondition, created: int) -> bool:
     """Whether a condition is one that new Nodes have, and the Node has had it since its creation, but not for too long.
 
     A kubelet registers its Node with Ready=False, so that condition is as old as the Node until the Node gets ready.

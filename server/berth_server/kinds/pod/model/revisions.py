@@ -52,6 +52,7 @@ _FREE_FORM: Final = ("nodeSelector", "matchLabels", "labels", "annotations", "vo
 _DIGEST_LENGTH: Final = 32
 _TEMPLATE_HASH: Final = "pod-template-hash"
 RESTARTED: Final = "kubectl.kubernetes.io/restartedAt"
+"""The annotation with which `kubectl rollout restart` changes a template, and so starts a rollout."""
 
 
 def revision_of(template: Any, *, is_stored: bool = False) -> str:

@@ -23,8 +23,11 @@ from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import PSEUDONYM
 
 DEFAULT_SCHEDULER: Final = "default-scheduler"
+
+# The names of the two plugins that choose devices and volumes. Caveats and assumptions name their plugin.
 DYNAMIC_RESOURCES: Final = "DynamicResources"
 VOLUME_BINDING: Final = "VolumeBinding"
+
 ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 -- the API's wildcard address; no socket is bound here
 
 
@@ -99,7 +102,10 @@ class PodNeeds:
     claim_templates: tuple[tuple[str, bytes], ...] = ()
     """Only in a manifest: the name of each volume whose claim a controller would create, and that claim as JSON."""
     metadata: tuple[str | int | None, ...] = field(default=(), metadata=PSEUDONYM)
-    """What custom plugins read of the metadata. See `framework.metadata`."""
+    """The values that custom plugins read of the metadata, such as an annotation. `framework.metadata` sets them.
+
+    They are here so that Pods which such a plugin can tell apart have unequal needs, and share no cached results.
+    """
     resource_claims: tuple[ClaimEntry, ...] = ()
     extended: tuple[ExtendedRequest, ...] = ()
     """The containers' requests for extended resources, which devices may provide."""

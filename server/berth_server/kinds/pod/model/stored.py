@@ -65,7 +65,7 @@ class StoredController(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def stored_controller(controller: Replicating, spec: ReplicatingSpec) -> bytes:
-    """Return the JSON of a `StoredController`."""
+    """Return the JSON of a `StoredController`. `spec` is `controller.spec`, which the caller knows not to be None."""
     metadata = controller.metadata
     template = _trim_template(spec.template)
     numbers = _numbers_in_annotations(metadata.annotations or {})

@@ -23,7 +23,8 @@ FOLLOWS: Final = (
         metadata_only=True,
         limitation="Pods that a required affinity term with a namespaceSelector affects are not bound",
     ),
-    # Nodes need no heartbeat handling: a kubelet renews a Lease and writes the Node status only every five minutes.
+    # Unlike a Runtime Pod, a Node does not change with each heartbeat. Its kubelet renews a separate Lease, and writes
+    # an unchanged status only every five minutes. So this watch declares no `heartbeat`.
     # `moderation` is the pause, in seconds, between two reads of a busy watch.
     Followed(Api("Node", plural="nodes", namespaced=False), Node, Role.CANDIDATE, moderation=0.04),
     Followed(
@@ -49,5 +50,6 @@ FOLLOWS: Final = (
         write_limitation="Pods whose claims need a new volume are not bound",
     ),
     *WORKLOADS,  # Services and controllers
+    # The API server merges a patch of a Pod's conditions by type, and does not replace the list.
     Followed(Api("Pod", plural="pods", merges_conditions=True), Pod, Role.ITEM),
 )

@@ -28,7 +28,8 @@ def term_matches_pod(term: Term, item: Item, view: View) -> bool:
 def covers_namespace(term: Term, namespace: str, view: View) -> bool:
     """Whether one of the new Pod's own terms covers a namespace.
 
-    An unknown namespace is covered only if the term lists it by name or selects all namespaces.
+    An unknown namespace is covered only if the term lists it by name or selects all namespaces. `term_matches_pod`
+    differs in that: it treats an unknown namespace as one without labels, which a selector with NotIn matches too.
     """
     if namespace in term.namespaces or term.namespace_selector == EVERYTHING:
         return True

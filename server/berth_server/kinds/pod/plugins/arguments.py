@@ -12,13 +12,14 @@ from msgspec import Meta
 
 from berth.durations import parse_duration
 from berth.manifests.schema import SchemaError, Text, convert
-from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError
+from berth_server.framework.contracts import ArgumentError
 from berth_server.objects.frozen import Frozen
 from berth_server.state.pool import Int64s
 
 Percent = Annotated[int, Meta(ge=0, le=100)]
 StrategyType = Literal["LeastAllocated", "MostAllocated", "RequestedToCapacityRatio"]
 
+_MAX_UTILIZATION: Final = 100
 _SHAPE_SCORE_FACTOR: Final = 10
 """Scales the score of a shape's point, 0 to 10, to the score of a Node, 0 to 100."""
 
@@ -81,7 +82,7 @@ def score_table(name: str, shape: Sequence[ShapePoint]) -> Int64s:
         raise ArgumentError(f"{name}: needs points with rising utilization")
 
     first = shape[0]
-    scores = np.full(MAX_NODE_SCORE + 1, _SHAPE_SCORE_FACTOR * first.score, np.int64)
+    scores = np.full(_MAX_UTILIZATION + 1, _SHAPE_SCORE_FACTOR * first.score, np.int64)
     for left, right in pairwise(shape):
         for utilization in range(left.utilization + 1, right.utilization + 1):
             scores[utilization] = _score_between(left, right, utilization)

@@ -47,8 +47,8 @@ def _controller_selector(item: Item, view: View) -> Selector | None:
 
 def _conjunction(selectors: Sequence[Selector]) -> Selector:
     """Return a selector for the Pods that match all of `selectors`."""
-    # `&` sorts its result, so it is applied only once, to the last selector. That one may be the controller's, which
-    # alone can be NOTHING and then has no list of requirements.
+    # `&` sorts its result, so applying it to each selector would be slow. The requirements are collected instead, and
+    # `&` joins only the last selector. That one may be the controller's, which alone can be NOTHING: `&` handles that.
     *of_services, last = selectors
     requirements: list[Requirement] = []
     for selector in of_services:
@@ -67,7 +67,7 @@ def with_required_defaults(item: Item, view: View, required: Sequence[Spread]) -
 
     selector = default_selector(item, view)
     if selector is None:
-        selector = NOTHING
+        selector = NOTHING  # no Pod counts toward the skew, but a Node still needs the topology labels
     spreads = tuple(replace(spread, selector=selector) for spread in required)
 
     blockers = [f"PodTopologySpread (cannot list {resource})" for resource in _forbidden_resources(item, view)]

@@ -35,12 +35,11 @@ from berth_server.queue.events import QueueingHint, QueueingHints, Scope
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
-_EVENTS: Final = NODE_CHANGED | {
+_RETRY_EVENTS: Final = NODE_CHANGED | {
     QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE),
     QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL),
 }
-"""A Node or its capacity changed, or a related object such as a claim, a class or a ResourceSlice."""
-
+"""What retries a rejected Pod: a change of a Node or its capacity, or of a claim, a class or a ResourceSlice."""
 
 _INSUFFICIENT: Final = REASONS[DeviceReason.INSUFFICIENT - 1]  # the codes count from 1
 """The reason for too few free devices. The end or eviction of another Pod can resolve it."""
@@ -53,9 +52,11 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
     ROW_LOCAL: ClassVar[bool] = False
     DEFAULT_WEIGHT: ClassVar[int] = 2
     REASONS: ClassVar[tuple[str, ...]] = REASONS
-    MESSAGES: ClassVar[tuple[str, ...]] = tuple(message for _, message, _ in WORDS.values())
+    MESSAGES: ClassVar[tuple[str, ...]] = tuple(words.message for words in WORDS.values())
     RESOLVABLE: ClassVar[tuple[str, ...]] = (_INSUFFICIENT,)
-    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, _EVENTS) | {_INSUFFICIENT: _EVENTS | POD_REMOVED}
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, _RETRY_EVENTS) | {
+        _INSUFFICIENT: _RETRY_EVENTS | POD_REMOVED
+    }
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"bindingTimeout": ()}
 
     def __init__(self, *, bindingTimeout: object = "10m") -> None:  # noqa: N803 -- kube-scheduler's name and default

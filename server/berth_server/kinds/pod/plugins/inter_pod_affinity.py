@@ -6,7 +6,8 @@ The rules are those of kube-scheduler's InterPodAffinity:
 - If no existing Pod matches those terms but the new Pod does, the new Pod may go to any Node with the topology keys.
   Otherwise the first of a set of Pods with affinity to each other could never be placed.
 - The required anti-affinity of existing Pods is enforced like the new Pod's own.
-- A waiting Pod that has a hold counts in anti-affinity, but not in affinity. `held_domains` says on which Nodes.
+- A waiting Pod that has a hold counts in anti-affinity, but not in affinity. The hold of one of Berth's Pods counts in
+  its whole domain, and that of another scheduler's Pod only on its own Node.
 
 In `Affinities`, `required` is the required affinity, `repelled` is the required anti-affinity, and `preferred` has the
 preferred terms of both, with a negative weight for anti-affinity.
@@ -87,7 +88,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
     ) -> None:
         """`hardPodAffinityWeight` is the score weight of an existing Pod's required affinity term."""
         self._hard_weight = parse_argument("hardPodAffinityWeight", hardPodAffinityWeight, Percent)
-        self._ignores_existing = parse_argument(
+        self._ignores_existing_terms = parse_argument(
             "ignorePreferredTermsOfExistingPods", ignorePreferredTermsOfExistingPods, bool
         )
 
@@ -119,7 +120,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
             sums += _pods_in_domain_of_row(term, count_matching_pods((term,), view), view) * weight
 
         # Despite its name, kube-scheduler's argument applies only to a Pod without preferred terms of its own.
-        if self._ignores_existing and not own.preferred:
+        if self._ignores_existing_terms and not own.preferred:
             return sums
 
         for placed, pods_per_node in existing_terms:

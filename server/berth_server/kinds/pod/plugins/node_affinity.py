@@ -67,11 +67,11 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
     def __init__(self, addedAffinity: Any = None, *, onlyNodeNames: object = False) -> None:  # noqa: N803 -- profile keys
         """`addedAffinity` is a node affinity that applies to every Pod, on top of its own.
 
-        With `onlyNodeNames`, the filter checks only what kube-scheduler's PreFilter does: the Node names in
-        `matchFields`.
+        `onlyNodeNames` serves a profile of kube-scheduler that turns off this plugin's Filter but not its PreFilter.
+        Only the Node names in `matchFields` are then checked, which still keeps a DaemonSet's Pod on its own Node.
         """
         self._only_names = parse_argument("onlyNodeNames", onlyNodeNames, bool)
-        self.disabled_checks = (self.NAME,) if self._only_names else ()
+        self.disabled_checks = (self.NAME,) if self._only_names else ()  # the framework lists it as a disabled filter
 
         parse_argument("addedAffinity", addedAffinity, _AddedAffinity)
         added = addedAffinity or {}

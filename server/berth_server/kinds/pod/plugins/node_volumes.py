@@ -252,8 +252,10 @@ def _nodes_ruled_out_by(use: ClaimUse, view: View) -> Mask:
     That is every Node if another Pod uses the claim, or if a Pod of Berth's that needs it has a hold. The nomination of
     another scheduler's Pod rules out only its own Node.
     """
+    # A Pod's `terms` include the claims that it uses.
     holds = [(row, owner) for row, owner in view.holds if use in owner.terms]
-    is_used = view.having(use, use.namespace).any()
+    users_per_node = view.having(use, use.namespace)
+    is_used = users_per_node.any()
     if is_used or any(routing_of(owner).is_ours for _, owner in holds):
         return np.ones(len(view.columns), np.bool_)
 
