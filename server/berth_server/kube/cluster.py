@@ -68,6 +68,7 @@ class KubernetesStore(Store):
         silence: float = SILENCE_SECONDS,
         write_timeout: WriteTimeout | None = None,
     ) -> None:
+        """After `silence` seconds in which a watch sends nothing, its connection is considered dead."""
         self._connection = connection
         self._scheme = scheme
         timeout = write_timeout or WriteTimeout(clock.monotonic)

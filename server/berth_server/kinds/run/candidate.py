@@ -42,8 +42,9 @@ def candidate_of(pod: BasePod) -> Candidate | None:
         name=metadata.name,
         version=metadata.version,
         capacity=capacity,
-        unavailable=availability,
+        unavailable=availability,  # a code: 0 if the Pod is available, or else the reason
         stamp=last_heartbeat,
+        # One of these two codes replaces `unavailable` while the heartbeat in `stamp` is stale or skewed.
         silent=_reasons_for_bad_heartbeat(availability),
         # Each Runtime Pod is its own topology domain, under the key that kruntimes uses for affinity.
         labels={**labels, TOPOLOGY_KEY: metadata.name},

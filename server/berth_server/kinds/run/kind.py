@@ -84,9 +84,9 @@ class _RunDecoding(KindDecoding):
 
 
 def _require_if_run_api(followed: Followed) -> Followed:
-    """An `addon` is an API that the cluster may lack. Without that mark, the server waits until the API is served."""
+    """Mark the Run API as required, so that the server waits until it is served. Return any other API unchanged."""
     if followed.kind == RUN:
-        return replace(followed, addon=False)
+        return replace(followed, addon=False)  # an addon is an API that the cluster may lack
     return followed
 
 

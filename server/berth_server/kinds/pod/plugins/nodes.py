@@ -76,8 +76,9 @@ def nodes_selected_by(view: View, needs: PodNeeds) -> Mask:
         domains = view.domains(key)
         wanted_code = domains.values.get(value, _UNUSED_CODE)
         mask &= domains.codes == wanted_code
-    if needs.nodes is not None:
-        mask &= any_term(view, needs.nodes)
+    affinity_terms = needs.nodes
+    if affinity_terms is not None:
+        mask &= any_term(view, affinity_terms)
     return mask
 
 

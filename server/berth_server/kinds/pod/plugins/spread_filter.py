@@ -67,7 +67,7 @@ def _nodes_above_max_skew(spread: Spread, scope: _Scope, item: Item, view: View)
     domains = view.domains(spread.topology_key)
     pods_per_domain = _pods_per_domain(spread, scope, item, view)
     minimum = _global_minimum(spread, scope, pods_per_domain)
-    pods_in_domain_of_row = domains.spread(pods_per_domain)
+    pods_in_domain_of_row = domains.spread(pods_per_domain)  # copies each domain's count to its rows
 
     # As with nominated Pods in kube-scheduler, the owners of holds count only when their own Node is evaluated.
     for row, held_pods in _held_pods_by_row(spread, item, view).items():
@@ -120,8 +120,9 @@ def _scope_of(spread: Spread, needs: PodNeeds, view: View) -> _Scope:
 def _compute_scope(spread: Spread, needs: PodNeeds, view: View) -> _Scope:
     domains = view.domains(spread.topology_key)
     is_counted = nodes_with_all_keys(needs.spreads, view) & nodes_included_by_policies(spread, needs, view)
+    has_label = domains.present
     return _Scope(
         is_counted,
         counted_domains=np.unique(domains.codes[is_counted]).astype(np.intp),
-        unlabelled_rows=np.flatnonzero(~domains.present),
+        unlabelled_rows=np.flatnonzero(~has_label),
     )

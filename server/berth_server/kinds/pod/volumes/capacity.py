@@ -83,7 +83,7 @@ class ClassCapacity:
         self._capacity = reports.capacity[reports.of_row]
         self._largest = reports.largest[reports.of_row]
         self._used = used_per_report[reports.of_row]
-        self.scored = np.zeros(len(view.columns), np.int64)
+        self.last_charged_capacity = np.zeros(len(view.columns), np.int64)
         """For the score: the capacity of the report that was charged last on each row, or 0 if it states none."""
 
     def available(self) -> Int64s:
@@ -98,7 +98,7 @@ class ClassCapacity:
         for largest_claim, used, capacity in zip(self._largest_claims(), self._used, self._capacity, strict=True):
             fits = unserved & (largest_claim >= size)
             used[fits] += size
-            self.scored[fits] = np.where(capacity[fits] == NOT_STATED, 0, capacity[fits])
+            self.last_charged_capacity[fits] = np.where(capacity[fits] == NOT_STATED, 0, capacity[fits])
             unserved &= ~fits
         return unserved
 

@@ -65,7 +65,7 @@ def only_volume(view: View, name: str, volume: VolumeFacts | None) -> VolumeByRo
 
 def pre_bound_volume(view: View, index: StorageIndex, claim: WaitingClaim) -> VolumeByRow | None:
     """Give the claim a usable volume whose `claimRef` names the claim. Return None if there is no such volume."""
-    volumes_by_name = index.named_by.get(ClaimUse(*claim.key), {})
+    volumes_by_name = index.volumes_by_claim_ref.get(ClaimUse(*claim.key), {})
     for name, volume in sorted(volumes_by_name.items()):
         if _is_usable_by(volume, claim):
             return only_volume(view, name, volume)
@@ -90,7 +90,8 @@ def smallest_free_volumes(
     """
     suitable_positions = _suitable_positions(free, claim, reserved_names)
 
-    # There is one offer for each pair of a site and a row that reaches the site. It is the site's smallest volume.
+    # There is one offer for each pair of a site and a row that reaches the site. It is the position of the site's
+    # smallest suitable volume.
     offer_sites, offer_rows = cached(
         view, ("volumes", claim.storage_class), free, lambda: site_row_pairs(view, free.sites)
     )
@@ -119,7 +120,10 @@ def _smallest_of_each_site(free: FreeVolumes, positions: Rows) -> Rows:
 
 
 def _skip_taken_volumes(offers: Rows, offer_rows: Rows, earlier: Sequence[VolumeByRow], next_position: Rows) -> None:
-    """Where an earlier claim has taken an offered volume on the offer's row, offer the site's next volume instead."""
+    """Where an earlier claim has taken an offered volume on the offer's row, offer the site's next volume instead.
+
+    This changes `offers` in place.
+    """
     # Offers only move to higher positions. So one pass skips all taken volumes if they come in ascending order.
     ascending = np.sort([volumes.positions for volumes in earlier], axis=0)
     for taken_by_row in ascending:

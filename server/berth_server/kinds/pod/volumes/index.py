@@ -88,7 +88,11 @@ class FreeVolumes:
 
 
 def meets_request(offer: Storage, request: Storage) -> bool:
-    """Whether a volume has the size, volume mode and attributes class that a claim requests."""
+    """Whether a volume has the size, volume mode and attributes class that a claim requests.
+
+    Access modes and the claim's selector are checked apart, because they do not apply to a volume whose `claimRef`
+    already names the claim.
+    """
     return (
         offer.volume_mode == request.volume_mode
         and offer.attributes_class == request.attributes_class
@@ -103,7 +107,7 @@ class StorageIndex:
 
     def __init__(self) -> None:
         self.classes: dict[str, ClassFacts] = {}
-        self.named_by: dict[ClaimUse, dict[str, VolumeFacts]] = {}
+        self.volumes_by_claim_ref: dict[ClaimUse, dict[str, VolumeFacts]] = {}
         """The volumes whose `claimRef` names a claim, by claim and volume name."""
         self.provisioning: dict[str, dict[ClaimKey, ClaimFacts]] = {}
         """The unbound claims that have a selected Node, by class."""
@@ -162,7 +166,7 @@ class StorageIndex:
     def _add_volume(self, name: str, volume: VolumeFacts) -> None:
         class_name = volume.storage_class
         if volume.claim is not None:
-            self.named_by.setdefault(volume.claim, {})[name] = volume
+            self.volumes_by_claim_ref.setdefault(volume.claim, {})[name] = volume
             if volume.new_since:  # nonzero while capacity reports may not include the volume yet
                 self.new_volumes.setdefault(class_name, {})[name] = volume
         elif volume.is_available and not volume.is_deleting:
@@ -172,7 +176,7 @@ class StorageIndex:
     def _remove_volume(self, name: str, volume: VolumeFacts) -> None:
         class_name = volume.storage_class
         if volume.claim is not None:
-            _discard(self.named_by, volume.claim, name)
+            _discard(self.volumes_by_claim_ref, volume.claim, name)
             if volume.new_since:
                 _discard(self.new_volumes, class_name, name)
         elif volume.is_available and not volume.is_deleting:

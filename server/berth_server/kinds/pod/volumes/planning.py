@@ -140,7 +140,7 @@ class VolumePlan:
         if node not in self._view.columns.row_of_name:
             self._rejections.reject_for_no_volume(self._all_rows(), f"{text}, which does not exist")
         elif not claim.is_shared:
-            self._rejections.reject_for_no_volume(~self._row_of_node(node), text)
+            self._rejections.reject_for_no_volume(~self._mask_of_node(node), text)
 
     def _take_smallest_free_volumes(self, claim: WaitingClaim) -> VolumeByRow | None:
         """Give the claim the smallest suitable volume on each row. Return None if its class has no free volume."""
@@ -170,7 +170,7 @@ class VolumePlan:
 
         if match.selected_node is not None:
             # Members of a group may use the claim from other Nodes, but its storage is needed only once.
-            needs_new_volume &= self._row_of_node(match.selected_node)
+            needs_new_volume &= self._mask_of_node(match.selected_node)
         if self._needs_reported_capacity(claim):
             self._charge_reported_capacity(claim, needs_new_volume)
 
@@ -204,7 +204,7 @@ class VolumePlan:
     def _all_rows(self) -> Mask:
         return np.ones(len(self._view.columns), np.bool_)
 
-    def _row_of_node(self, node: str) -> Mask:
+    def _mask_of_node(self, node: str) -> Mask:
         """Return a mask in which only this Node is set. No row is set if the Node does not exist."""
         columns = self._view.columns
         is_node = np.zeros(len(columns), np.bool_)

@@ -21,6 +21,7 @@ class _Rejection(NamedTuple):
 
     is_rejected: Mask
     text: str
+    """The whole explanation. If the check was about capacity, only the claim's title, which `explain` completes."""
     available_bytes: Int64s | None
     """If the check was about capacity, the size of the largest claim that fits on each row."""
 

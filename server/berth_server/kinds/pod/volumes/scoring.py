@@ -5,18 +5,19 @@ are on offer. The plugin's configuration maps that percentage to a score. A row 
 """
 
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import MAX_NODE_SCORE
 from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.volumes.existing_volumes import VolumeByRow
 from berth_server.kinds.pod.volumes.facts import ClaimFacts
 from berth_server.kinds.pod.volumes.provisioning import ClassProvisioning
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
+
+_FULL_PERCENT: Final = 100
 
 
 class _StorageUse(NamedTuple):
@@ -36,9 +37,9 @@ class _StorageUse(NamedTuple):
 
     def utilization(self) -> Int64s:
         """Return the percentage from 0 to 100. Storage without a known capacity counts as full."""
-        percent = MAX_NODE_SCORE * self.requested_bytes // np.maximum(self.offered_bytes, 1)
-        bounded_percent = np.clip(percent, 0, MAX_NODE_SCORE).astype(np.int64)
-        return np.where(self.offered_bytes > 0, bounded_percent, MAX_NODE_SCORE)
+        percent = _FULL_PERCENT * self.requested_bytes // np.maximum(self.offered_bytes, 1)
+        bounded_percent = np.clip(percent, 0, _FULL_PERCENT).astype(np.int64)
+        return np.where(self.offered_bytes > 0, bounded_percent, _FULL_PERCENT)
 
 
 def storage_scores(
@@ -80,7 +81,7 @@ def _use_of_existing_volumes(claims: Iterable[tuple[ClaimFacts, VolumeByRow]], r
 
 def _use_of_reported_capacity(provisioning: ClassProvisioning, rows: Rows) -> _StorageUse:
     requested_bytes = provisioning.charged_bytes[rows].astype(np.float64)
-    reported_bytes = provisioning.capacity.scored[rows].astype(np.float64)
+    reported_bytes = provisioning.capacity.last_charged_capacity[rows].astype(np.float64)
     return _StorageUse(requested_bytes, reported_bytes, is_used=requested_bytes > 0)
 
 

@@ -23,6 +23,7 @@ from berth_server.state.view import View
 VOLUME_TERMS: Final = (ClaimUse, NewClaim, InlineDisk)
 """The types of the entries of `Item.terms` that stand for a volume."""
 _HAS_UNUSED_VOLUME: Final = "unused"
+"""The lookup key of the Nodes that have an attached volume which none of their Pods uses."""
 
 
 class _NodeCount(NamedTuple):
@@ -107,7 +108,7 @@ class TakenSlots:
         The caller must neither change nor keep the array.
         """
         for _ in self.refresh_in_steps(lambda: view):
-            pass
+            pass  # run all steps without a pause
         return self._array_by_driver.get(driver, 0)
 
     def nodes_using(self, slots: Iterable[Slot]) -> list[str]:

@@ -145,6 +145,7 @@ def _volume_facts(volume: PersistentVolume) -> VolumeFacts:
     if spec.claim_ref is not None:
         claim = ClaimUse(spec.claim_ref.namespace or "", spec.claim_ref.name or "")
         claim_uid = spec.claim_ref.uid or ""
+        # This module reads no clock, so every volume with a claim starts as new. `capacity.no_longer_new` ends that.
         new_since = micros(metadata.creation_timestamp) or 0
 
     return VolumeFacts(

@@ -78,6 +78,7 @@ class IntegerLoadOrder(LoadOrder):
     @override
     def measure(self, rows: Rows | slice) -> Measures:
         used = of_rows(self._used, rows)
+        # `_may_overflow` and `_measure_quickly` cannot take an empty array.
         if used.size == 0 or self._may_overflow(used):
             return self._measure_and_mark_overflows(used, rows)
         return self._measure_quickly(used, rows)

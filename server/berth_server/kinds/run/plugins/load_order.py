@@ -49,7 +49,7 @@ class LoadOrder(ABC):
         for resource, amount in requests:
             index = view.columns.resources.get(resource)
             if index is not None:
-                # A request above 2^62 fits no row, and the load of an infeasible row does not matter.
+                # A request above MAX_UNITS fits no row, and the load of an infeasible row does not matter.
                 self._requested[index] = min(amount, MAX_UNITS)
 
     @abstractmethod
@@ -105,7 +105,7 @@ class LoadOrder(ABC):
         return _ranks_from_order(order, differs)
 
     def _add_requests(self, used: Int64s) -> Int64s:
-        """Return `used` plus the requests, capped at the largest int64."""
+        """Return `used` plus the requests, capped at MAX_REQUEST, which is the largest int64."""
         requested = np.array(self._requested, np.int64)[:, np.newaxis]
         units: Int64s = np.minimum(used, MAX_REQUEST - requested) + requested
         return units

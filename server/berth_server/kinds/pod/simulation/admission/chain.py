@@ -55,6 +55,7 @@ def admit(manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Index
 
 
 def _add_caveat_if_forbidden(kind: str, related: Mapping[RelatedKey, Related], notes: AdmissionNotes) -> None:
+    # For each kind that Berth cannot list, the state has a marker object that is named after the kind.
     if (POD, FORBIDDEN, "", kind) in related:
         notes.caveats.append(f"{kind} (cannot list {kind.lower()}s)")
 
@@ -101,7 +102,8 @@ def admit_group(manifest: bytes, related: Mapping[RelatedKey, Related], indexes:
     own_preemption_policy = spec.get("preemptionPolicy")
     PriorityPlugin(policies, notes).apply(spec)
     if spec.get("preemptionPolicy") != "Never":
-        # The cluster may not store the default policy on groups, and all groups of a tree must agree.
+        # Undo any other policy that came from the class. All groups of a tree must have the same policy, and the
+        # cluster may have stored the tree's other groups without the default one.
         spec["preemptionPolicy"] = own_preemption_policy
 
     refusal = notes.refusals[0] if notes.refusals else ""

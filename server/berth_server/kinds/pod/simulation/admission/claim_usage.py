@@ -93,6 +93,7 @@ class ClusterClaimUsage:
 
         by_class = self.totals.setdefault(claim.namespace, {})
         total = by_class.setdefault(_attributes_class(claim), Counter())
+        # On a Counter, these operators work in place, and drop the keys that reach 0.
         if is_added:
             total += usage_of_stored_claim(claim)
         else:

@@ -107,6 +107,7 @@ class ClaimAdmission:
             template = at(volume, "persistentVolumeClaim", "template")
             if not template:
                 continue
+            # No existing claim has an empty name, so `admit` charges this one in full.
             claim = {"metadata": at(template, "metadata") | {"name": ""}, "spec": dict(at(template, "spec"))}
             yield self.admit(CLAIM, claim).of_part(f"the claim of volume {volume.get('name')}")
 
@@ -119,7 +120,7 @@ class ClaimAdmission:
             usage = usage_of_device_claim(msgspec.json.decode(template.value.json, type=DeviceClaim))
             entry_name = str(entry.get("name"))
             charges = tuple(replace(charge, entry=entry_name) for charge in self._charges(usage))
-            yield Admitted(b"", charges=charges)
+            yield Admitted(manifest=b"", charges=charges)  # only the charges are added to those of the Pod or group
 
     def _set_defaults(self, claim: JSON) -> None:
         """Give a PersistentVolumeClaim the default StorageClass, and mark it as one that no controller has seen."""
@@ -153,7 +154,15 @@ class ClaimAdmission:
             for key, hard in parse_quantities(at(quota, "spec", "hard")).items():
                 if usage[key]:
                     used = self._used_so_far(quota, key)
-                    yield Charge(f"{self._namespace}/{name}", key, POD, key, usage[key], hard, used)
+                    yield Charge(
+                        quota=f"{self._namespace}/{name}",
+                        limit=key,
+                        kind=POD,
+                        resource=key,
+                        amount=usage[key],
+                        hard=hard,
+                        used=used,
+                    )
 
     def _used_so_far(self, quota: JSON, key: str) -> Amount:
         """Return the usage in the quota's status. If it has no status yet, sum the claims of the cluster."""

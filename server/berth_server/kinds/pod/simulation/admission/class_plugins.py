@@ -53,7 +53,7 @@ class PriorityPlugin:
         class_fields = self._classes.fields(name)
         if class_fields:
             self._check_agrees_with_class(spec, name, class_fields)
-        elif self._knows_all_classes:
+        elif self._knows_all_classes:  # otherwise `apply` adds a caveat, if the Pod needs the class for its priority
             self._notes.add_missing_class(PriorityClass.kind, name, knows_all_classes=True)
 
     def _check_without_class(self, spec: JSON) -> None:

@@ -49,12 +49,16 @@ def check_constraints(pod: JSON) -> None:
 
 
 def _points_by_field(pod: JSON) -> Counter[str]:
-    """Return the points of each part of the Pod, under the name that an error gives to the part."""
+    """Return the points of each part of the Pod, under the name that an error gives to the part.
+
+    CLAIM, PORT_OR_DISK, LABEL, CONTAINER and RESOURCE are the points of one such entry.
+    """
     spec = pod["spec"]
     points = Counter[str]()
     for field in ("nodeSelector", "affinity", "topologySpreadConstraints"):
         points[field] = selector_points(field, spec.get(field))
-    # Default spreading uses the selector of the controller.
+    # Default spreading uses the selector of the controller. For a Pod that Berth has built from a workload's manifest,
+    # that selector is in an extra field of the owner reference.
     points["selector"] = selector_points("", at(pod, "metadata").get("ownerReferences"))
 
     points["volumes and volumeClaimTemplates"] = CLAIM * _count_volume_claims(spec)

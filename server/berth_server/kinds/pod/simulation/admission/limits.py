@@ -22,8 +22,8 @@ from berth_server.objects.template import at
 
 def apply_defaults(spec: JSON, ranges: Mapping[str, JSON]) -> None:
     """Give each container the default limits and requests that it lacks."""
-    for content in ranges.values():
-        limits, requests = defaults_of(content)
+    for limit_range in ranges.values():
+        limits, requests = defaults_of(limit_range)
         for container in containers(spec):
             fill_missing(container, ("resources", "limits"), limits)
             fill_missing(container, ("resources", "requests"), requests)
@@ -66,30 +66,30 @@ def claim_violations(requests: Amounts, ranges: Mapping[str, JSON]) -> Iterator[
                 yield f"LimitRange {name}: a claim must request at most {format_amount(resource, most)} {resource}"
 
 
-def _rules_of_type(ranges: Mapping[str, JSON], kind: str) -> Iterator[tuple[str, JSON]]:
-    """Yield each rule whose `type` is `kind`, as (name of its LimitRange, rule)."""
-    for name, content in ranges.items():
-        for rule in objects_in_list(at(content, "spec").get("limits")):
-            if rule.get("type") == kind:
+def _rules_of_type(ranges: Mapping[str, JSON], rule_type: str) -> Iterator[tuple[str, JSON]]:
+    """Yield each rule of this type, as (name of its LimitRange, rule)."""
+    for name, limit_range in ranges.items():
+        for rule in objects_in_list(at(limit_range, "spec").get("limits")):
+            if rule.get("type") == rule_type:
                 yield name, rule
 
 
 def _rule_violations(rule: JSON, requests: Amounts, limits: Amounts) -> Iterator[str]:
     """Yield each way in which the amounts break a rule, worded to follow "the Pod" or "container app"."""
-    for name, least in parse_quantities(rule.get("min")).items():
-        if not _meets_minimum(requests.get(name), limits.get(name), least):
-            yield f"must request at least {format_amount(name, least)} {name}"
+    for resource, least in parse_quantities(rule.get("min")).items():
+        if not _meets_minimum(requests.get(resource), limits.get(resource), least):
+            yield f"must request at least {format_amount(resource, least)} {resource}"
 
-    for name, most in parse_quantities(rule.get("max")).items():
-        if not _meets_maximum(requests.get(name), limits.get(name), most):
-            yield f"must have a {name} limit of at most {format_amount(name, most)}"
+    for resource, most in parse_quantities(rule.get("max")).items():
+        if not _meets_maximum(requests.get(resource), limits.get(resource), most):
+            yield f"must have a {resource} limit of at most {format_amount(resource, most)}"
 
-    for name, ratio in parse_quantities(rule.get("maxLimitRequestRatio")).items():
-        scale = MILLI if name == CPU else 1  # cpu is parsed in millicores, but a ratio has no unit
-        request = requests.get(name)
-        limit = limits.get(name)
+    for resource, ratio in parse_quantities(rule.get("maxLimitRequestRatio")).items():
+        scale = MILLI if resource == CPU else 1  # cpu is parsed in millicores, but a ratio has no unit
+        request = requests.get(resource)
+        limit = limits.get(resource)
         if not request or not limit or limit * scale > request * ratio:
-            yield f"must have a {name} limit of at most {float(ratio / scale):g} times its request"
+            yield f"must have a {resource} limit of at most {float(ratio / scale):g} times its request"
 
 
 def _meets_minimum(request: Amount | None, limit: Amount | None, least: Amount) -> bool:

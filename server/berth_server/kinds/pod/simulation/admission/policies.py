@@ -102,12 +102,12 @@ def policy_of(resource: PolicyResource) -> Related:
     del content["metadata"]
     return Related(
         _NO_POOL,
-        resource.kind,
-        metadata.namespace,
-        metadata.name,
-        metadata.uid,
-        metadata.version,
-        _encode_policy(content),
+        kind=resource.kind,
+        namespace=metadata.namespace,
+        name=metadata.name,
+        uid=metadata.uid,
+        version=metadata.version,
+        value=_encode_policy(content),
     )
 
 
@@ -128,6 +128,7 @@ class Policies:
     KINDS: ClassVar[frozenset[str]] = KINDS
 
     def __init__(self, every: Iterable[Related] = ()) -> None:
+        """Start with the policies among `every`, which may have related objects of any kind."""
         self._by_kind_and_namespace: dict[tuple[str, str], dict[str, Policy]] = {}
         for related in every:
             if related.kind in KINDS:

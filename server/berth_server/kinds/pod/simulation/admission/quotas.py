@@ -158,7 +158,15 @@ def charges(spec: JSON, namespace: str, quotas: Mapping[str, JSON]) -> Iterator[
             hard = _parse_amount(counted.resource, hard_quantity)
             if amount and hard is not None:
                 used = _used_so_far(quota, key, counted)
-                yield Charge(f"{namespace}/{name}", key, POD, counted.resource, amount, hard, used)
+                yield Charge(
+                    quota=f"{namespace}/{name}",
+                    limit=key,
+                    kind=POD,
+                    resource=counted.resource,
+                    amount=amount,
+                    hard=hard,
+                    used=used,
+                )
 
 
 def _totals_with_overhead(spec: JSON) -> dict[str, Amounts]:
@@ -176,7 +184,8 @@ def _used_so_far(quota: JSON, key: str, counted: _Counted) -> Amount | None:
     if used is not None:
         return used
 
-    # The quota has no status. That sum would be wrong for limits, and for a quota that covers only some Pods.
+    # The quota has no status. The requests of all Pods would be the wrong sum for a key such as `limits.cpu`, and for
+    # a quota that covers only some Pods, so these count as unused.
     quota_spec = at(quota, "spec")
     has_scopes = "scopes" in quota_spec or "scopeSelector" in quota_spec
     if counted.field == "limits" or has_scopes:

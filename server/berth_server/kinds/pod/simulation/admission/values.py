@@ -1,7 +1,7 @@
 """Reads and changes the JSON of a manifest, and sums its resources.
 
 The manifest has not been validated, so any field may have the wrong type. These helpers treat such a field as empty,
-and never raise. For example, `entries(spec.get("containers"))` is [] if `containers` is a string.
+and never raise. For example, `objects_in_list(spec.get("containers"))` is [] if `containers` is a string.
 """
 
 from collections.abc import Iterator
