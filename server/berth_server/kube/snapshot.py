@@ -47,7 +47,10 @@ class SnapshotStore(Store):
         """The outcome for each kind. It is set once `list` has yielded the kind's last page."""
 
     def request(self, kinds: Iterable[str], scope: ListScope = WHOLE) -> None:
-        """Start to list resources, all at once, so that they show nearly the same moment. Call `list` once for each."""
+        """Start to list resources, all at once, so that they show nearly the same moment. Call `list` once for each.
+
+        `scope` can limit the lists, for example to one namespace. The default, WHOLE, lists all objects.
+        """
         lister = replace(self._lister, scope=scope)
         for kind in kinds:
             self._unread_lists[kind] = _BackgroundList(lister, kind)

@@ -26,7 +26,10 @@ from berth_server.objects.writes import NOW, Binding, DeleteObject, Deletion, St
 
 
 class _Slot(Mutable):
-    """Serializes the writes of one item, and remembers the last write until the watch shows it."""
+    """Serializes the writes of one item, and remembers the last write until the watch shows it.
+
+    It is unrelated to the slots of a lane, which limit the writes in flight across all items.
+    """
 
     lock: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
     active_writes: int = 0
@@ -103,6 +106,7 @@ class StatusWriter(Writer):
             written = await self._store.patch_status(item.ref, changed, version=sent)
             version = slot.remember_response(written)
         if version <= sent:
+            # "The fence" is this patch here, and not the check for leadership.
             raise OutcomeUnknownError("the fence changed nothing", version=sent)
         return version
 
@@ -182,6 +186,7 @@ class StatusWriter(Writer):
         with _attaching_version(version):
             # With version 0, the only precondition is the UID.
             await self._store.apply(DeleteObject(ref.kind, ref.namespace, ref.name, ref.uid, version=0))
+        # As for a binding, the new version is unknown, so return the lowest that it can be.
         return version + 1
 
     def _status_body(self, item: Outgoing, slot: _Slot, what: StatusPatch) -> dict[str, Any]:
@@ -197,7 +202,10 @@ class StatusWriter(Writer):
 
 @contextmanager
 def _attaching_version(version: int) -> Iterator[None]:
-    """Attach the version that the write carried to every ConflictError and OutcomeUnknownError."""
+    """Attach the version that the write carried to every ConflictError and OutcomeUnknownError.
+
+    An exception that is not a KubeError becomes an OutcomeUnknownError.
+    """
     try:
         yield
     except (OutcomeUnknownError, ConflictError) as error:

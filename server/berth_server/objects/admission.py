@@ -64,7 +64,10 @@ class Charge(Frozen):
     used: int | Fraction | None
     """The usage that the cluster reports, or None if it is to be summed from the requests in the namespace."""
     entry: str = ""
-    """The entry of `spec.resourceClaims` whose claim is counted. A member shares the claims that its group has."""
+    """The name of the entry in the Pod's `spec.resourceClaims` whose claim is counted; empty for other charges.
+
+    If the Pod's group has a claim of that name, the members share the claim, so it is not charged to each of them.
+    """
 
 
 class Admitted(Frozen):

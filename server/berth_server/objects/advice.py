@@ -16,7 +16,7 @@ from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
 REFUSED: Final = "FailedCreate"
-"""The reason of a controller whose items the API server refuses."""
+"""The reason that a controller reports when the API server refuses to create its items, as Kubernetes spells it."""
 
 
 class Mention(NamedTuple):
@@ -36,7 +36,7 @@ class Cause(Frozen):
     facts: Sequence[str] = ()
     """Sentences that support the message."""
     others: Sequence[str] = ()
-    """Sentences about the candidates that were ruled out before."""
+    """Sentences about the other candidates: those that other reasons ruled out before this one."""
     summary: str = ""
     """A phrase without amounts, which is equal for the items that one change is likely to help."""
     public: str | None = None
@@ -44,7 +44,7 @@ class Cause(Frozen):
     missing_kind: str = ""
     """The kind of object that does not exist, if the reason does not say it."""
     detail: str = ""
-    """A phrase that replaces `summary` if all items of the cause have it."""
+    """A more exact phrase than `summary`. It is shown instead if all items with this cause have the same phrase."""
     mentions: Sequence[Mention] = ()
     """The items whose titles begin some of the facts."""
     private_facts: Sequence[str] | None = None
@@ -162,7 +162,7 @@ class MissingReplicas:
     """What the status of a controller says about the items that it has not created."""
 
     owners: tuple[str, ...]
-    """As in `Item.owners`."""
+    """The `Kind/name` of the workloads that the missing items would belong to, top first, as in `Item.owners`."""
     reason: str
     created: int
     """How many of the `wanted` items the controller has created."""

@@ -37,8 +37,9 @@ USE_THE_LABEL: Final = f"set the label {LABEL} and the annotation {MIN_COUNT} on
 TASK: Final = "volcano.sh/task-spec"
 _WORKER_INDEX: Final = "leaderworkerset.sigs.k8s.io/worker-index"
 _ALL_JOBS: Final = "jobset.sigs.k8s.io/global-replicas"
-"""The number of Jobs in a JobSet. The next label has the number in the Pod's own replicated Job."""
+"""The label with the number of Jobs in a Pod's JobSet."""
 _SIBLING_JOBS: Final = "jobset.sigs.k8s.io/replicatedjob-replicas"
+"""The label with the number of Jobs in the Pod's own replicated Job, which is one entry of the JobSet."""
 _UNSUPPORTED_KEYS: Final = {
     "yunikorn.apache.org/task-groups": "YuniKorn",
     "yunikorn.apache.org/task-group-name": "YuniKorn",
@@ -50,7 +51,7 @@ _UNSUPPORTED_KEYS: Final = {
 }
 """The keys of a Pod that declare a gang which Berth does not read, each with its scheduler."""
 _DESCRIBING_KEYS: Final = (MIN_COUNT, TOPOLOGY_KEY, DISRUPTION_MODE)
-"""The annotations that describe a gang, as opposed to the `LINKS`, which name it."""
+"""The annotations that describe a gang, as opposed to the `LINKS`: the labels and annotations that name it."""
 _GANG_KEYS: Final = frozenset((*LINKS, *_UNSUPPORTED_KEYS, *_DESCRIBING_KEYS))
 _VALID_COUNT: Final = re.compile(r"[1-9][0-9]{0,8}")
 _VALID_LABEL_KEY: Final = re.compile(r"([a-z0-9][-a-z0-9.]{0,252}/)?[A-Za-z0-9][-A-Za-z0-9_.]{0,62}")
@@ -145,6 +146,7 @@ def _startup_order_hint(source: str, labels: Mapping[str, str], annotations: Map
     if is_leader and source != VOLCANO:  # for Volcano, the operator lowers the minimum of its own PodGroup
         return f"check its LeaderWorkerSet: {LEADER_READY_FIRST}"
     has_other_replicated_jobs = labels.get(_ALL_JOBS) != labels.get(_SIBLING_JOBS)
+    # `min-count: all` asks only for the Pods of the Pod's own Job, which no other Job can hold back.
     if has_other_replicated_jobs and annotations.get(MIN_COUNT) != ALL_PODS:
         return f"check its JobSet: {JOBS_IN_ORDER}"
     return ""

@@ -89,7 +89,7 @@ class Decoder:
         try:
             resource = decoder.decode(data)
             resource.detach()  # copies the raw fields out of the input buffer
-        except REJECTED as error:
+        except REJECTED as error:  # all that msgspec raises for input that it cannot decode
             fault = _describe_unquoted_value(data) or str(error)
             raise DecodeError(_describe_failure(kind, data, fault)) from None
 
@@ -171,5 +171,6 @@ def _decode_identity(data: bytes | msgspec.Raw) -> Identity:
     """Decode only the name, namespace, UID and version. Of too deep an object, the deeper levels are cut off first."""
     whole = bytes(data)
     if is_too_deep(whole):
+        # Put null in place of the maps and lists inside `metadata`, `spec` and so on.
         whole = without(whole, containers(whole, _METADATA_LEVEL + 1))
     return _identified.decode(whole).metadata

@@ -116,7 +116,11 @@ class Followed(Frozen):
     If this is empty, Berth does not start without the right to list the resource.
     """
     writes: tuple[tuple[str, str], ...] = ()
-    """The (verb, subresource) pairs that Berth needs before a bind. A new leader waits for this watch to catch up."""
+    """The rights that Berth needs to write the resource before a bind, as (verb, subresource) pairs.
+
+    An empty subresource means the object itself. A new leader waits for the watch of such a resource to catch up, so
+    that it sees what the previous leader has written.
+    """
     write_limitation: str = ""
     """A description of what Berth cannot do without the rights in `writes`."""
     older_versions: tuple[str, ...] = ()

@@ -83,6 +83,7 @@ def foreign_groups(*, schedules: bool) -> tuple[Followed, ...]:
     volcano = FOREIGN_GROUPS[VOLCANO]
     if schedules:
         limitation = "operators that wait for the phase Inqueue create no Pods"
+        # The CRD may have no status subresource. The phase is then written by a patch of the object itself.
         volcano = replace(volcano, writes=(("patch", ""), ("patch", "status")), write_limitation=limitation)
     return FOREIGN_GROUPS[COSCHEDULING], volcano
 
@@ -177,4 +178,4 @@ def _is_hard_topology(topology: Any) -> bool:
 
 
 def _is_count(value: Any) -> bool:
-    return type(value) is int and value >= 0
+    return type(value) is int and value >= 0  # `isinstance` would accept True and False too

@@ -39,7 +39,8 @@ CONNECT_SECONDS: Final = 5.0
 WRITE_CONNECT_SECONDS: Final = 2.0
 """How long a leader's write may wait for a connection after the leadership check.
 
-`Timing.write` must be at least the sum of this, `sockets.UNACKNOWLEDGED_SECONDS` and the API server's write timeout.
+The election assumes that a write ends within `lease_timing.Timing.write`. That time must be at least the sum of this,
+`sockets.UNACKNOWLEDGED_SECONDS` and the API server's write timeout.
 """
 READ_TIMEOUT_SECONDS: Final = 60.0
 _TIMED_OUT_SHARE: Final = 0.95
@@ -48,6 +49,7 @@ _TIMED_OUT_SHARE: Final = 0.95
 The share is below 1 because the caller's own timeout may cancel the request just before.
 """
 _PAST_DEADLINE: Final = 0.0
+"""A time of the event loop that has passed. A timeout that is moved there expires at once."""
 _UNAUTHORIZED: Final = HTTPStatus.UNAUTHORIZED.value
 _NETWORK_ERRORS: Final = (aiohttp.ClientError, HttpProcessingError, OSError)
 
@@ -100,7 +102,7 @@ class Connection:
         self._may_write = may_write
         self._streams: set[_Stream] = set()
         self.accepts_gzip = False
-        """Whether large responses may be compressed. That makes a list cost the API server half as much again."""
+        """Whether large responses may be compressed. Compression makes a list cost the API server 50% more."""
 
     async def __aenter__(self) -> Self:
         await self._sessions.load_credentials()

@@ -1,7 +1,7 @@
 """The address and credentials of a cluster, from kubeconfig files or from the Pod's service account.
 
 A `Source` says where to look, and `Source.read` returns the `Credentials` as they are at that moment. Tokens expire and
-certificates are rotated, so `sessions` calls `read` again at `Credentials.aged_at`, and after a 401.
+certificates are rotated, so `sessions` calls `read` again at `Credentials.reload_at`, and after a 401.
 """
 
 import os
@@ -43,7 +43,7 @@ class Credentials:
     """The URL of the proxy."""
     context: str
     """The name of the kubeconfig context."""
-    aged_at: datetime | None
+    reload_at: datetime | None
     """When to reload the credentials. If None, they are reloaded only when the server rejects them."""
     impersonation: tuple[tuple[str, str], ...] = ()
     """The Impersonate-* headers, whose names may repeat."""
@@ -163,7 +163,7 @@ async def _load_credentials(context: Context, source: Source) -> Credentials:
         authorization=user.authorization,
         proxy=proxy_of(server, cluster.proxy_url),
         context=context.name,
-        aged_at=user.reload_at,
+        reload_at=user.reload_at,
         impersonation=_impersonation_headers(context.user, source),
     )
 

@@ -69,15 +69,15 @@ class Route:
         target: str,
         headers: Iterable[tuple[str, str]],
         body: bytes,
-        limits: aiohttp.ClientTimeout,
+        timeouts: aiohttp.ClientTimeout,
         before_sending: Callable[[], None],
     ) -> Response:
         """Send the request at most once. Raises the errors of aiohttp, and those of `before_sending`.
 
         No await suspends between `before_sending` and the write to the socket.
         """
-        async with asyncio.timeout(limits.total):
-            connection = await self._connect(pool, limits)
+        async with asyncio.timeout(timeouts.total):
+            connection = await self._connect(pool, timeouts)
             try:
                 request_line = f"{method} {self._target_prefix}{target} HTTP/1.1"
                 all_headers = self._all_headers(headers, body)
@@ -90,9 +90,9 @@ class Route:
             connection.release()
             return response
 
-    async def _connect(self, pool: aiohttp.BaseConnector, limits: aiohttp.ClientTimeout) -> Connection:
+    async def _connect(self, pool: aiohttp.BaseConnector, timeouts: aiohttp.ClientTimeout) -> Connection:
         try:
-            return await pool.connect(self._template, traces=[], timeout=limits)
+            return await pool.connect(self._template, traces=[], timeout=timeouts)
         except TimeoutError as error:
             # This type tells the caller that nothing was sent.
             raise aiohttp.ConnectionTimeoutError from error

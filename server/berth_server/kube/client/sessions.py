@@ -133,7 +133,7 @@ class SessionKeeper:
 
     def are_credentials_due(self) -> bool:
         """Whether it is time to reload the credentials, for example because a token is about to expire."""
-        reload_at = self.current.credentials.aged_at
+        reload_at = self.current.credentials.reload_at
         return reload_at is not None and datetime.now(UTC) >= reload_at
 
     async def renew_credentials(self) -> None:

@@ -107,9 +107,10 @@ class Elector:
         self._was_free = False
         """Whether `look` found the Lease missing or released."""
         self._lease_at_look: LeaseRecord | None = None
+        """The Lease as `look` found it, or None if it found none."""
 
     async def look(self) -> None:
-        """Read the Lease before `run`, for `is_first`. A failure is left to `run` to report."""
+        """Read the Lease before the cluster is listed, for `is_first`. A failure is left to `run` to report."""
         with suppress(KubeError):
             record = await self._read()
             self._lease_at_look = record
@@ -119,9 +120,11 @@ class Elector:
     def is_first(self) -> bool:
         """For the leader: whether the Lease was missing or released at `look`, and nobody else has held it since.
 
-        If so, the new leader need not wait for its watches to show the last writes of a previous leader.
+        If so, the lists that followed `look` have all writes of earlier leaders, so the new leader need not wait for
+        its watches to show them.
         """
-        # `foreign` is the last Lease that another replica wrote, or None if this replica has seen none.
+        # `foreign` is the last Lease that `run` has seen from another replica. If nobody else has led since `look`,
+        # that is still the released Lease which `look` found. If the Lease was missing, both are None.
         return self._was_free and self.election.foreign == self._lease_at_look
 
     async def run(self, changed: Callable[[], None] = lambda: None) -> None:

@@ -2,8 +2,7 @@
 
 Updates are PUT requests, because the API server's built-in FlowSchema for leader election does not match PATCH. If
 Berth's role grants `patch` but not `update`, updates are merge patches instead. Both methods keep the fields that
-others have set. The HTTP client may resend a PUT after a lost connection; if the first PUT succeeded, the second gets a
-conflict.
+others have set.
 """
 
 from typing import Any, Final
@@ -78,23 +77,23 @@ class LeaseClient:
 
     async def write(self, record: LeaseRecord, version: str, seconds: float) -> LeaseRecord:
         """Update the Lease at `version`, or create it if `version` is empty. Return the stored Lease."""
-        body = _json_of_record(record)
+        fields = _json_of_record(record)
         if version:
-            answer = await self._update(body, version, seconds)
+            answer = await self._update(fields, version, seconds)
         else:
-            answer = await self._create(body, seconds)
+            answer = await self._create(fields, seconds)
         if answer.code not in _SUCCESS:
             raise write_failure(answer.code, answer.body, answer.retry_after)
         return self._parse_and_remember(answer)
 
-    async def _create(self, body: dict[str, Any], seconds: float) -> Response:
-        body |= {"apiVersion": f"{LEASES.group}/{LEASES.version}", "kind": LEASES.name}
-        body["metadata"] |= {"namespace": self._namespace, "name": self._name}
+    async def _create(self, fields: dict[str, Any], seconds: float) -> Response:
+        metadata = {**fields["metadata"], "namespace": self._namespace, "name": self._name}
+        body = {**fields, "metadata": metadata, "apiVersion": f"{LEASES.group}/{LEASES.version}", "kind": LEASES.name}
         return await self._send("POST", LEASES.path(self._namespace), body, seconds)
 
-    async def _update(self, changes: dict[str, Any], version: str, seconds: float) -> Response:
-        """Send the changes by PUT or PATCH, whichever was last allowed. If it is forbidden, try the other method."""
-        changes["metadata"]["resourceVersion"] = version
+    async def _update(self, fields: dict[str, Any], version: str, seconds: float) -> Response:
+        """Send the fields by PUT or PATCH, whichever was last allowed. If it is forbidden, try the other method."""
+        changes = {**fields, "metadata": {**fields["metadata"], "resourceVersion": version}}
         # The whole Lease includes the UID, so if the Lease was deleted, the PUT conflicts instead of recreating it.
         whole_lease = merge_patch(decode_served(_any_json, self._last_json), changes)
         bodies = {"PUT": whole_lease, "PATCH": changes}

@@ -141,6 +141,7 @@ class ResourceEndpoint:
                     yield event_of(self._kind, line, self._decoder)
                     await yield_to_other_tasks()  # `readany` never yields while it has data
 
+                # `moderation` is in seconds: both the gap below which a watch is busy, and the length of its pause.
                 is_busy = arrived_at - previous_chunk_done_at < self._followed.moderation
                 if is_busy:
                     await _pause_reading(response, self._followed.moderation)

@@ -91,7 +91,11 @@ class ResourceHealth:
         self._log.info(f"reading {api.resource} as {api.version}", kind=self._kind)
 
     def _report_outage(self, error: KubeError, now: float) -> None:
-        """Report an outage, unless an optional resource may fail alone, as when its conversion webhook is down."""
+        """Report an outage to the `OutageLog`, if the failure shows one, and begin the quiet time.
+
+        An optional resource may fail alone, as when its conversion webhook is down. Unless the API server is
+        unreachable, such a failure counts as an answer, so that it neither begins an outage nor prolongs one.
+        """
         if self._is_required() or error.is_unreachable:
             self._log.unanswered(self._kind, str(error))
         else:

@@ -142,7 +142,7 @@ class Informer:
             try:
                 if may_be_restored:
                     await self._check_can_resume(version)
-                may_be_restored = True
+                may_be_restored = True  # a restore may be what ends the next watch
 
                 version_at_open = version
                 async for event in self._endpoint.stream(version, _jittered_watch_seconds()):
@@ -188,6 +188,7 @@ class Informer:
         """Raise GoneError if etcd was restored to before `version`, because a watch from there would miss events.
 
         A restore restarts the API server and so ends every watch, which is why a check between watches is enough.
+        Raises NotFoundError if the resource has become absent or is served differently, which also needs a new list.
         """
         # An upgrade restarts the API server too.
         if self._endpoint.older is not None and await self._endpoint.is_served_differently():

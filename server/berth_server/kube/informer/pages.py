@@ -48,18 +48,22 @@ class ListPage(msgspec.Struct):
     items: list[msgspec.Raw] | None = None
 
 
-class _Versioned(msgspec.Struct):
-    metadata: ListMeta
+class _ItemMetadata(msgspec.Struct, rename="camel"):
+    resource_version: str
+
+
+class _VersionOnlyItem(msgspec.Struct):
+    metadata: _ItemMetadata
 
 
 _pages: Final = msgspec.json.Decoder(ListPage)
-_versioned: Final = msgspec.json.Decoder(_Versioned)
+_version_only_items: Final = msgspec.json.Decoder(_VersionOnlyItem)
 
 
 def newest_in(page: ListPage) -> int:
     """Return the highest version of the page's objects, or 0 if it has none."""
     try:
-        versions = [_versioned.decode(item).metadata.version for item in page.items or ()]
+        versions = [int(_version_only_items.decode(item).metadata.resource_version) for item in page.items or ()]
     except (msgspec.DecodeError, ValueError, RecursionError):
         return page.metadata.version  # no object is newer than its list
     return max(versions, default=0)
@@ -109,7 +113,7 @@ def page_of(answer: Response) -> ListPage:
         raise read_failure(answer.code, answer.body, answer.retry_after)
     try:
         page = _parse_body(answer.body)
-    except REJECTED as error:
+    except REJECTED as error:  # all that msgspec raises for input that it cannot decode
         raise UnavailableError(f"not a list: {error}") from None
     version = page.metadata.resource_version
     if not is_version(version):
@@ -135,8 +139,8 @@ def _split_into_items(body: bytes) -> ListPage:
 
 def _split_without_recursion(body: bytes) -> ListPage:
     """Cut the items out of a page in which one item is nested too deeply, so that the others are still read."""
-    item_spans = containers(body, _ITEM_LEVEL)
-    page_of_nulls = _pages.decode(without(body, item_spans))
+    item_spans = containers(body, _ITEM_LEVEL)  # the start and end of each JSON object or array at that level
+    page_of_nulls = _pages.decode(without(body, item_spans))  # `without` puts null in place of each span
     if len(item_spans) != len(page_of_nulls.items or ()):
         raise msgspec.DecodeError(TOO_DEEP) from None
     items = [msgspec.Raw(body[start:end]) for start, end in item_spans]

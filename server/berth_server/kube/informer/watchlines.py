@@ -30,16 +30,16 @@ class _Line(msgspec.Struct):
     object: msgspec.Raw
 
 
-class _Versioned(msgspec.Struct, rename="camel"):
+class _VersionMetadata(msgspec.Struct, rename="camel"):
     resource_version: str = ""
 
 
-class _Bare(msgspec.Struct):
-    metadata: _Versioned
+class _VersionOnlyObject(msgspec.Struct):
+    metadata: _VersionMetadata
 
 
 _lines: Final = msgspec.json.Decoder(_Line)
-_bare: Final = msgspec.json.Decoder(_Bare)
+_version_only_objects: Final = msgspec.json.Decoder(_VersionOnlyObject)
 
 
 class LineSplitter:
@@ -128,7 +128,7 @@ def _parse_deep_line(line: bytes) -> _Line:
     spans = containers(line, _OBJECT_LEVEL)  # the start and end of each JSON object or array at that level
     if len(spans) != 1:
         raise msgspec.DecodeError(TOO_DEEP)
-    without_object = _lines.decode(without(line, spans))
+    without_object = _lines.decode(without(line, spans))  # `without` puts null in place of the object
     start, end = spans[0]
     return _Line(without_object.type, msgspec.Raw(line[start:end]))
 
@@ -140,7 +140,7 @@ def bare_version(data: bytes | msgspec.Raw) -> int:
         # Put null in place of the maps and lists inside `metadata`, `spec` and so on. The resourceVersion stays.
         whole = without(whole, containers(whole, _OBJECT_LEVEL + 1))
     try:
-        text = _bare.decode(whole).metadata.resource_version
+        text = _version_only_objects.decode(whole).metadata.resource_version
     except msgspec.DecodeError:
         return 0
     return int(text) if text and is_version(text) else 0

@@ -82,6 +82,7 @@ class BundleReader:
         self._unpacker = Unpacker(scheme, skip=self._skipped.problems.append)
         self._object_count = 0
         self._aliases = Aliases()
+        """Limits how far YAML aliases may expand, in all files together."""
 
     @property
     def listed_kinds(self) -> set[str]:
@@ -100,6 +101,7 @@ class BundleReader:
             _reject_dump(file, alone=alone)
             paths.append(PurePath(file.name))
             try:
+                # `kubectl cluster-info dump` prints the logs of containers between its lists.
                 yield self._read_file(without_logs(_as_utf8(file)))
             except MemoryError:
                 raise ManifestError(f"{shown(file.name)}: {OUT_OF_MEMORY}") from None

@@ -41,7 +41,7 @@ _WITH_QUANTITIES: Final = frozenset(
         "RuntimeClass",
         "PersistentVolume",
         "PersistentVolumeClaim",
-        *TEMPLATES,
+        *TEMPLATES,  # the kinds with a Pod template, such as Deployment
     )
 )
 _RESOURCE_LIST: Final = re.compile(rb'"(?:%b)":\s*\{[^{}]*\}' % "|".join(RESOURCE_LISTS).encode())
@@ -141,4 +141,5 @@ def _is_real_node(manifest: ManifestObject, scheme: Scheme) -> bool:
     if manifest.kind != "Node" or not manifest.version:
         return False
     node = manifest.resource(scheme)
+    # Every kubelet sets this label.
     return node is not None and "kubernetes.io/os" in (node.metadata.labels or ())

@@ -256,7 +256,10 @@ class EmbeddedStore(Store):
     # --- helpers -----------------------------------------------------------------------------------------------
 
     def _add_verbatim(self, new: Verbatim) -> None:
-        """Add an object that has its UID and creation time. Watches get no event for it, so they must list again."""
+        """Take over an object that has its UID and creation time, and set its `version` in place.
+
+        Watches get no event for the object, so they must list again.
+        """
         objects = self._objects.setdefault(new.kind, {})
         existing = objects.setdefault((new.namespace, new.name), new)
         if existing is not new:

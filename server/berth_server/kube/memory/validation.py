@@ -38,7 +38,17 @@ def validate_object(where: str, kind: str, manifest: JSON, scheme: Scheme) -> Ma
     raw = _normalize(subject, manifest, namespace)
     version = str(metadata.get("resourceVersion") or "")
     heartbeat = _decode_for_heartbeat(where, store_name, raw, scheme)
-    return ManifestObject(where, store_name, namespace, name, uid, created, version, raw, heartbeat)
+    return ManifestObject(
+        place=where,
+        kind=store_name,
+        namespace=namespace,
+        name=name,
+        uid=uid,
+        created=created,
+        version=version,
+        raw=raw,
+        heartbeat=heartbeat,
+    )
 
 
 def _read_name(subject: str, manifest: JSON) -> str:
@@ -96,7 +106,11 @@ def _decode_for_heartbeat(where: str, store_name: str, raw: JSON, scheme: Scheme
 
 
 def read_text(mapping: JSON, field: str, path: str) -> str:
-    """Return a string field, or an empty string if it is absent or null. Raises ManifestError for other types."""
+    """Return a string field, or an empty string if it is absent or null. Raises ManifestError for other types.
+
+    `path` begins the error's message. It is a `where` or a `subject`, with `: metadata` appended for a field of the
+    metadata. Such a field is then named as in `metadata.uid`.
+    """
     value = mapping.get(field)
     if value is None or isinstance(value, str):
         return value or ""

@@ -180,8 +180,8 @@ async def test_how_long_credentials_are_good(
 
     monkeypatch.setattr(user_credentials, "datetime", Clock)
     (tmp_path / "token").write_text("from a file\n")
-    aged_at = (await Source(kubeconfig(tmp_path, cluster, user)).read()).aged_at
-    assert (None if aged_at is None else (aged_at - Clock.now(UTC)).total_seconds()) == want_seconds
+    reload_at = (await Source(kubeconfig(tmp_path, cluster, user)).read()).reload_at
+    assert (None if reload_at is None else (reload_at - Clock.now(UTC)).total_seconds()) == want_seconds
 
 
 async def test_what_is_secret(tmp_path: Path) -> None:

@@ -99,11 +99,11 @@ async def test_a_refresh_is_saved(login, issuer, changes, tmp_path_factory, monk
     assert (login.saved, len(issuer.posts), login.files) == ((VALID, "secret-1"), 1, ["config"])
 
 
-@pytest.mark.parametrize(("expiry", "want_aged_at"), [(2**33, 2**33 - 10), (1e30, 2**35 - 10), (None, None)])
-async def test_a_valid_token_is_used_until_it_expires(login, issuer, expiry, want_aged_at):
+@pytest.mark.parametrize(("expiry", "want_reload_at"), [(2**33, 2**33 - 10), (1e30, 2**35 - 10), (None, None)])
+async def test_a_valid_token_is_used_until_it_expires(login, issuer, expiry, want_reload_at):
     login.write({"id-token": jwt(expiry)})
-    aged_at = (await Source(str(login.path)).read()).aged_at
-    assert (aged_at, issuer.posts) == (want_aged_at and datetime.fromtimestamp(want_aged_at, UTC), [])
+    reload_at = (await Source(str(login.path)).read()).reload_at
+    assert (reload_at, issuer.posts) == (want_reload_at and datetime.fromtimestamp(want_reload_at, UTC), [])
 
 
 async def test_a_refresh_token_that_is_not_rotated_stays(login, issuer):
