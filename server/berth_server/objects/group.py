@@ -79,7 +79,8 @@ class Group:
     past_runs: frozenset[str] = frozenset()
     """The controllers, such as `Job/train-1`, of the other runs under a derived group's name.
 
-    It is set only for a group that is built from a request's manifests, and in older dumps.
+    Their Pods do not count for this run. The field is set only for a group that is built from a request's manifests,
+    and in older dumps.
     """
     jobs: frozenset[str] = frozenset()
     """For a derived group: the names of the Jobs in its run."""

@@ -33,7 +33,7 @@ class Stage(Enum):
     """A phase from a newer API version. The item holds capacity if it is assigned, and is never planned."""
 
 
-_HOLDING: Final = (Stage.ACTIVE, Stage.UNKNOWN)
+_STAGES_THAT_HOLD_CAPACITY: Final = (Stage.ACTIVE, Stage.UNKNOWN)
 
 
 @read_only
@@ -77,7 +77,10 @@ class Item:
     terms: tuple[Hashable, ...] = ()
     """What affects where other items go once this item is placed: its affinity terms, host ports and volumes."""
     tally: Requests = ()
-    """Amounts that are summed for each candidate, as requests are, but are never checked against a capacity."""
+    """Amounts that are summed for each candidate, as requests are, but are never checked against a capacity.
+
+    For example, the scores read a Pod's cpu and memory from here, with a default in place of a missing request.
+    """
     nominated: str = ""
     """The name of the candidate that the item is nominated to, or empty."""
     message: str = field(default="", metadata=OMITTED)
@@ -109,7 +112,10 @@ class Item:
     resizing_from: Requests | None = None
     """While the kubelet defers an in-place resize: the requests granted so far. `requests` includes the new size."""
     ended: int | None = None
-    """When a Pod ended, in wall microseconds, if its status says so. It is not needed for the Pod of a Job."""
+    """When a Pod ended, in wall microseconds, if its status says so.
+
+    The time tells one run of a gang from the next. It is None for the Pod of a Job, because the Job itself does that.
+    """
     draft_group: Group | None = field(default=None, metadata=OMITTED)
     """For a member that a request gives as a manifest: its PodGroup, if that has claims. The state may lack it."""
     admitted: Admitted | None = field(default=None, compare=False, metadata=OMITTED)
@@ -141,7 +147,7 @@ class Item:
     @property
     def holds_capacity(self) -> bool:
         """Whether the item's requests count against the candidate that it is assigned to."""
-        return self.stage in _HOLDING and self.assigned
+        return self.stage in _STAGES_THAT_HOLD_CAPACITY and self.assigned
 
     @property
     def is_daemon(self) -> bool:

@@ -173,22 +173,25 @@ def claim_templates(pod: JSON, owner: JSON) -> dict[str, ClaimRecipe]:
     return recipes
 
 
-def _with_volumes(pod: JSON, claims: dict[str, JSON]) -> JSON:
-    """Add persistentVolumeClaim volumes. Each replaces any volume with the same name."""
+def _with_volumes(pod: JSON, sources: dict[str, JSON]) -> JSON:
+    """Return the Pod with more volumes. Each replaces any volume with the same name.
+
+    `sources` maps the name of a volume to its `persistentVolumeClaim`, such as `{"claimName": "data-db-2"}`.
+    """
     spec = pod.get("spec")
-    if not claims or not isinstance(spec, dict):
+    if not sources or not isinstance(spec, dict):
         return pod
     volumes = spec.get("volumes") or []
     if not isinstance(volumes, list):
         return pod  # the Pod adapter reports the malformed field
 
-    new_names = list(claims)  # not a set, because a malformed volume name may be unhashable
+    new_names = list(sources)  # not a set, because a malformed volume name may be unhashable
     kept = []
     for volume in volumes:
         is_replaced = isinstance(volume, dict) and volume.get("name") in new_names
         if not is_replaced:
             kept.append(volume)
-    added = [{"name": name, "persistentVolumeClaim": source} for name, source in claims.items()]
+    added = [{"name": name, "persistentVolumeClaim": source} for name, source in sources.items()]
     return {**pod, "spec": {**spec, "volumes": [*kept, *added]}}
 
 

@@ -68,7 +68,11 @@ class UpdatePolicy(Frozen):
     max_surge: IntOrPercent = _NO_PODS
     max_unavailable: IntOrPercent = _NO_PODS
     partition: int | None = 0
-    """For a StatefulSet: the number of ordinals that are not replaced. None if no `rollingUpdate` would be stored."""
+    """For a StatefulSet: the number of ordinals that are not replaced.
+
+    None if the API server would store no `rollingUpdate`. That differs from 0: during an update, the controller then
+    gives some new Pods the old template.
+    """
     first_ordinal: int = 0
     """`spec.ordinals.start` of a StatefulSet."""
     is_parallel: bool = False
@@ -80,11 +84,11 @@ class UpdatePolicy(Frozen):
     spec: bytes = b"{}"
     """The rest of the spec as JSON."""
     is_hook: bool = False
-    """Whether Helm or Argo CD deletes the object before it applies the manifest."""
+    """Whether the object is a hook of Helm or Argo CD. They delete a hook and create it anew, and never update it."""
     runs_twice: bool = False
     """Whether the object is a hook both before and after the rollouts."""
     is_merged: bool = False
-    """Whether the manifest comes from an API server, and so has the fields that others have set."""
+    """Whether the manifest comes from an API server, which has merged in the fields that others have set."""
     starts_early: bool = False
     """Whether the object is a pre-upgrade hook of any kind, even a DaemonSet, for which Helm does not wait."""
     hook_weight: int = 0

@@ -19,6 +19,7 @@ from berth_server.observability.logging import Log
 YOUNG_GENERATION_THRESHOLD: Final = 10_000
 """The allocation count that triggers a collection of generation 0. A few placements would exceed the default, 700."""
 PERIOD_SECONDS: Final = 0.5
+"""The time between two collections of `Collector`."""
 PAUSE_SECONDS: Final = 0.003
 """If a collection takes more CPU time than this, its survivors are frozen."""
 THAW_SECONDS: Final = 3600.0
@@ -33,7 +34,10 @@ _MALLOC_TRIM: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)
 
 @contextmanager
 def reading_much() -> Iterator[None]:
-    """Disable garbage collection while the initial state is loaded, then freeze the loaded objects."""
+    """Disable garbage collection while the initial state is loaded, then freeze the loaded objects.
+
+    This also raises the threshold of generation 0, for the rest of the process's life.
+    """
     gc.disable()
     try:
         yield

@@ -23,7 +23,8 @@ from berth.manifests.limits import problem_of, read_bytes, read_utf8
 App = Callable[[dict[str, Any], Callable[..., Any]], Iterable[bytes]]
 MAX_CONNECTIONS: Final = 64
 _REFUSED: Final = b"the metrics require a token: send Authorization: Bearer TOKEN\n"
-_HANDSHAKE_SECONDS: Final = 10.0
+_SOCKET_TIMEOUT_SECONDS: Final = 10.0
+"""How long a client may keep the TLS handshake, a read or a write waiting."""
 _POLL_SECONDS: Final = 0.1
 """The longest time that `close` waits for the thread."""
 
@@ -34,7 +35,10 @@ class ExpositionError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """PEM files for TLS. If `client_ca` is set, a client needs a certificate signed by one of its CAs."""
+    """The server's key pair for TLS, as PEM files.
+
+    If `client_ca` is set, a client needs a certificate that one of the CAs in that file has signed.
+    """
 
     certificate: Path
     key: Path
@@ -224,7 +228,7 @@ def _server_class_for(host: str, encryption: _Encryption | None) -> type[WSGISer
 class _Silent(WSGIRequestHandler):
     """A request handler without an access log."""
 
-    timeout = _HANDSHAKE_SECONDS
+    timeout = _SOCKET_TIMEOUT_SECONDS
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 -- as in the library
         """Drop the log line."""

@@ -84,7 +84,7 @@ def _configure_library_logs(
     )
     handler = logging.StreamHandler(stream)
     handler.setFormatter(formatter)
-    handler.addFilter(_is_about_the_server)
+    handler.addFilter(_is_worth_logging)
 
     root = logging.getLogger()
     root.handlers[:] = [handler]
@@ -93,10 +93,10 @@ def _configure_library_logs(
     IO_LOG.setLevel(threshold)  # Berth's own log of its I/O, such as the files that it reads, is exempt from that
 
 
-def _is_about_the_server(record: logging.LogRecord) -> bool:
-    """Drop the error that gRPC logs if a client leaves just as its response is sent. gRPC does not export the class."""
+def _is_worth_logging(record: logging.LogRecord) -> bool:
+    """Return False only for the error that gRPC logs if a client leaves just as its response is sent."""
     error = record.exc_info[1] if record.exc_info else None
-    return type(error).__name__ != "ExecuteBatchError"
+    return type(error).__name__ != "ExecuteBatchError"  # by name, because gRPC does not export the class
 
 
 def audit_log() -> Log:

@@ -93,7 +93,7 @@ class _NoMetric:
 
 
 def _factory(metric_type: str, registry: CollectorRegistry | None) -> Callable[..., Any]:
-    """Return the constructor of a prometheus_client class such as "Counter", or a stand-in without a registry."""
+    """Return the constructor of a prometheus_client class such as "Counter". Without a registry, a `_NoMetric`."""
     if registry is None:
         return _NoMetric()
     import prometheus_client  # noqa: PLC0415 - it loads an HTTP server and client

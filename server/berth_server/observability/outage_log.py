@@ -13,10 +13,12 @@ SAY_AGAIN_SECONDS: Final = 60.0
 
 
 class OutageLog(Log):
-    """Wraps a `Log`. Warnings during an outage are mostly its consequences, so they get the level info.
+    """Wraps a `Log`, and keeps an outage from filling it with warnings.
 
     The *witnesses* of an outage are the leader election and the watches. Each reports under its `kind`, such as "Lease"
     or "Pod", whether the API server answers it. An outage lasts while any witness gets no answer.
+
+    While two or more get no answer, other warnings are mostly consequences of the outage, so they get the level info.
     """
 
     def __init__(self, log: Log, monotonic: Callable[[], float] = time.monotonic) -> None:

@@ -66,7 +66,7 @@ class PlacementService(Service):
             queueing_hints(given.kinds, given.engines),
             signature=self._signature,
             reservation_ended=self._reservation_ended,
-            lease_expired=self._lease_expired,
+            lease_expired=self._attempt_expired,
         )
         self.store = given.store
         self.kinds = given.kinds
@@ -133,7 +133,7 @@ class PlacementService(Service):
         self.callers.reservation_ended(reservation, end)
         self.queueing.handlers.reservation_ended(reservation, end)
 
-    def _lease_expired(self, attempt: Attempt) -> None:
+    def _attempt_expired(self, attempt: Attempt) -> None:
         self.queueing.requeuer.lose(attempt)
 
     def _waiting_members(self, uid: str) -> list[Item]:
@@ -151,7 +151,10 @@ class PlacementService(Service):
         self.ingest.pass_time(self.clock.monotonic())
 
     async def start(self, *, needs_all: bool = True) -> None:
-        """List the cluster's objects and start watching them."""
+        """List the cluster's objects and start watching them.
+
+        With `needs_all=False`, the start goes on if the list of an optional kind fails or hangs.
+        """
         await self.ingest.start(needs_all=needs_all)
         # If this replica already leads, restore the reservations that the previous leader has stored.
         self.callers.take_over()

@@ -66,6 +66,7 @@ class BindTasks:
         return self._by_reservation_id[reservation.id]
 
     def __iter__(self) -> Iterator[str]:
+        """Yield the IDs of the reservations that have a running task."""
         return iter(self._by_reservation_id)
 
     def _forget(self, reservation_id: str, finished: asyncio.Task[WriteResult]) -> None:
@@ -180,8 +181,8 @@ class AssignmentWriter:
                 self._telemetry.log.warning("binds have stalled", reason=self._health.reason_for(item))
 
         if reservation.group:
-            # Extend the attempt's lease until the write must have ended. Otherwise the members whose writes are still
-            # to be sent would be released, and the gang split.
+            # Renew the attempt's lease as of the time by which the write must have ended. Otherwise the members whose
+            # writes are still to be sent would be released, and the gang split.
             answered_by = self._reader.clock.monotonic() + LONGEST_WRITE_SECONDS + 1
             self._attempts.extend(reservation.attempt_id, answered_by)
 

@@ -33,6 +33,7 @@ from berth_server.queue.backoff import Jitter, backoff
 
 T = TypeVar("T")
 POLL_SECONDS: Final = 1.0
+"""After this long, a task that waits for a change looks again, even if nothing has woken it."""
 _Target = tuple[str, str, str]
 """(kind, namespace, name) of an object that is written."""
 
@@ -77,7 +78,10 @@ class ClaimWriter:
         self._refusals: dict[_Target, str] = {}
         """How the API server has last refused each write that is being repeated."""
         self.unsettled: set[_Target] = set()
-        """The objects with a write that is in flight or has an unknown outcome. `stop` does not clear it."""
+        """The objects with a write that is in flight or has an unknown outcome.
+
+        A shutdown keeps the Lease while there is one, because the write may still land. So `stop` does not clear this.
+        """
 
     def send(self, writes: Sequence[ObjectWrite], assumed: Assumptions = ()) -> Batch:
         """Start sending writes in order, up to the first that fails. `writes` must not be empty.
@@ -134,7 +138,7 @@ class ClaimWriter:
         rewinds = self._rewinds
         refusal = await self._send_all(writes, written)
         for result in written.values():
-            while rewinds == self._rewinds and not self._shows(result):
+            while rewinds == self._rewinds and not self._view_shows(result):
                 await self._changes.wait([result.uid], POLL_SECONDS)
         for target in targets:
             del self._open[target]
@@ -152,7 +156,7 @@ class ClaimWriter:
             chained = replace(write, uid=earlier.uid, version=earlier.version)
             self.unsettled.add(_target(write))
             try:
-                written[_target(write)] = await self._settled(chained)
+                written[_target(write)] = await self._send_until_settled(chained)
             except KubeError as error:
                 self.unsettled.remove(_target(write))
                 if not isinstance(error, ConflictError | NotFoundError):
@@ -166,10 +170,10 @@ class ClaimWriter:
             self.unsettled.remove(_target(write))
         return None
 
-    async def _settled(self, write: ObjectWrite) -> ObjectWrite:
-        """Send a write until its outcome is known. Raises ConflictError if only the view knows the outcome."""
+    async def _send_until_settled(self, write: ObjectWrite) -> ObjectWrite:
+        """Repeat `_send_once` until the outcome is known. Raises ConflictError if only the view knows the outcome."""
         try:
-            return await self._once(write)
+            return await self._send_once(write)
         except OutcomeUnknownError as error:
             self._log.warning("outcome of a write is unknown; retrying", object=write.title, reason=str(error))
         failures = 0
@@ -177,13 +181,14 @@ class ClaimWriter:
         while rewinds == self._rewinds and not self._is_outdated(write):
             # A failure of this copy does not show whether the first one was applied.
             with contextlib.suppress(KubeError):
-                return await self._once(write)
+                return await self._send_once(write)
             failures += 1
             if not self._is_outdated(write):
                 await self._changes.wait([write.uid], backoff(failures, self._jitter))
         raise ConflictError(f"{write.title} has changed")
 
-    async def _once(self, write: ObjectWrite) -> ObjectWrite:
+    async def _send_once(self, write: ObjectWrite) -> ObjectWrite:
+        """Send a write, and return a copy of it with the UID and the version that the object has afterwards."""
         try:
             if isinstance(write, ItemStatusWrite):
                 return replace(write, version=await self._request(change_item(write.item, write.patch)))
@@ -199,7 +204,7 @@ class ClaimWriter:
         """Send one request in a task of the dispatcher. A shutdown waits for that task, but not for the batch."""
         return await self._dispatcher.tasks.run(self._dispatcher.send(request, Lane.BIND))
 
-    def _shows(self, result: ObjectWrite) -> bool:
+    def _view_shows(self, result: ObjectWrite) -> bool:
         """Whether the view has reached the result of a write. A deletion has no resulting version."""
         view = self._ingest.views[result.kind]
         if view.absent is not None:
@@ -217,7 +222,7 @@ class ClaimWriter:
         uid, version = held or ("", 0)
         if uid != write.uid:
             # The view lacks this object. That means a deletion only if the view has reached the object's version.
-            return self._shows(write)
+            return self._view_shows(write)
         return version > write.version
 
 

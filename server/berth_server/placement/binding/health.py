@@ -47,8 +47,9 @@ HELD_RETRIES: Final = 6
 With the usual backoff, these take 35 s. An item that still fails then must let others have its place.
 """
 MOST_FAILURES: Final = 20
+"""A brake engages when the items that were refused since the last success have failed this often together."""
 DIFFERENT_ITEMS: Final = 5
-"""A brake engages when this many items were refused since the last success, and have MOST_FAILURES together."""
+"""At least this many items must share those failures, so that a single broken item engages no brake."""
 
 
 class Failures(Mutable):
@@ -207,7 +208,8 @@ class BindHealth:
         if self._may_be_tried(uid, item, workload):
             return None
         self._lines.add(workload, uid, was_refused=self._was_refused(item.uid))
-        # `BrakeLines` activates the key when the pause ends. This deadline only serves to refresh its status message.
+        # `BrakeLines` activates the key when the pause ends. This deadline only serves to refresh its status message,
+        # so it follows NOTE_PAUSE_SECONDS, the least time between two messages of an item.
         until = self._clock.monotonic() + NOTE_PAUSE_SECONDS
         return Wait(WaitReason.BRAKE, f"scheduling is paused: {self.reason_for(item)}", until)
 

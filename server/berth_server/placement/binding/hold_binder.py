@@ -211,7 +211,8 @@ class HoldBinder:
         await pause()
         for member in remaining:
             results_by_id[member.id] = await self.bind_member(member, member.attempt_id)
-            self._attempts.extend(member.attempt_id, self._reader.clock.monotonic())
+            # Each bind is progress, and renews the lease of the driver's attempt.
+            self._attempts.extend(member.attempt_id, now=self._reader.clock.monotonic())
             await pause()
 
     async def bind_member(self, member: Reservation, attempt_id: str = "") -> MemberBound:

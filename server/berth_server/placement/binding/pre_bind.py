@@ -118,6 +118,7 @@ class PreBinder:
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """Wake the task of a reservation that has ended. If PreBind ran in vain, let the plugins clean up."""
+        # `pre_bound` has the volumes and devices for which PreBind was started, whether or not it has succeeded.
         has_begun_pre_bind = bool(reservation.pre_bound)
         if not has_begun_pre_bind:
             return
@@ -246,7 +247,8 @@ def _timeout_failure(reservation: Reservation, steps: PendingSteps, began: float
     seconds = reservation.held_until - began
     message = f"timed out after {seconds:.0f} s waiting for {reservation.waiting_for}"
     devices = [device for wait in steps.waits for device in wait.devices]
-    is_candidates_fault = not steps.writes  # it is not, if one of Berth's own writes is still open
+    # Blame the candidate only if all of Berth's own writes are done.
+    is_candidates_fault = not steps.writes
     return Fail(message, is_refusal=is_candidates_fault, devices=devices)
 
 

@@ -81,7 +81,7 @@ class ClaimReleaser(PostFilter):
 
 def _waiting_items(request: PostFilterRequest) -> Iterator[Item]:
     """Yield the item that has found no place, or the waiting members of the tree that has found none."""
-    subject = request.preemptor
+    subject = request.preemptor  # the field has this name even if nothing is going to be evicted
     if isinstance(subject, Item):
         yield subject
     else:

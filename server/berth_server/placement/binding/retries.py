@@ -33,14 +33,14 @@ def keep_place(reader: Reader, ingest: Ingest, health: BindHealth, reservation: 
     is_paused = health.refusal_for(item) is not None
     must_yield_place = is_paused and not _may_find_no_other_place(item, reservation)
 
-    # The state stores a hold as a related object.
+    # The state stores a hold as a related object. `put_own` adds one that stems from this process and not from a watch.
     hold = Hold(reservation.candidate.name).related(item)
     if has_no_retries_left or must_yield_place:
-        reader.state.remove_related(hold.key)
+        reader.state.remove_related(hold.key)  # an earlier failure may have left a hold
         return
     ingest.put_own(hold, HOLD_SECONDS)
 
-    if _has_written_claims(reservation) and reader.state.holds.is_preempting(item.uid):
+    if _has_begun_pre_bind(reservation) and reader.state.holds.is_preempting(item.uid):
         # A preemptor's nomination overrides a retry hold. But the claims may now tie the item to this candidate, so
         # move the nomination here.
         nomination = Hold(reservation.candidate.name, HoldCause.PREEMPTION).related(item)
@@ -49,9 +49,9 @@ def keep_place(reader: Reader, ingest: Ingest, health: BindHealth, reservation: 
 
 def _may_find_no_other_place(item: Item, reservation: Reservation) -> bool:
     """Whether the item is the member of a group, or has claims."""
-    return bool(item.group or _has_written_claims(reservation) or item.claim_names)
+    return bool(item.group or _has_begun_pre_bind(reservation) or item.claim_names)
 
 
-def _has_written_claims(reservation: Reservation) -> bool:
-    """Whether PreBind has begun for the item's volumes or devices."""
+def _has_begun_pre_bind(reservation: Reservation) -> bool:
+    """Whether PreBind has begun for the item's volumes or devices, so that their claims may have been written."""
     return bool(reservation.pre_bound)

@@ -39,7 +39,10 @@ class Lending:
         self._trees = Trees(context.reader)
 
     async def check(self, old: Reservation, item: Item, assumed: Assumptions) -> None:
-        """Raise PlacementError RESERVATION_CONFLICT if `old` owes its place to a priority that `item` lacks."""
+        """Raise PlacementError RESERVATION_CONFLICT if `old` owes its place to a priority that `item` lacks.
+
+        `assumed` has the volumes and devices that `item` would have after the transfer.
+        """
         if item.priority >= old.item.priority:
             return
         if old.evicted_priority is not None and old.evicted_priority >= item.priority:

@@ -174,7 +174,8 @@ class Losses:
         return ID_PATTERN.match(key) is not None and not key.startswith(self._reservations.id_prefix)
 
     def _infer_ending_from_item(self, reservation_id: str, owner: str) -> _Ending:
-        item_uid = self._item_uids_by_digits.get(reservation_id[ITEM_DIGITS], "")
+        digits_of_item = reservation_id[ITEM_DIGITS]  # ITEM_DIGITS is a slice
+        item_uid = self._item_uids_by_digits.get(digits_of_item, "")
         item = self._reader.state.items.get(item_uid)
         if item is None:
             return _Ending(NEW_LEADER)

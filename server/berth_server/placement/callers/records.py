@@ -3,8 +3,9 @@
 `nominatedNodeName` has the Node, as for any slow bind (KEP-5278). The message of the condition PodScheduled has the
 rest, as the JSON of a `StoredReservation`. The bind overwrites both. `stored_holds` reads them.
 
-The record has the *term*, the seconds that each renewal grants, but not the expiry. So a renewal costs no write. A Run
-has no such field, and its reservation is not recorded.
+The record has the *term*, the seconds that each renewal grants, but not the expiry. So a renewal costs no write.
+
+The reservation of a Run is not recorded, because a Run's status has no field like `nominatedNodeName`.
 """
 
 import asyncio
@@ -32,7 +33,7 @@ from berth_server.state.reservation_records import End, Reservation
 
 _HAND_OVER_SECONDS: Final = 3.0
 """How long a shutdown waits for the records that are not written yet."""
-_AGAIN_SECONDS: Final = 0.1
+_RETRY_PAUSE_SECONDS: Final = 0.1
 """The pause before a shutdown repeats the writes that have failed."""
 
 
@@ -117,7 +118,7 @@ class ReservationRecords:
                 return
             await for_each(owed_uids, self._reporter.confirm)
             some_have_failed = bool(self._reporter.owed())
-            await asyncio.sleep(_AGAIN_SECONDS if some_have_failed else 0)
+            await asyncio.sleep(_RETRY_PAUSE_SECONDS if some_have_failed else 0)
 
     def _request_writes(self, hold_key: str) -> None:
         """Have the reporter write the records of the hold with this `Reservation.key`."""
