@@ -78,8 +78,8 @@ class Transfers:
         old = self._find_old_reservation(request)
         if old is None or self._reservations.of_item(item.uid) is not None:
             return  # the item wins no place by this call
-        assumed = self._require_fit(old, item)
-        await self._lending.check(old, item, assumed)
+        volumes_and_devices = self._require_fit(old, item)
+        await self._lending.check(old, item, volumes_and_devices)
 
     def _find_old_reservation(self, request: TransferRequest) -> Reservation | None:
         """Return the reservation to pass on, or None if it has ended. Raises PlacementError if it may not pass."""
@@ -139,7 +139,7 @@ class Transfers:
         if existing is not None:
             return self._merge(old, existing)
 
-        assumed = self._require_fit(old, item)
+        volumes_and_devices = self._require_fit(old, item)
         self._quota.check([item], request.owner, replaced=old.item.uid)
 
         self._reservations.drop(old, End.TRANSFERRED)
@@ -152,10 +152,11 @@ class Transfers:
             held_until=clock.monotonic() + request.hold,
             wall=clock.wall(),
             profile=self._choose_profile(old, item),
-            assumed=assumed,
+            assumed=volumes_and_devices,
             term=request.hold,
         )
         new.decision_id = old.decision_id
+        # A further transfer is checked against what was evicted for this place too.
         new.evicted_priority = old.evicted_priority
         return new
 
@@ -192,7 +193,8 @@ class Transfers:
         row = row_of(cycle, old.candidate.ref, self._reader.kind(item))
         rejection_code = cycle.filter_one(row)  # 0 if the item fits
         if rejection_code and self._may_ignore_holds(old, item, cycle, row, without_stand_in):
-            cycle = Cycle(cycle.profile, item, without_stand_in.view(above_holds(item)))
+            view_without_holds = without_stand_in.view(above_holds(item))
+            cycle = Cycle(cycle.profile, item, view_without_holds)
             rejection_code = cycle.filter_one(row)
         if rejection_code:
             raise conflict(item, old.candidate.name, rejection_at(cycle, row, rejection_code))
@@ -206,7 +208,7 @@ class Transfers:
         if unsupported_constraint:
             raise not_eligible(item, unsupported_constraint)
 
-    def _may_ignore_holds(self, old: Reservation, item: Item, cycle: Cycle, row: int, trial: Trial) -> bool:
+    def _may_ignore_holds(self, old: Reservation, item: Item, cycle: Cycle, row: int, without_stand_in: Trial) -> bool:
         """Whether the item may be filtered as if no capacity were kept for waiting items.
 
         If the stand-in is in the way of those items just as much, the transfer takes nothing more from them. The
@@ -217,7 +219,7 @@ class Transfers:
             return False
 
         # Compare the rejections of the two, with the stand-in at the item's priority.
-        stand_in_view = trial.view(replace(stand_in, priority=cycle.item.priority))
+        stand_in_view = without_stand_in.view(replace(stand_in, priority=cycle.item.priority))
         stand_in_cycle = Cycle(cycle.profile, stand_in, stand_in_view)
         rejections_of_item = set(cycle.filter_all(row))
         rejections_of_stand_in = set(stand_in_cycle.filter_all(row))

@@ -98,7 +98,7 @@ class Turns:
     def end_served(self, uid: str) -> None:
         """End a turn whose caller has got its reservations."""
         del self._waiters.present[uid]
-        self._preemption.end(uid, "it is reserved for its caller", "scheduled")
+        self._preemption.end(uid, why="it is reserved for its caller", result="scheduled")
         self._free_kept_capacity(uid)
         self._update_statuses(uid)  # a gang may have more members than were reserved
 
@@ -111,7 +111,7 @@ class Turns:
 
         self._reservations.drop_all(self._undelivered_reservations(waiter), End.RELEASED)
         if self._has_placed_by_label(uid):
-            self._preemption.end(uid, "its caller no longer waits", "cancelled")
+            self._preemption.end(uid, why="its caller no longer waits", result="cancelled")
             self._free_kept_capacity(uid)
 
         self._update_statuses(uid)
@@ -138,7 +138,7 @@ class Turns:
         if preemption is None or not preemption.is_writing:
             return []
         places = list(preemption.plan.placed)
-        self._preemption.end(uid, "its caller has no call open", "cancelled")
+        self._preemption.end(uid, why="its caller has no call open", result="cancelled")
         self._activate_key(uid)
         return places
 
@@ -150,8 +150,8 @@ class Turns:
             state.remove_related(standing.related.key)
         for item in self._waiting_items(uid):
             # The state stores a hold as a related object. Its key does not depend on the candidate, so any name does.
-            hold = Hold("").related(item)
-            state.remove_related(hold.key)
+            key_of_hold = Hold("").related(item).key
+            state.remove_related(key_of_hold)
         self._context.ingest.flush_events()
 
     # --- the words NO_CALLER in the status ------------------------------------------------------------------------

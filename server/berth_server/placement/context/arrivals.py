@@ -15,7 +15,7 @@ class Arrivals:
     def __init__(self, state: ClusterState) -> None:
         self._state = state
         self._arrival_of: dict[str, int] = {}
-        """UID -> creation time."""
+        """UID -> its `arrival`, which is the creation time."""
         self._ordinals: dict[int, dict[str, int]] = {}
         """Creation time -> UID -> its number within that second. The inner dicts are in the order of arrival."""
 

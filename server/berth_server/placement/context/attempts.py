@@ -3,6 +3,8 @@
 An attempt starts when a driver pops a key (a queue entry: a Pod, a Run or a tree of groups). It ends when the driver
 calls Done or when its lease (its time limit) expires. Done carries no result, because the server has already recorded
 the result. A call that arrives after the lease has expired fails with ATTEMPT_OVER and changes nothing.
+
+The attempt on a tree has a child attempt, a *part*, for each reserved member, because each member has its own bind.
 """
 
 import secrets
@@ -213,7 +215,10 @@ class Attempts:
         return True
 
     def release(self, attempt_id: str) -> bool:
-        """Undo `retain`, and start a new lease. Return True if the driver has finished: then end the attempt."""
+        """Undo `retain`, and start a new lease.
+
+        Return True if the driver has finished meanwhile. The caller of this method must then end the attempt.
+        """
         attempt = self._attempts.get(attempt_id)
         if attempt is None:
             return False

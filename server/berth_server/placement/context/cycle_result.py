@@ -19,7 +19,7 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 class Done(Enum):
-    """The ends of a cycle after which its key does not wait."""
+    """The ends of a cycle after which its key does not wait. This is not the driver's call Done."""
 
     NOTHING = auto()
     """No cycle ran, or the call must not change the attempt's result."""

@@ -12,7 +12,7 @@ from berth_server.objects.gang_owners import JOB, JobProgress, progress_of
 from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
 from berth_server.objects.resources import BasePod
-from berth_server.objects.workload import revision_name
+from berth_server.objects.workload import direct_owner
 from berth_server.placement.context.listings import Named
 from berth_server.state.cluster import ClusterState
 
@@ -52,7 +52,7 @@ class GangControllers:
     def _add_to_count(self, item: Item | None, change: int) -> None:
         if item is None or not item.group or not item.owners:
             return
-        controller = item.namespace, revision_name(item)
+        controller = item.namespace, direct_owner(item.owners)
         gang = item.declaration.name if item.declaration else item.group
 
         counts = self._pod_counts.setdefault(controller, Counter())

@@ -68,9 +68,10 @@ class Ingest(Timed):
         self._tasks: list[asyncio.Task[object]] = []
         self._watch_timeouts: dict[str, asyncio.Timeout] = {}
         """The timeout around the open watch of each kind. It has no deadline, and only serves `_abort_watch`."""
-        self._moved = asyncio.Event()
+        self._version_advanced = asyncio.Event()
         """Set whenever the version of a view may have advanced."""
         self._rewound: list[Rewound] = []
+        """The callbacks of `subscribe_rewound`."""
         self._open_lists: set[str] = set()
         """The required kinds whose list has begun and not ended. `ListApplier` writes this."""
 
@@ -171,11 +172,11 @@ class Ingest(Timed):
             left = deadline - self._clock.monotonic()
             if left <= 0:
                 return False
-            self._moved.clear()
+            self._version_advanced.clear()
             # Before Python 3.12, asyncio.wait_for swallows a cancellation that coincides with the event.
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(left):
-                    await self._moved.wait()
+                    await self._version_advanced.wait()
         return True
 
     async def catch_up(self, kind: str, version: int, patience: float) -> None:
@@ -244,6 +245,7 @@ class Ingest(Timed):
                 outdated_lists_in_a_row = 0
                 await self._watch(kind)
             except (GoneError, TimeoutError):
+                # The API server no longer has the view's version, or `_abort_watch` has asked for a list.
                 must_relist = True
             except KubeError as error:
                 self._log.warning("watch ended", kind=kind, reason=str(error))
@@ -325,7 +327,7 @@ class Ingest(Timed):
     def apply(self, event: WatchEvent) -> None:
         """Apply one watch event."""
         observed = event.resource or event.undecodable
-        if observed is not None:
+        if observed is not None:  # an event without an object only advances the version
             if event.type is EventType.DELETED and observed.metadata is not None:
                 self._objects.delete(event.kind, observed.metadata)
             else:
@@ -347,4 +349,4 @@ class Ingest(Timed):
         # Halfway through a list, the state mixes old and new objects, and may show an overcommit that is not real.
         if not self._open_lists:
             self.state.overcommits.settle()
-        self._moved.set()
+        self._version_advanced.set()

@@ -33,9 +33,9 @@ class KindView(Mutable):
     listed: bool = False
     """Whether a list has been applied up to its last page."""
     unlisted: dict[Named, tuple[str, int]] = msgspec.field(default_factory=dict)
-    """During a list: the entries of `held` that no page has contained yet."""
+    """During a list: the known objects that no page has contained yet. It starts as a copy of `held`."""
     held: dict[Named, tuple[str, int]] = msgspec.field(default_factory=dict)
-    """(namespace, name) -> (UID, newest observed version), for each object that exists."""
+    """(namespace, name) -> (UID, newest observed version), for each known object. It is unrelated to holds."""
     undecodable_keys: set[Named] = msgspec.field(default_factory=set)
     """Objects whose newest version cannot be decoded. The state has a stand-in, their last good version, or nothing."""
     hiding_keys: set[Named] = msgspec.field(default_factory=set)
@@ -89,21 +89,21 @@ def key_of(metadata: Identity) -> Named:
 
 
 def mark_absence(
-    state: ClusterState, kind: str, resource: str, absent: Absence | None, older: OlderApi | None = None
+    state: ClusterState, item_kind: str, resource: str, absent: Absence | None, older: OlderApi | None = None
 ) -> None:
-    """Record in the state whether `resource` is absent, or served by an older API, for the items of `kind`.
+    """Record in the state whether `resource` is absent, or served by an older API, for the items of `item_kind`.
 
     Each fact is a *marker*: a related object that exists while the fact holds. For example, the marker FORBIDDEN for
     ResourceSlices tells the plugins that devices may exist although the state has none.
     """
     are_objects_unknown = absent is not None and absent.hides_objects
-    _set_marker(state, _marker(kind, resource, FORBIDDEN, _why_unknown(absent)), applies=are_objects_unknown)
+    _set_marker(state, _marker(item_kind, resource, FORBIDDEN, _why_unknown(absent)), applies=are_objects_unknown)
 
-    _set_marker(state, _marker(kind, resource, OLDER_API, older), applies=older is not None)
+    _set_marker(state, _marker(item_kind, resource, OLDER_API, older), applies=older is not None)
 
     # FOREIGN_KINDS are the PodGroups of other projects, such as Volcano.
     is_project_missing = absent is Absence.NOT_SERVED and resource in FOREIGN_KINDS
-    _set_marker(state, _marker(kind, resource, NOT_SERVED, None), applies=is_project_missing)
+    _set_marker(state, _marker(item_kind, resource, NOT_SERVED, None), applies=is_project_missing)
 
 
 def _why_unknown(absent: Absence | None) -> object:
@@ -115,8 +115,8 @@ def _why_unknown(absent: Absence | None) -> object:
     return None  # Berth lacks the right to list
 
 
-def _marker(kind: str, resource: str, fact: str, value: object) -> Related:
-    pool = PoolKey(kind, namespace="", name="")
+def _marker(item_kind: str, resource: str, fact: str, value: object) -> Related:
+    pool = PoolKey(item_kind, namespace="", name="")
     return Related(pool, kind=fact, namespace="", name=resource, uid="", version=0, value=value)
 
 

@@ -137,12 +137,12 @@ def stale_item(item: Item) -> PlacementError:
     )
 
 
-def stale_target(item: Item, candidate: CandidateRef, uid: str, kind: Kind) -> PlacementError:
-    """Return the STALE_TARGET error. `uid` is the recreated candidate's UID, or "" if the candidate left the pool."""
-    now = f"has uid {uid} now" if uid else f"is not {kind.messages.describe(item.pool)} any more"
+def stale_target(item: Item, candidate: CandidateRef, new_uid: str, kind: Kind) -> PlacementError:
+    """Return the STALE_TARGET error. `new_uid` is that of the recreated candidate, or "" if it left the pool."""
+    change = f"has uid {new_uid} now" if new_uid else f"is not {kind.messages.describe(item.pool)} any more"
     return PlacementError(
         Reason.STALE_TARGET,
-        f"{candidate.name} {now}, it was {candidate.uid}: filter again.",
-        metadata={"candidate": candidate.name, "asked_uid": candidate.uid, "uid": uid},
+        f"{candidate.name} {change}, it was {candidate.uid}: filter again.",
+        metadata={"candidate": candidate.name, "asked_uid": candidate.uid, "uid": new_uid},
         retry_after=0.0,
     )

@@ -56,6 +56,7 @@ def _longest_silent_candidate(view: View, rows: Rows) -> Candidate | None:
     # All rows are unavailable for the same reason, so the first one tells.
     if not _has_stale_heartbeat(view, rows[0], candidates[0]):
         return None
+    # `stamp` is the time of the last heartbeat. A candidate without any counts as the oldest.
     return min(candidates, key=lambda candidate: candidate.stamp or 0)
 
 
@@ -64,8 +65,9 @@ def _has_stale_heartbeat(view: View, row: int, candidate: Candidate) -> bool:
     if candidate.silent is None:
         return False  # this candidate sends no heartbeats
     stale_code, _clock_skew_code = candidate.silent
-    code = view.columns.availability[row]
-    return bool(code == stale_code and code != candidate.unavailable)
+    current_code = view.columns.availability[row]
+    # `unavailable` is the code that the object has by itself, before the age of its heartbeat is considered.
+    return bool(current_code == stale_code and current_code != candidate.unavailable)
 
 
 def _heartbeat_text(candidate: Candidate, now: int) -> str:

@@ -68,7 +68,7 @@ _OUTCOME_OF_INELIGIBLE: Final[Mapping[IneligibleReason, Done | WaitReason]] = {
 """What becomes of the queue key of an ineligible item: it is done, or it waits for this reason."""
 
 
-class _Batch(NamedTuple):
+class _EarlierDryRuns(NamedTuple):
     """State that the dry runs of one PlanBatch share.
 
     With it, the second Pod does not get the capacity or the quota that the first Pod would use.
@@ -109,10 +109,10 @@ class Planner:
         self._quota = cycle.quota
         self._post_filter = post_filter
 
-    async def plan(self, request: PlanRequest, batch: _Batch | None = None) -> results.PlanResult:
-        """Choose a candidate and, unless this is a dry run, reserve it."""
+    async def plan(self, request: PlanRequest, earlier: _EarlierDryRuns | None = None) -> results.PlanResult:
+        """Choose a candidate and, unless this is a dry run, reserve it. Only PlanBatch passes `earlier`."""
         if request.dry_run:
-            return await self._dry_run(request, batch)
+            return await self._dry_run(request, earlier)
         existing(request.item)  # raises for a manifest, which can only have a dry run
 
         # Slow work ahead of the cycle, such as evaluating device selectors, would hold up a driver's queue. So a driver
@@ -148,16 +148,16 @@ class Planner:
         )
         return CycleResult(preempted.applied_to(wait), result.answer, decision_id=result.decision_id)
 
-    async def _dry_run(self, request: PlanRequest, batch: _Batch | None) -> results.PlanResult:
-        """Evaluate the item after the earlier dry runs of the batch. If it fits, the later ones see it placed."""
+    async def _dry_run(self, request: PlanRequest, earlier: _EarlierDryRuns | None) -> results.PlanResult:
+        """Evaluate the item after the earlier dry runs of the batch. If it fits, add it to `earlier`."""
         reader = self._reader
-        trial = batch.trial if batch else None
-        admission = batch.admission if batch else None
+        trial = earlier.trial if earlier else None
+        admission = earlier.admission if earlier else None
         item = await reader.locate_for_cycle(request.item, request.read)
         cycle = reader.new_cycle(item, request.read.profile, trial)
         plan = dry_run(reader, self._reservations, Evaluation(reader, cycle, admission=admission))
-        if batch is not None:
-            batch.place_if_fits(item, cycle, plan)
+        if earlier is not None:
+            earlier.place_if_fits(item, cycle, plan)
         return plan
 
     async def plan_batch(
@@ -167,7 +167,7 @@ class Planner:
 
         If `independent`, a dry run does not see the earlier ones. An entry that is already a failure is passed through.
         """
-        earlier = None if independent else _Batch(Trial(self._reader.state), Admission(self._reader))
+        earlier = None if independent else _EarlierDryRuns(Trial(self._reader.state), Admission(self._reader))
         planned: list[results.PlanResult | results.Failure] = []
         pause = ShortSteps(self._reader.clock)
         for request in batch:
@@ -178,9 +178,11 @@ class Planner:
                 planned.append(await self._plan_or_fail(request, earlier))
         return planned
 
-    async def _plan_or_fail(self, request: PlanRequest, batch: _Batch | None) -> results.PlanResult | results.Failure:
+    async def _plan_or_fail(
+        self, request: PlanRequest, earlier: _EarlierDryRuns | None
+    ) -> results.PlanResult | results.Failure:
         try:
-            return await self.plan(request, batch)
+            return await self.plan(request, earlier)
         except PlacementError as error:
             return results.Failure.of(error)
         except CustomPluginError as error:

@@ -34,7 +34,7 @@ class PostFilterResult(Frozen):
     suffix: str = ""
     """The text to append to the message."""
     shared: bool = True
-    """Whether the result also applies to the keys that have the same signature and class key."""
+    """Whether the result also applies to the keys that have the same signature and `PostFilter.class_key`."""
     reason: WaitReason = WaitReason.UNSCHEDULABLE
     until: float | None = None
     """When to try again even without an event, in monotonic seconds."""
@@ -54,5 +54,8 @@ class PostFilter(Protocol):
         ...
 
     def class_key(self, uid: str) -> Hashable:
-        """Return what `run` reads of the queued item or tree with this UID, besides the inputs of the filters."""
+        """Return what `run` reads of the queued item or tree with this UID, besides the inputs of the filters.
+
+        For example, preemption reads the priority. Keys that differ in this value do not share a result.
+        """
         ...

@@ -48,7 +48,7 @@ class Quota(Frozen):
         """Raise PlacementError TOO_MANY_HELD if reserving `items` would exceed the caller's quota.
 
         `replaced` is the UID of the item or root whose wait or hold they take over. A caller's first hold in a pool is
-        exempt from the limit on capacity.
+        exempt from the limit on its share.
         """
         waiter = self._reader.waiters.get(replaced)
         is_in_line = waiter is not None and waiter.owner == owner
@@ -58,7 +58,7 @@ class Quota(Frozen):
     def admit(self, waiter: Waiter, key: str, *, continues_turn: bool = False) -> None:
         """Raise PlacementError TOO_MANY_HELD if a caller may not wait for the items of `waiter`. Set its `is_counted`.
 
-        Items that need new candidates take no share of the present ones. Refusing them would keep their Pods from
+        Items that need new candidates take no share of the existing ones. Refusing them would keep their Pods from
         asking an autoscaler for Nodes, for example when a pool of GPUs is scaled to zero. With `continues_turn`, the
         call repeats a wait that was admitted earlier, so the share is not checked again.
         """
@@ -87,7 +87,7 @@ class Quota(Frozen):
             return None
 
         reservations = self._counted_reservations(identity)
-        waits = self._served_waits(identity) if is_in_line else self._open_waits(identity)
+        waits = self._waits_with_kept_places(identity) if is_in_line else self._open_waits(identity)
         holds = waits | _items_by_hold(reservations)  # a wait counts like a hold
         holds.pop(replaced, None)
 
@@ -125,7 +125,7 @@ class Quota(Frozen):
             waits[uid] = list(waiter.items) if waiter.is_counted else self._items_with_kept_place(waiter)
         return waits
 
-    def _served_waits(self, identity: str) -> dict[str, list[Item]]:
+    def _waits_with_kept_places(self, identity: str) -> dict[str, list[Item]]:
         """Return the items for which places are freed or kept, for each wait of a caller that has such items.
 
         The other waits are left out. Otherwise two waits that exceed the limit together would block each other for
@@ -136,9 +136,9 @@ class Quota(Frozen):
         for uid, waiter in all_turns.items():
             if identity_of(waiter.owner) != identity:
                 continue
-            served_items = self._items_with_kept_place(waiter)
-            if served_items:
-                waits[uid] = served_items
+            kept_items = self._items_with_kept_place(waiter)
+            if kept_items:
+                waits[uid] = kept_items
         return waits
 
     def _items_with_kept_place(self, waiter: Waiter) -> list[Item]:
@@ -196,7 +196,7 @@ def _items_by_hold(reservations: Iterable[Reservation]) -> dict[str, list[Item]]
 
 
 def _needs_new_candidates(reader: Reader, items: Sequence[Item]) -> bool:
-    """Whether the items could not be placed even if all present candidates were empty."""
+    """Whether the items could not be placed even if all existing candidates were empty."""
     # One item stands for all that have the same pool and requests.
     examples = {(item.pool, item.requests): item for item in items}.values()
     view_by_pool = {item.pool: reader.state.view(item) for item in examples}

@@ -52,5 +52,5 @@ def _template_of(rival: Item) -> Hashable:
     if not rival.owners:
         return rival.namespace, rival.template
     # The labels are left out. The Pods of a StatefulSet or an indexed Job differ in a label, which nearly never decides
-    # where they fit.
+    # where they fit. Replicas usually share one spec object, so its `id` saves a slow comparison.
     return rival.namespace, (rival.owners, id(rival.spec), rival.requests, rival.priority)

@@ -41,15 +41,15 @@ LOOK_AGAIN_SECONDS: Final = 0.5
 MAX_YIELD_SECONDS: Final = 10.0
 """How long one key gives way in all. On a busy candidate, one head start follows another."""
 MAX_CYCLES: Final = 64
-"""How many rivals one attempt evaluates, which it does in one step. If there are more, it assumes a race."""
+"""The most cycles that one attempt runs for rivals, one for each, without a pause. Beyond that, it assumes a race."""
 _SCORE_MARGIN: Final = 10
 """Another scheduler breaks ties at random and sees a slightly different cluster, so this close a score may win."""
 
 
 def extender_marker(kind: str) -> Related:
     """Return the related object which records that the extender is on. Dumps and simulations then know it too."""
-    near = PoolKey(kind, namespace="", name="")
-    return Related(near, kind="Extender", namespace="", name="", uid="", version=0, value=None)
+    pool = PoolKey(kind, namespace="", name="")
+    return Related(pool, kind="Extender", namespace="", name="", uid="", version=0, value=None)
 
 
 def has_extender(state: ClusterState, kind: str) -> bool:
@@ -209,27 +209,27 @@ def _likely_competitors(rivals: Collection[Item]) -> Collection[Item]:
 
 
 def place_rival(
-    reader: Reader, trial: Trial, rival: Item, feared: AbstractSet[str], *, only_there: bool = True
+    reader: Reader, trial: Trial, rival: Item, contested: AbstractSet[str], *, only_there: bool = True
 ) -> str | None:
-    """Place a rival in the trial on one of the `feared` candidates. Return the candidate's UID, or None if none fits.
+    """Place a rival in the trial on a `contested` candidate. Return the candidate's UID, or None if none fits.
 
-    `feared` has the UIDs of the candidates that Berth wants for its own items. Without `only_there`, the rival may go
-    to any candidate, but prefers a feared one unless another scores clearly better.
+    `contested` has the UIDs of the candidates that Berth wants for its own items. Without `only_there`, the rival may
+    go to any candidate, but prefers a contested one unless another scores clearly better.
     """
     # The other scheduler does not see Berth's holds, so use a copy of the rival against which none counts.
     cycle = reader.new_cycle(above_holds(rival), trial=trial)
     columns = cycle.view.columns
-    rows_of_feared = [columns.row_of_uid[uid] for uid in feared if uid in columns.row_of_uid]
-    feared_rows = np.array(sorted(rows_of_feared), np.intp)
-    rows = feared_rows if only_there else np.arange(len(columns))
+    rows_of_contested = [columns.row_of_uid[uid] for uid in contested if uid in columns.row_of_uid]
+    contested_rows = np.array(sorted(rows_of_contested), np.intp)
+    rows = contested_rows if only_there else np.arange(len(columns))
 
     try:
         feasible = rows[cycle.filter(rows) == FEASIBLE]
         ranked = cycle.score(feasible)
         if not len(ranked.rows):
             return None
-        is_feared = np.isin(ranked.rows, feared_rows)
-        scores = ranked.total + np.where(is_feared, _SCORE_MARGIN, 0)
+        is_contested = np.isin(ranked.rows, contested_rows)
+        scores = ranked.total + np.where(is_contested, _SCORE_MARGIN, 0)
         row = int(ranked.rows[np.argmax(scores)])
         trial.place(rival, columns.uids[row], cycle.reserve(row))
     except PluginError:

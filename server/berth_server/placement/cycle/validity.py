@@ -78,7 +78,8 @@ def _settle_contest(reader: Reader, reservations: Reservations, own: Reservation
     contenders = {own.key: [own], **_other_contenders(reader, reservations, own)}
     uids_by_key = {key: _item_uids(reservations, key, members) for key, members in contenders.items()}
 
-    left_out = set(reader.state.holds.nominees())  # `cycle_of` explains why nominees do not count
+    # Nominees are left out too. A preemptor's victims are still there, so its capacity would count twice.
+    left_out = set(reader.state.holds.nominees())
     for uids in uids_by_key.values():
         left_out.update(uids)
     trial = Trial(reader.state, without=left_out)

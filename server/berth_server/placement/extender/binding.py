@@ -41,7 +41,7 @@ class ExtenderBinder:
     _checks: Checks
     _filters: GuardFilters
     _binder: Binder
-    _begin: Callable[[], None]
+    _prepare_for_bind: Callable[[], None]
     """Requires leadership, and runs the timers that are due."""
 
     async def bind(self, named: ExistingItem, node: str) -> BindOutcome:
@@ -50,7 +50,7 @@ class ExtenderBinder:
         deadline = clock.monotonic() + WAIT_SECONDS
         conflicted_version: int | None = None
         while True:
-            self._begin()
+            self._prepare_for_bind()
             is_last_try = clock.monotonic() >= deadline
             if not is_last_try and not self._is_in_view(named, node, conflicted_version):
                 await sleep(clock, POLL_SECONDS)

@@ -27,7 +27,7 @@ from berth_server.placement.extender.guard import HoldGuard
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
 
-SIGNATURE: Final = "Berth"
+WORD_IN_EVERY_REASON: Final = "Berth"
 """Every reason contains this word, so a new leader can find the items that its predecessor rejected."""
 UNKNOWN: Final = "node(s) were not yet known to Berth"
 

@@ -24,7 +24,7 @@ from berth_server.objects.writes import PatchObject
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.updates import Update
-from berth_server.placement.extender.checks import SIGNATURE, Checks
+from berth_server.placement.extender.checks import WORD_IN_EVERY_REASON, Checks
 from berth_server.placement.extender.guard import CLAIMED, CONFLICTS
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
@@ -39,8 +39,8 @@ MIN_SAMPLE: Final = 100
 """kube-scheduler offers every feasible Node if there are fewer than this. Otherwise it may offer only a sample."""
 
 
-class _Waiting(Frozen):
-    """A rejected item."""
+class _RejectedItem(Frozen):
+    """An item that the extender has rejected, and that waits to be woken."""
 
     item: Item
     names: frozenset[str]
@@ -55,11 +55,11 @@ class _ChangesSinceReview(Mutable):
     candidate_names: set[str] = msgspec.field(default_factory=set)
     """The candidates that have changed."""
     has_distant_change: bool = False
-    """Whether an affinity target has gone or a related object has changed. That concerns `is_held_afar`."""
+    """Whether an affinity target has gone or a related object has changed. That can free an item on any candidate."""
     has_freed_anywhere: bool = False
     """Whether capacity was freed by an event that names no candidate."""
 
-    def select_candidates(self, waiting: _Waiting) -> frozenset[str]:
+    def select_candidates(self, waiting: _RejectedItem) -> frozenset[str]:
         """Return the names of the candidates on which a rejected item must be checked again."""
         if self.has_freed_anywhere:
             return waiting.names
@@ -76,7 +76,7 @@ class Waker:
         self._checks = checks
         self._reconciler = reconciler
         self._telemetry = telemetry
-        self._waiting: dict[str, _Waiting] = {}
+        self._waiting: dict[str, _RejectedItem] = {}
         self._changes = _ChangesSinceReview()
         self._has_changes = asyncio.Event()
         telemetry.metrics.extender_waiting.set_function(lambda: len(self._waiting))
@@ -93,11 +93,11 @@ class Waker:
         """Record that the item was rejected on all offered candidates."""
         before = self._waiting.pop(item.uid, None)
         if before is None:
-            before = _Waiting(item, frozenset(), is_held_afar=False)
+            before = _RejectedItem(item, frozenset(), is_held_afar=False)
         # The names add up, because a member of a group is offered one topology domain at a time.
         all_names = _intern(before.names.union(names))
         is_held_afar = before.is_held_afar or CONFLICTS in reasons or CLAIMED in reasons
-        self._remember(_Waiting(item, all_names, is_held_afar))
+        self._remember(_RejectedItem(item, all_names, is_held_afar))
 
         # If kube-scheduler has offered only a sample, and another Node would pass, wake the Pod so that it gets the
         # next sample. This ends when a sample has no new candidate.
@@ -106,7 +106,7 @@ class Waker:
         if may_be_sample and has_new_names and self._passes_outside(item, all_names):
             self._wake(item)
 
-    def _remember(self, waiting: _Waiting) -> None:
+    def _remember(self, waiting: _RejectedItem) -> None:
         self._waiting[waiting.item.uid] = waiting
         if len(self._waiting) > MAX_WAITING:
             oldest_uid = next(iter(self._waiting))
@@ -147,7 +147,8 @@ class Waker:
         """Wake items until cancelled. Start this when the replica becomes the leader."""
         # The previous leader's reservations ended with it.
         for item in self._reader.state.items.values():
-            was_rejected_by_berth = SIGNATURE in item.message  # kube-scheduler quotes the extender's reasons
+            # kube-scheduler quotes the extender's reasons in the item's status.
+            was_rejected_by_berth = WORD_IN_EVERY_REASON in item.message
             if was_rejected_by_berth and self._is_theirs(item):
                 self._wake(item)
         while True:

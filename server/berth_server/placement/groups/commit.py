@@ -157,7 +157,8 @@ class GroupCommitter:
         if self._has_state_changed(decision, held):
             if not all(self._reservations.get(reservation.id) for reservation in held):
                 return False
-            if not tree_holds(self._reader.state, decision.ready.objects, decision.outcome):
+            groups_still_match = tree_holds(self._reader.state, decision.ready.objects, decision.outcome)
+            if not groups_still_match:
                 return False
 
         assignments = self._build_assignments(chunk, decision.request.attempt_id)

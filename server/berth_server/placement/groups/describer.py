@@ -50,7 +50,7 @@ _WOULD_FIT: Final = "it would fit, but not its whole group"
 
 def outcome_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
     """Return the API's outcome and message for one group. A group without pending members is SCHEDULED."""
-    has_placed_nobody = outcome.message == NOBODY
+    has_placed_nobody = outcome.message == NOBODY  # the message "no pods were schedulable"
     if has_placed_nobody and not any(leaf.pending for leaf in leaves(outcome.group)):
         return GroupOutcome.SCHEDULED, ""
     # After a failed greedy pass, `search` says in words how the search for another placement ended.
@@ -64,9 +64,12 @@ class GroupDescriber:
     def __init__(
         self, reader: Reader, ready: ReadyTree, profile: str, state: ClusterState, caveats: Sequence[str] = ()
     ) -> None:
-        """`state` is the state from which the tree was assembled. `caveats` apply to every placed member."""
+        """`state` is the state from which the tree was assembled. `caveats` apply to every placed member.
+
+        For a tree from manifests, `state` is a draft, and differs from the real state, which `reader` has.
+        """
         self._caveats = caveats
-        self._state = state
+        self._state_of_tree = state
         self._misses = NearestMisses(reader.kinds)
         self._reader = reader
         self._ready = ready
@@ -131,8 +134,8 @@ class GroupDescriber:
 
         `outcome` is None if the evaluation did not reach the group.
         """
-        group = self._state.groups.get(leaf.uid)
-        uids = [] if group is None else self._state.groups.members(group)
+        group = self._state_of_tree.groups.get(leaf.uid)
+        uids = [] if group is None else self._state_of_tree.groups.members(group)
         results = self._describe_scheduled(leaf, uids)
         if outcome is None:
             results += [_describe_member(item, message=_NOT_TRIED) for item in leaf.pending]
@@ -194,7 +197,7 @@ class GroupDescriber:
         return [_describe_member(item, message=self._explain_set_aside(item)) for item in members]
 
     def _explain_set_aside(self, item: Item) -> str:
-        if item.holds_capacity and is_leaving(self._state, item):
+        if item.holds_capacity and is_leaving(self._state_of_tree, item):
             consequence = "so it does not count toward the minimum."
             if item.terminating or item.cancelled:
                 return f"{item.title} is terminating, {consequence}"
@@ -224,6 +227,7 @@ def _count_members(tree: Tree, placed: int) -> Counts:
 def _describe_domain(tried: Tried, miss: NearestMiss | None) -> DomainResult:
     # A region has one (topology key, value) for each level of the tree. The last is that of this group.
     _key, value = tried.region[-1]
+    first_refused = tried.first
     return DomainResult(
         value=value,
         outcome=_OUTCOME[tried.verdict],
@@ -231,7 +235,7 @@ def _describe_domain(tried: Tried, miss: NearestMiss | None) -> DomainResult:
         message=tried.message,
         blocker=tried.blocker,
         score=tried.score,
-        diagnosis=None if tried.first is None else tried.first.why.diagnosis,
+        diagnosis=None if first_refused is None else first_refused.why.diagnosis,
         nearest_miss=miss,
     )
 

@@ -72,6 +72,7 @@ class GroupHolds:
         - BIND_IN_PROGRESS if binding has begun, and a member's write has not been sent yet.
         """
         hold = self._reservations.of_group(root.uid)
+        # `of_group` no longer lists a hold that BindGroup has committed, but that hold is still in the caller's way.
         unbound = hold or self.unbound(root)
         if unbound and owner is not None and owner != unbound[0].owner:
             raise reserved_by_other(root)

@@ -3,8 +3,8 @@
 Each manifest is decoded and passes a simulated admission. The manifest of a member can ask for copies, as the Pod
 template of a Job does. The objects do not exist in the cluster, so they get synthetic UIDs.
 
-`given` is one manifest, and `given.field` is its place in the request, which errors name. If the manifest belongs to a
-Job that exists already, `job_pods` are the Pods of that Job.
+`given` is one entry of the request: `given.what` has its manifest, and `given.field` is its place, which errors name.
+If the manifest belongs to a Job that exists already, `job_pods` are the Pods of that Job.
 """
 
 from collections.abc import Sequence
@@ -38,6 +38,7 @@ class DraftObjects:
         self._pause = pause
         self._now = reader.clock.wall()
         self._created_bytes = 0
+        """The estimated memory of the objects so far. It is limited, because a short request can ask for many."""
         self._foreign_groups: dict[str, Declaration] = {}
         """The PodGroups of other projects, such as Volcano, by name."""
         self._group_name_of_job: dict[str, str] = {}
@@ -83,7 +84,7 @@ class DraftObjects:
     async def _add_members(self, given: InlineObject, job_pods: Sequence[Item]) -> None:
         decoded = _decode_member(self._reader, given)
         # Copies share their manifest, so it counts once. But the terms, ports and claims of each copy are indexed, and
-        # undone in one step, so those count for each copy.
+        # undone in one step, so those count for each copy, each with the least size that an object can have.
         self._created_bytes += (given.copies or 1) * len(decoded.terms) * SMALLEST_OBJECT
         self._count_bytes([decoded.admitted], given.field)
 

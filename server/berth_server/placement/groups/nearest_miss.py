@@ -22,6 +22,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.placement.cycle.diagnosis import diagnose_rows, summarize
 from berth_server.placement.cycle.nearest_miss import group_miss_text
+from berth_server.placement.cycle.rows import code_of_reason
 from berth_server.state.view import Rows
 
 
@@ -29,7 +30,7 @@ class MemberRefusal(Frozen):
     """Why no candidate was feasible for a member."""
 
     diagnosis: Diagnosis
-    left: Mapping[str, int]
+    free_by_resource: Mapping[str, int]
     """For each resource that the member lacked, the total still free on the candidates that were too full."""
 
 
@@ -55,17 +56,16 @@ def _sum_free_on_full_candidates(cycle: Cycle, rows: Rows, codes: Codes, diagnos
     if not shortages:
         return {}
 
-    # The code of a rejection is 1 + the index of its reason in the profile, because 0 means feasible.
-    shortage_codes = [cycle.profile.reasons.index((reason.plugin, reason.reason)) + 1 for reason in shortages]
+    shortage_codes = [code_of_reason(cycle, reason.plugin, reason.reason) for reason in shortages]
     is_too_full = np.isin(codes, shortage_codes)
     full_rows = rows[is_too_full]
-    free_by_resource = cycle.view.free()[:, full_rows]
+    free_on_full_rows = cycle.view.free()[:, full_rows]
 
     totals = {}
     lacking_resources = {lack.resource for reason in shortages for lack in reason.lacks}
     for resource in lacking_resources:
         index = cycle.view.columns.resources.get(resource)
-        free_amounts = [] if index is None else free_by_resource[index].tolist()
+        free_amounts = [] if index is None else free_on_full_rows[index].tolist()
         totals[resource] = sum(amount for amount in free_amounts if amount > 0)
     return totals
 
@@ -112,7 +112,7 @@ class NearestMisses:
             return None
         key, value = tried.region[-1]  # the earlier pairs are the domains of the group's ancestors
         if isinstance(group, Leaf):
-            miss = self._of_leaf(group, tried.placed, tried.first)
+            miss = self._of_leaf(group, tried.placed, first_refused=tried.first)
             separator = " "
         else:
             miss = self._of_children(tried.children)
@@ -157,7 +157,7 @@ class NearestMisses:
         """Return what the group needs and what was free, for each resource that the member at `position` lacked."""
         amounts = []
         needed_members = leaf.needed
-        for resource, free_at_refusal in sorted(refusal.left.items()):
+        for resource, free_at_refusal in sorted(refusal.free_by_resource.items()):
             needs = self._total_request(leaf, resource, needed_members)
             # All members before the refused one were placed, so add their requests back.
             free_at_start = free_at_refusal + self._total_request(leaf, resource, position)
