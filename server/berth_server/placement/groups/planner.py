@@ -115,7 +115,11 @@ class GroupPlanner:
         return PlanGroupResult(self._reader.snapshot_of_all(), outcome, reason, message, verdict=verdict)
 
     def explain(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> MemberRefusal:  # noqa: FBT001 -- Explain
-        """Return why all `rows` reject a member. The evaluation calls this, with `first` for a domain's first one."""
+        """Return why all `rows` reject a member. This is the callback for `evaluate`.
+
+        `first` is true for the first member that does not fit in a domain. Only that member's explanation has the
+        amounts of resources that are lacking, because those are costly to compute.
+        """
         return refusal_of(self._reader.kind(cycle.item), cycle, rows, codes, first=first)
 
 

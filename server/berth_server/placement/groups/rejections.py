@@ -67,6 +67,7 @@ class Rejections:
     def __call__(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> object:  # noqa: FBT001 -- see Explain
         """Record the reasons of one rejection, and return the explanation of `explain`, if there is one."""
         self._collect_reasons(cycle, codes)
+        # A diagnosis has no message if some candidate has passed the filters. A later one then takes its place.
         if self._first is None or not self._first.message:
             candidates_per_code = np.bincount(codes).tolist()
             diagnosis = summarize(cycle, candidates_per_code, self._kinds.of(cycle.item))

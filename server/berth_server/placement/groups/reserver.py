@@ -79,6 +79,7 @@ class GroupReserver:
 
     def _refuse_renewal(self, error: PlacementError, attempt: Attempt | None) -> GroupCycleResult:
         """Return the result for a hold that is somebody else's, or is being bound."""
+        # The attempt of a tree gets one part for each member that it reserves.
         has_attempt_reserved = attempt is not None and bool(attempt.parts)
         if has_attempt_reserved:
             return CycleResult(Done.NOTHING, error)  # the attempt is binding its own hold, and keeps its result
@@ -113,8 +114,8 @@ class GroupReserver:
         """Give the placement that a driver has found to the tree's caller. Return None if the tree has no caller."""
         ready = decision.ready
         root = ready.objects[ready.tree.uid]
-        present_waiters = self._context.reader.waiters.present
-        waiter = present_waiters.get(root.uid)
+        callers_in_a_call = self._context.reader.waiters.present
+        waiter = callers_in_a_call.get(root.uid)
         if waiter is None:
             # If a caller is between two calls, the places are kept until it is back.
             return keep_for_expected_caller(self._context, self._cycle.quota, root, decision.outcome.placed)
@@ -126,7 +127,7 @@ class GroupReserver:
             return over_quota(self._context, error, root)
 
         # The commit pauses, so the caller may have left meanwhile.
-        if held is None or present_waiters.get(root.uid) is not waiter:
+        if held is None or callers_in_a_call.get(root.uid) is not waiter:
             self._context.reservations.drop_all(held or (), End.RELEASED)
             return build_conflict(ready, plan)
         self._report_outcome(ready, decision.outcome)

@@ -68,7 +68,8 @@ def explain_missing_verdict(outcome: Done | Wait) -> tuple[str, str]:
         case Wait(reason=WaitReason.NOT_ELIGIBLE | WaitReason.NOT_JUDGED) if not is_left_to_caller(outcome):
             return outcome.reasons[0], outcome.message
         case Wait(reasons=reasons) if PARTLY_BOUND in reasons:
-            # The message of a tree that is left to a caller is a predicate without a subject.
+            # The tree is left to a caller, and only a part of it is bound. The message has no subject, as in
+            # "waits for a controller to place it".
             return reasons[0], f"it {outcome.message}"
         case _:
             return "", ""

@@ -5,7 +5,7 @@ below the root, and to check them. The result is a `ReadyTree`, which can be eva
 lacks objects, or an `InvalidTree`.
 
 Several *runs* can overlap in one PodGroup, such as two Jobs of a CronJob. A tree is assembled for one run at a time.
-The argument `member` selects that run: it is the UID of any member of the run, or ANY_RUN.
+The argument `member_uid` selects that run: it is the UID of any member of the run, or ANY_RUN.
 """
 
 from collections.abc import AsyncIterator, Iterator
@@ -167,17 +167,18 @@ class Trees:
         if member is None or not member.group or not owner_of(member).is_job:
             return None
         group = self._reader.state.groups.named(POD_GROUP, member.namespace, member.group)
+        # Only a declared gang has a `source`, such as Berth's gang label.
         is_of_workload_api = group is not None and not group.source
         return group if is_of_workload_api else None
 
     def assembled(
-        self, found: Group | IncompleteTree, member: str = ANY_RUN
+        self, found: Group | IncompleteTree, member_uid: str = ANY_RUN
     ) -> ReadyTree | IncompleteTree | InvalidTree:
-        """Assemble the current tree that a group belongs to. `member` selects the run."""
-        return self._assemble_in(self._reader.state, self._find_current_root(found), member)
+        """Assemble the current tree that a group belongs to. `member_uid` selects the run."""
+        return self._assemble_in(self._reader.state, self._find_current_root(found), member_uid)
 
     async def assembled_in_steps(
-        self, found: Group | IncompleteTree, pause: Pause, member: str = ANY_RUN
+        self, found: Group | IncompleteTree, pause: Pause, member_uid: str = ANY_RUN
     ) -> ReadyTree | IncompleteTree | InvalidTree:
         """Like `assembled`, but yields to the event loop at intervals.
 
@@ -185,7 +186,7 @@ class Trees:
         """
         state = self._reader.state
         root = self._find_current_root(found)
-        roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated, member=member)
+        roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated, member=member_uid)
         if not isinstance(root, Group):
             return root
         for chunk in chunks(members_below(state, root)):
@@ -197,13 +198,13 @@ class Trees:
             return current_root
         if current_root.name != root.name:
             # The root was renamed during the pauses. The roster has the members under the old name, so start again.
-            return await self.assembled_in_steps(current_root, pause, member)
+            return await self.assembled_in_steps(current_root, pause, member_uid)
         return assemble_from(state, current_root, roster)
 
     async def each_run(self, ready: ReadyTree, pause: Pause = never) -> AsyncIterator[ReadyTree]:
         """If runs overlap, yield the tree once for each run that is ready to be evaluated. Otherwise yield nothing."""
         for member_uids in ready.runs:
-            run = await self.assembled_in_steps(ready.objects[ready.tree.uid], pause, member=member_uids[0])
+            run = await self.assembled_in_steps(ready.objects[ready.tree.uid], pause, member_uids[0])
             if isinstance(run, ReadyTree):
                 yield run
 
@@ -218,11 +219,11 @@ class Trees:
         return root_of(self._reader.state, current)
 
     def _assemble_in(
-        self, state: ClusterState, root: Group | IncompleteTree | InvalidTree, member: str = ANY_RUN
+        self, state: ClusterState, root: Group | IncompleteTree | InvalidTree, member_uid: str = ANY_RUN
     ) -> ReadyTree | IncompleteTree | InvalidTree:
         if not isinstance(root, Group):
             return root
-        return assemble(state, root, takes_part=self._takes_part, is_gated=self._is_gated, member=member)
+        return assemble(state, root, takes_part=self._takes_part, is_gated=self._is_gated, member=member_uid)
 
     def context(self, profile: str, pause: Pause = never) -> PlacementContext:
         """Return a context in which to evaluate a tree. Its tentative placements do not change the real state."""

@@ -68,5 +68,5 @@ def _merge_waits(main_wait: Wait, waits: Collection[Wait]) -> Wait:
     distinct_reasons = tuple(dict.fromkeys(reasons))
 
     deadlines = [wait.until for wait in waits if wait.until is not None]
-    # A shared wait would apply to all equal keys too.
+    # The queue applies a `shared` wait to every key that looks the same to the filters. This wait is for these runs.
     return replace(main_wait, reasons=distinct_reasons, until=min(deadlines, default=None), shared=False)

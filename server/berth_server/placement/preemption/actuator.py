@@ -221,6 +221,7 @@ class Actuator:
             ongoing.failures += 1
             return
 
+        # If this key would plan again before a higher priority that needs the same victims, it lets that one go first.
         if result.objection and not has_evicted and self._is_ahead_of_higher_priority(ongoing):
             self.giving_way.set(ongoing.uid, self._reader.clock.monotonic() + GIVE_WAY_SECONDS)
         self._conclude_evictions(ongoing)
@@ -367,6 +368,7 @@ class Actuator:
             ongoing.has_tried.clear()
             self._start_try(ongoing, partial(self._writer.try_writes, ongoing))
         else:
+            # The victims' devices or volumes may never be released, so the next plan must not count on that again.
             self._limits.waited_in_vain.add(uid)
             self.end(ongoing, "it did not use the freed capacity in time")
             self.wake(uid)
@@ -380,8 +382,8 @@ class Actuator:
     def end(self, ongoing: Ongoing, why: str, result: str = "") -> None:
         """Stop holding capacity for a preemption, and call off its remaining evictions.
 
-        `why` goes to the log and to the status of the members. `result` overrides the metric's label, unless a member
-        was scheduled.
+        `why` goes to the log and to the status of the members. The metric's label is "scheduled" if a member was
+        scheduled. Otherwise it is `result`, such as "cancelled", or by default `ongoing.result`.
         """
         if not self.table.is_current(ongoing):
             return

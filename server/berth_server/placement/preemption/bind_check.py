@@ -65,6 +65,7 @@ class BindCheck:
         if not self._has_bad_dry_run_in(item.namespace) or self._is_admitted(member):
             return ""
         self._start_dry_run(key_uid, member)
+        # The item counts as failed until its own dry run succeeds, so that this success wakes the preemptor.
         return self._failed.setdefault(item.uid, _describe_no_success(item))
 
     def _has_bad_dry_run_in(self, namespace: str) -> bool:

@@ -40,7 +40,7 @@ from berth_server.state.trial import Trial
 
 ROUNDS: Final = 6
 """How many plans are tried. Each costs a whole search."""
-_NARROW_ROUNDS: Final = 3
+_LOST_PLANS_BEFORE_AVOIDING_ALL: Final = 3
 """After this many lost plans, the search avoids every candidate that an intruder could use, not only one."""
 
 
@@ -55,9 +55,9 @@ class Contest:
     _pause: Pause
     _will_taint: bool
     """Whether the candidates of the plan will be tainted."""
-    lost: int = 0
+    lost_plans: int = 0
     """How many plans had intruders."""
-    paused_until: int | None = None
+    lost_place_paused_until: int | None = None
     """If a plan needed a place that was lost lately: when its pause ends, in wall microseconds."""
     _avoided: set[str] = field(default_factory=set)
     """The names of the candidates on which nobody is evicted."""
@@ -71,7 +71,7 @@ class Contest:
         if victim.assigned_name in self._avoided or victim.uid in self._spared:
             return False
         # Lost places are looked up only once a plan has needed one.
-        if self.paused_until and paused_until(self._reader.state, victim):
+        if self.lost_place_paused_until and paused_until(self._reader.state, victim):
             return False
         # Once one replacement has intruded, any other that fits nowhere now will too, so rule those victims out as
         # well. Until then, skip that costly check.
@@ -98,7 +98,7 @@ class Contest:
                 pause_ends.append(pause_end)
         if not pause_ends:
             return False
-        self.paused_until = max(pause_ends)
+        self.lost_place_paused_until = max(pause_ends)
         return True
 
     async def _predict_intruders(self, plan: Preemption) -> list[Placed]:
@@ -282,12 +282,12 @@ class Contest:
 
     def _rule_out(self, intruders: Sequence[Placed]) -> None:
         """Rule out, for the next search, the victims or candidates that let these intruders in."""
-        self.lost += 1
+        self.lost_plans += 1
         # An intruder that is assigned is a victim, which stands for its replacement.
         self._spared.update(intruder.item.uid for intruder in intruders if intruder.item.assigned)
 
         pending_intruders = [intruder for intruder in intruders if not intruder.item.assigned]
-        if self.lost < _NARROW_ROUNDS:
+        if self.lost_plans < _LOST_PLANS_BEFORE_AVOIDING_ALL:
             self._avoid_candidates_of(pending_intruders)
         else:
             self._avoid_all_candidates_usable_by(pending_intruders)

@@ -7,8 +7,9 @@ It runs after each attempt of a driver in which the filters found no place, if p
 3. The plan must pass the limits on evictions, and a last check against the current state.
 4. `PreemptionStarter` hands the plan to the `Actuator`, which carries it out in the background.
 
-The attempt fails in any case. The result only says why the key waits, and when to try it again. The rules of
-eligibility and the messages are those of kube-scheduler 1.38.
+The attempt fails in any case. The result only says why the key waits, and when to try it again. The queue applies that
+wait to all equal keys too, unless the wait `is_own`. The rules of eligibility and the messages are those of
+kube-scheduler 1.38.
 """
 
 import asyncio
@@ -145,7 +146,7 @@ class DefaultPreemption(PostFilter):
         return PostFilterResult(suffix=suffix, shared=not wait.is_own, reason=wait.reason, until=until)
 
     def _is_left_to_absent_caller(self, preemptor: Item | ReadyTree) -> bool:
-        """Whether only a caller may place the preemptor, and that caller is not waiting now."""
+        """Whether only a caller may place the preemptor, and no call of that caller is waiting in line right now."""
         groups = () if isinstance(preemptor, Item) else preemptor.objects.values()
         return bool(why_left_to_caller(self._reader, [*groups, *pending_of(preemptor)], only_present=True))
 
@@ -236,6 +237,7 @@ class DefaultPreemption(PostFilter):
         # A budget, a victim's run time or a rival can change the answer.
         if self._config.hard_budgets or self._config.min_run_time or failure.reason is Obstacle.CONTESTED:
             return RECHECK_SECONDS
+        # `overdue` counts the lists of objects that the server has stopped waiting for, but that are still running.
         is_still_listing = any(view.overdue for view in self._ingest.views.values())
         return RECHECK_SECONDS if is_still_listing else LATER_SECONDS
 
@@ -348,7 +350,10 @@ class DefaultPreemption(PostFilter):
 
     @property
     def open_writes(self) -> int:
-        """Nonzero while a write may still be applied, so that no other replica may lead yet."""
+        """The number of writes in flight for evictions, plus one while any of unknown outcome may still be applied.
+
+        The leader releases its Lease only if this is zero.
+        """
         count = self._dispatcher.in_flight(Lane.EVICT)
         has_uncertain_write = self._evictor.uncertain_until > self._reader.clock.monotonic()
         return count + 1 if has_uncertain_write else count

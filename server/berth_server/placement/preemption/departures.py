@@ -57,6 +57,7 @@ class Departures:
         self._deadlines = timers.deadlines(self._stop_expecting)
         """When each evicted or terminating item is no longer expected to go."""
         self._charges: dict[BudgetCharge, None] = {}
+        """The recent evictions that count against a budget. The dict serves as an ordered set."""
         self._on_left = on_left
         """Called with the UID of an item that is no longer leaving, because it is gone, stuck or spared."""
 
@@ -67,8 +68,8 @@ class Departures:
     def on(self, candidates: Iterable[str]) -> set[str]:
         """Return the UIDs of the items that are leaving these candidates."""
         ledger = self._reader.state.occupancy.ledger
-        present = (uid for candidate in set(candidates) for uid in ledger.items_on(candidate))
-        return set(filter(self.is_leaving, present))
+        item_uids = (uid for candidate in set(candidates) for uid in ledger.items_on(candidate))
+        return set(filter(self.is_leaving, item_uids))
 
     def evicted(self, uid: str) -> None:
         """Record that the API server has accepted an eviction. The watch has until the timeout to show it."""

@@ -54,7 +54,7 @@ class Eviction(Mutable, eq=False):
     writes: EvictionWrites
     cause: EvictionCause
     charge: BudgetCharge
-    is_unit: bool
+    is_all_or_nothing: bool
     """Whether the items must all go once one has gone."""
     announced: set[str] = msgspec.field(default_factory=set)
     """The items that need no further announcement."""
@@ -125,10 +125,11 @@ class Evictor:
         self._dispatcher = dispatcher
         self._telemetry = telemetry
         self._departures = departures
-        self._owners: dict[str, Eviction] = {}
+        self._latest_eviction: dict[str, Eviction] = {}
         """The latest eviction of each item, by its UID.
 
-        An earlier one must not withdraw the announcement of a later.
+        A spared victim can be chosen again while its first eviction is still being called off. That first eviction
+        must then neither withdraw the new announcement nor spare the victim.
         """
         self._refused = _RefusedVictims(reader.clock)
         self._retries = timers.deadlines(self._retry)
@@ -145,7 +146,7 @@ class Evictor:
 
     def begin(self, eviction: Eviction) -> None:
         """Treat the victims as leaving. The caller must `conclude` the eviction."""
-        self._owners.update(dict.fromkeys(eviction.remaining, eviction))
+        self._latest_eviction.update(dict.fromkeys(eviction.remaining, eviction))
         self._departures.evicting.update(eviction.remaining)
         self._departures.charge(eviction.charge)
 
@@ -165,7 +166,7 @@ class Evictor:
     def conclude(self, eviction: Eviction) -> int:
         """Complete a committed unit in the background, and call off anything else. Return how many items are spared."""
         give_up_at = self._reader.clock.monotonic() + marks.LIFETIME_SECONDS
-        must_complete = eviction.is_committed and eviction.is_unit
+        must_complete = eviction.is_committed and eviction.is_all_or_nothing
         if must_complete:
             self._start_clean_up(eviction, self._remove_remaining, give_up_at)
             return 0
@@ -195,7 +196,7 @@ class Evictor:
         writes = self._reader.kind(unit.items[0]).writes.eviction(None, "preemptor", unit.mark)
         cause = EvictionCause("Preempted with the other members of its group")
         victims = {item.uid: item for item in unit.items}
-        eviction = Eviction(victims, writes, cause, BudgetCharge({}), is_unit=True)
+        eviction = Eviction(victims, writes, cause, BudgetCharge({}), is_all_or_nothing=True)
         eviction.announced = {item.uid for item in unit.items if item.eviction_mark}
         eviction.touched = set(eviction.announced)
         eviction.is_committed = unit.is_split
@@ -242,7 +243,7 @@ class Evictor:
         """Take the announcement back from one victim. Return False if the write has failed."""
 
         def is_needed(_: Item) -> bool:
-            return uid in eviction.touched and self._owners.get(uid) is eviction
+            return uid in eviction.touched and self._latest_eviction.get(uid) is eviction
 
         result = await self._send(eviction, uid, eviction.writes.withdraw, is_needed)
         if result.error is not None:
@@ -296,7 +297,7 @@ class Evictor:
     def _pop_victim(self, eviction: Eviction, uid: str) -> Item:
         """Take a victim that needs no further write out of the eviction, and return it."""
         victim = eviction.remaining.pop(uid)
-        self._disown(eviction, [uid])
+        self._forget_if_latest(eviction, [uid])
         return victim
 
     def _commit(self, eviction: Eviction) -> None:
@@ -318,14 +319,14 @@ class Evictor:
         if not eviction.is_committed:
             self._departures.refund(eviction.charge)
         for uid in eviction.remaining:
-            if self._owners.get(uid) is eviction:
+            if self._latest_eviction.get(uid) is eviction:
                 self._departures.spare(uid)
         return len(eviction.remaining.keys() - eviction.unsure)
 
-    def _disown(self, eviction: Eviction, uids: Iterable[str]) -> None:
+    def _forget_if_latest(self, eviction: Eviction, uids: Iterable[str]) -> None:
         for uid in uids:
-            if self._owners.get(uid) is eviction:
-                del self._owners[uid]
+            if self._latest_eviction.get(uid) is eviction:
+                del self._latest_eviction[uid]
 
     async def _remove_remaining(self, eviction: Eviction) -> None:
         # The result of the announcements is ignored: one member that refuses must not keep the others running.
@@ -362,7 +363,7 @@ class Evictor:
         first_victim = next(iter(eviction.remaining.values()))
         self._telemetry.log.error("gave up on an eviction", item=first_victim.title)
         self._spare(eviction)
-        self._disown(eviction, eviction.remaining)
+        self._forget_if_latest(eviction, eviction.remaining)
 
     def _retry(self, serial: int) -> None:
         self._start_try(self._clean_ups.pop(serial))

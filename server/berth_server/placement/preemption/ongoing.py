@@ -86,15 +86,15 @@ def build_unit_eviction(
 ) -> Eviction:
     """Return the eviction of one of a plan's victim units, with its writes and its charge to the budgets."""
     kind = reader.kind(unit.items[0])
-    is_unit = len(unit.items) > 1
-    mark = mark_of(unit.items, reader.clock.wall()) if is_unit else ""
+    is_all_or_nothing = len(unit.items) > 1
+    mark = mark_of(unit.items, reader.clock.wall()) if is_all_or_nothing else ""
     charge = _charge_budgets(unit, plan)
 
     # The victims' kind builds the writes, which name an item of that kind that the capacity is for.
     beneficiary = _find_member_of_kind(plan, kind.name)
     writes = kind.writes.eviction(beneficiary, subject_of(preemptor).kind.lower(), mark)
     victims = {item.uid: item for item in unit.items}
-    return Eviction(victims, writes, cause, charge, is_unit)
+    return Eviction(victims, writes, cause, charge, is_all_or_nothing)
 
 
 def _charge_budgets(unit: Unit, plan: Preemption) -> BudgetCharge:

@@ -114,9 +114,10 @@ class PlanSearch(Frozen):
         return all(member.candidate in self.reader.state.candidates for member in plan.placed)
 
     def _find_departed(self) -> Departed:
-        """Return the ended items whose devices and volumes the search may treat as released, or None.
+        """Return the UIDs of the ended items whose devices and volumes the search may treat as released.
 
-        So nobody is evicted for what is about to be released, unless the preemptor has waited for that in vain once.
+        That way nobody is evicted for what is about to be released. Return None, which assumes no release, if the
+        members need no devices or volumes, or if the preemptor has already waited for a release in vain.
         """
         members = self.request.members()
         preemptor_uid = members[0].uid if self.request.is_lone_item else self.request.tree.uid

@@ -179,6 +179,7 @@ class PlanWriter:
     async def find_objection(self, ongoing: Ongoing) -> str:
         """Return why a preemption's plan no longer holds, or ""."""
         pause = ShortSteps(self._reader.clock)
+        # A victim may have been removed already if the writes are over, or if an eviction is committed.
         is_begun = not ongoing.is_writing or ongoing.has_committed_eviction
         return await self._validator.objection(
             ongoing.preemptor, ongoing.plan, ongoing.profile, pause, is_begun=is_begun

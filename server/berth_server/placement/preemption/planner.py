@@ -173,7 +173,7 @@ class PreemptionPlanner:
         contest = Contest(self.reader, rivals, request.priority, request.profile, request.pause, uses_taints)
         for _ in range(ROUNDS):
             plan = await search.find_quick_plan(SearchLimits(allows=contest.allows))
-            if plan is None and (contest.lost or contest.paused_until):
+            if plan is None and (contest.lost_plans or contest.lost_place_paused_until):
                 break  # an earlier round had victims, so only other schedulers are in the way
             if not isinstance(plan, Preemption) or not plan.victims:
                 return plan  # no eviction could be in vain
@@ -181,8 +181,8 @@ class PreemptionPlanner:
                 return plan
 
         advice = self._advice_against_rivals(request.members()[0].kind, uses_taints=uses_taints)
-        if contest.paused_until:
-            end = format_time(instant(contest.paused_until).replace(microsecond=0))
+        if contest.lost_place_paused_until:
+            end = format_time(instant(contest.lost_place_paused_until).replace(microsecond=0))
             message = f"paused until {end} on the Nodes where another scheduler took the freed capacity{advice}"
             return NoPreemption(Obstacle.CONTESTED, message, is_paused=True)
         return NoPreemption(Obstacle.CONTESTED, f"another scheduler would take the freed capacity{advice}")

@@ -103,18 +103,18 @@ class Previewer:
         if refusal:
             return _without_preemption(self._empty_result(title), refusal)
 
-        groups = GroupPlanner(self._reader, self._trees)
+        group_planner = GroupPlanner(self._reader, self._trees)
         if isinstance(tree, ReadyTree):
-            result = await self._preview_ready_tree(groups, tree, title)
+            result = await self._preview_ready_tree(group_planner, tree, title)
         else:
-            result = _without_preemption(self._empty_result(title), groups.not_evaluated(tree).verdict)
+            result = _without_preemption(self._empty_result(title), group_planner.not_evaluated(tree).verdict)
         return _with_caveats(result, draft.caveats())
 
-    async def _preview_ready_tree(self, groups: GroupPlanner, ready: ReadyTree, title: str) -> PreviewResult:
+    async def _preview_ready_tree(self, group_planner: GroupPlanner, ready: ReadyTree, title: str) -> PreviewResult:
         profile = self._read.profile
         result = self._empty_result(title, ready.objects[ready.tree.uid].priority)
         outcome = await evaluate(self._trees.context(profile, self._steps), ready.tree, skip=True)
-        verdict = await groups.verdict(ready, outcome, profile, self._steps)
+        verdict = await group_planner.verdict(ready, outcome, profile, self._steps)
         if verdict.code is VerdictCode.PLACED:
             return _without_preemption(result, Verdict(VerdictCode.PLACED, ASSIGNED, f"{title} is already scheduled."))
         if verdict.is_negative and verdict.code is not VerdictCode.UNSCHEDULABLE:

@@ -51,9 +51,9 @@ class PreemptionStarter:
         if not isinstance(request.preemptor, Item):
             return f"found a placement for podgroup, {victims}"
         kind = request.preemptor.kind.lower()
-        return f"found a potential placement for {kind} on node {self._name_only_candidate(plan)}, {victims}"
+        return f"found a potential placement for {kind} on node {self._name_of_sole_candidate(plan)}, {victims}"
 
-    def _name_only_candidate(self, plan: Preemption) -> str:
+    def _name_of_sole_candidate(self, plan: Preemption) -> str:
         """Return the name of the candidate in a plan for a single item."""
         return self._reader.state.candidates[plan.placed[0].candidate].name
 
@@ -95,6 +95,8 @@ class PreemptionStarter:
         subject = subject_of(request.preemptor)
         preempted_by = f"Preempted by {subject.kind.lower()} {subject.uid}"
         if isinstance(subject, Item):
-            return EvictionCause(f"{preempted_by} on node {self._name_only_candidate(plan)}", decision_id=decision_id)
+            note = f"{preempted_by} on node {self._name_of_sole_candidate(plan)}"
+            return EvictionCause(note, decision_id=decision_id)
         root = ObjectRef(subject.kind, subject.namespace, subject.name, subject.uid)
+        # A tree has no single Node, so the note has the word "cluster" in place of a Node's name.
         return EvictionCause(f"{preempted_by} on node cluster", root, decision_id)

@@ -115,7 +115,7 @@ class Tainter:
     def _find_tainted(self) -> list[str]:
         """Return the UIDs of the candidates on which the watch shows the taint."""
         # A candidate has the taint exactly if there is a patch that removes it.
-        return [uid for uid in self._reader.state.candidates if self._patch(uid, present=False)]
+        return [uid for uid in self._reader.state.candidates if self._patch_to_become(uid, tainted=False)]
 
     def _updated(self, change: Update) -> None:
         """Schedule a write for each changed candidate whose taint is not as wanted."""
@@ -127,21 +127,21 @@ class Tainter:
                 continue
             if self._reconciler.is_scheduled((_WRITE_NAME, uid)):
                 continue  # a write now could cut a delay short, such as LINGER_SECONDS
-            if self._patch(uid, present=uid in self._wanted):
+            if self._patch_to_become(uid, tainted=uid in self._wanted):
                 self._reconcile_later(uid, 0.0)
 
     def _reconcile_later(self, uid: str, seconds: float) -> None:
         self._reconciler.reconcile((_WRITE_NAME, uid), partial(self._needed_write, uid), Lane.EVICT, seconds)
 
-    def _patch(self, uid: str, *, present: bool) -> PatchObject | None:
-        """Return the patch that adds the taint if `present`, or else removes it.
+    def _patch_to_become(self, uid: str, *, tainted: bool) -> PatchObject | None:
+        """Return the patch that adds the taint if the candidate should be `tainted`, or else removes it.
 
         Return None if nothing would change.
         """
         candidate = self._reader.state.candidates.get(uid)
         if candidate is None or candidate.pool != NODES:
             return None
-        return build_taint_patch(candidate, own_taint(self._reader.kinds[POD].schedulers), present=present)
+        return build_taint_patch(candidate, own_taint(self._reader.kinds[POD].schedulers), present=tainted)
 
     async def _confirm(self, uid: str) -> bool:
         """Add or remove a candidate's taint if that is needed. Return whether it is as wanted now."""
@@ -153,7 +153,7 @@ class Tainter:
         if self._is_as_wanted(uid) or not self._reader.replica.leader:
             return None
         is_wanted = self._is_wanted(uid)
-        patch = self._patch(uid, present=is_wanted)
+        patch = self._patch_to_become(uid, tainted=is_wanted)
         if patch is None or self._watch_lags(uid):
             self._reconcile_later(uid, LINGER_SECONDS)  # a patch would conflict until the watch shows the last one
             return None
@@ -174,7 +174,7 @@ class Tainter:
         """Whether a candidate has the taint exactly if it should. While the watch lags, the last write decides."""
         if self._watch_lags(uid):
             return self._last_writes[uid].has_added_taint == self._is_wanted(uid)
-        return self._patch(uid, present=self._is_wanted(uid)) is None
+        return self._patch_to_become(uid, tainted=self._is_wanted(uid)) is None
 
     def _watch_lags(self, uid: str) -> bool:
         """Whether the watch has yet to show Berth's last write to a candidate."""

@@ -48,9 +48,10 @@ def pending_of(preemptor: Item | ReadyTree) -> list[Item]:
 
 
 def departed_for(reader: Reader, members: Iterable[Item]) -> Departed:
-    """Return the ended items whose devices and volumes a plan for these members may treat as released.
+    """Return the UIDs of the ended items whose devices and volumes a plan for these members may treat as released.
 
-    Return None if the members need neither devices nor volumes.
+    Even an empty set assumes that unused volumes get detached. Return None, which assumes no release, if the members
+    need neither devices nor volumes.
     """
     member_by_template = {item.template: item for item in members}
     released = [released_soon(item, reader.state) for item in member_by_template.values()]
@@ -161,8 +162,8 @@ class Validator(Frozen):
         victims = {item.uid for item in plan.items}
         victims.update(reservation.item.uid for reservation in self.revoked(plan))
         if victims and not is_begun:
-            misfit_beside_victims = await misfit(self.reader, profile, waiting, gone - victims, pause, plan.departed)
-            if not misfit_beside_victims:
+            fits_if_victims_stay = not await misfit(self.reader, profile, waiting, gone - victims, pause, plan.departed)
+            if fits_if_victims_stay:
                 return "the victims are no longer in the way"
         misfit_without_victims = await misfit(self.reader, profile, waiting, gone, pause, plan.departed)
         if misfit_without_victims:
@@ -209,7 +210,8 @@ class Validator(Frozen):
         """
         waiting = self._still_waiting(plan)
         gone = self.gone(preemptor, plan) - self.departures.stuck
-        if not await misfit(self.reader, profile, waiting, gone, pause):
+        fits_without_release = not await misfit(self.reader, profile, waiting, gone, pause)
+        if fits_without_release:
             return False
         return not await misfit(self.reader, profile, waiting, gone, pause, self._departed(plan))
 

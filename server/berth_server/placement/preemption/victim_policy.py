@@ -120,6 +120,8 @@ class VictimPolicy:
             return False  # for example, the API server has lately refused to evict it
         if item.grace_seconds > self._limits.max_seconds or not self._limits.allows(item):
             return False
+        # The search compares a member by its PodGroup's priority. If the group states none, the member's own must be
+        # lower than the preemptor's too.
         if item.priority >= self._preemptor_priority and not self._has_group_priority(item):
             return False
         # Taking an assignment back fails if the Run starts first, so a group that must go whole could be split.
@@ -136,7 +138,7 @@ class VictimPolicy:
         return item.started or item.arrival
 
     def _has_group_priority(self, item: Item) -> bool:
-        """Whether the item's PodGroup states a priority. If it does not, the item's own priority protects it."""
+        """Whether the item's PodGroup states a priority."""
         group = self._state.groups.named(POD_GROUP, item.namespace, item.group or "")
         return group is not None and group.has_priority
 

@@ -6,6 +6,8 @@ evictions. Each member beyond the first costs at least one victim. `Prospects` h
 
 A *row* is one candidate, and arrays of amounts are indexed by [resource, row]. Amounts are float64, which is exact up
 to 2^53; the real filters confirm every result.
+
+The *level* of a victim unit says what is evicted: 0 for a single item, 1 for a PodGroup, 2 for a CompositePodGroup.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -86,6 +88,7 @@ class FreeCapacity:
         """For each `Unit.level` below the top, what the admitted units of higher levels use. Filled on demand."""
 
         self._cached_amounts: dict[int, list[float]] = {}
+        """The results of `amounts`, by the `id` of an item's requests."""
         self._cached_freed: dict[Unit, dict[int, list[float]]] = {}
 
     @property

@@ -32,8 +32,8 @@ class Harm(NamedTuple):
     """
     broken_gangs: int
     """The gangs that fall below their minimum, which wastes their other members."""
-    tied: int
-    """The victims that cannot come back, not even on a new candidate."""
+    pinned: int
+    """The victims that can run on no other candidate, even after evictions there, such as a DaemonSet's Pods."""
     ready: int
     """The victims that are serving."""
     stranded: int
@@ -46,8 +46,8 @@ class Harm(NamedTuple):
     """The victims that a budget will protect once they are ready. Their owner has asked for few disruptions."""
     emptiness: tuple[float, ...]
     """The negated fullness of the domain of each group with a topology key, from the root down."""
-    age: float
-    """The negated start of the oldest victim. The youngest loses the least work."""
+    negated_start: float
+    """Minus the start time of the oldest victim, so that younger victims go first. They lose the least work."""
 
 
 class HarmMeter:
@@ -73,14 +73,14 @@ class HarmMeter:
         harm = Harm(
             top_groups=rank_whole_groups(victims, highest_priority),
             broken_gangs=count_broken_gangs(self._scenario.units, victims),
-            tied=immobile.tied,
+            pinned=immobile.pinned,
             ready=sum(_count_ready(unit) for unit in victims),
             stranded=immobile.stranded,
             priorities=sum(unit.priority * len(unit.items) for unit in victims),
             groups=rank_whole_groups(victims),
             exempt=sum(unit.exempt for unit in victims),
             emptiness=self._emptiness_of_domains(placed),
-            age=-oldest_start,
+            negated_start=-oldest_start,
         )
         return harm, work
 

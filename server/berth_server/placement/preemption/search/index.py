@@ -1,8 +1,8 @@
 """Keeps an index of the items on each candidate of a pool, from which a search bounds the cost of victims.
 
 Reading all items of 5,000 Nodes for each preemption would be too slow. So the first preemption in a pool builds the
-index, and later ones read only the rows (candidates) that have changed. This module finds those rows, and `slots` has
-the arrays.
+index, and later ones read only the rows (candidates) that have changed. This module finds those rows, and writes each
+of their items to a *slot*: a position in the `SlotArrays`, with the item's priority and requests.
 
 The index ignores the size of groups, and the budgets that still allow an eviction, so it gives only bounds. The search
 reads the real victims of the candidates that it tries.

@@ -5,7 +5,7 @@
    check only a cover that would be the best so far.
 3. If no cover reaches the row's bound, kube-scheduler's victims are tried there too, so Berth is never worse on a row.
 4. The search stops at the first row whose bound cannot beat the best solution. Rows that could only tie get a limited
-   amount of work, and `Harm` decides between equal costs.
+   amount of *work*, in which reading one unit of victims counts 1. `Harm` decides between equal costs.
 
 For example, Node a has the bound "two Pods of priority 0", and Node b "one Pod of priority 100". If two such Pods on a
 are really enough, the Pods of b are never read.
@@ -188,7 +188,7 @@ class ItemSearch:
             return reading_work
         await self._offer(row, largest, cost_of(self._units, largest))
         if self._searched_rows >= MAX_SEARCHED:
-            return reading_work
+            return reading_work  # only the first rows are worth listing all covers
 
         covers = deficit.list_covers(units, self._max_useful_victims(bound))
         await self._offer_all(row, covers.minimal)

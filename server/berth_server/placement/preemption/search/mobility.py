@@ -21,7 +21,7 @@ from berth_server.state.cluster import ClusterState
 class ImmobileVictims(NamedTuple):
     """How many victims could not move elsewhere."""
 
-    tied: int
+    pinned: int
     """The victims that can run on no other candidate at all, even after evictions there."""
     stranded: int
     """The victims that fit no other candidate now."""
@@ -52,16 +52,16 @@ class Mobility:
 
     def count_immobile(self, victims: Iterable[Unit]) -> ImmobileVictims:
         """Count the victims' items that have no candidate but their own."""
-        tied = 0
+        pinned = 0
         stranded = 0
         for unit in victims:
             for item, own_candidate in zip(unit.items, unit.candidates, strict=True):
                 places = self._places_for(item)
                 if places.after_evictions.issubset({own_candidate}) or item.is_daemon:
-                    tied += 1
+                    pinned += 1
                 if places.right_now.issubset({own_candidate}):
                     stranded += 1
-        return ImmobileVictims(tied, stranded)
+        return ImmobileVictims(pinned, stranded)
 
     def _places_for(self, victim: Item) -> _ReplacementPlaces:
         key = (victim.template, victim.namespace)

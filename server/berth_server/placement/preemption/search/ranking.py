@@ -3,6 +3,9 @@
 A *need* is a lower bound on the number of evicted items. It comes from arithmetic on the index of the pool, so no real
 victim is read. A need of infinity means that no evictions are enough. For example, a rack that lacks 8 cpu and runs
 only Pods of 1 cpu has a need of 8, and a rack with one Pod of 8 cpu has a need of 1.
+
+A *scope* is the whole pool, or a group with a topology key, with the members to place in it. A *region* selects rows by
+the labels of nested domains, such as (("zone", "b"), ("rack", "b1")). The empty region is the whole pool.
 """
 
 from collections.abc import Sequence

@@ -163,7 +163,7 @@ class CoverFinder:
                     return removed
 
         # Last, try keeping one of the likely blockers at a time.
-        needs_more_removed = self._is_resolvable(member, rejection)
+        needs_more_removed = self._could_more_removals_help(member, rejection)
         for kept in local_units:
             if kept not in likely_blockers:
                 continue
@@ -197,7 +197,7 @@ class CoverFinder:
         capacity_codes = self._shapes[member.item.uid].capacity_codes
         rejection = await scenario.find_rejection(local_units, (), member, capacity_codes)
         # All evictable units of the row are gone, so it is hopeless if the filters want still more to go.
-        return self._is_resolvable(member, rejection)
+        return self._could_more_removals_help(member, rejection)
 
     def _rejecting_filters(self, item: Item, row: int) -> set[str]:
         """Return the names of the filters that reject a member on a row before any eviction."""
@@ -209,7 +209,7 @@ class CoverFinder:
                 names.add(plugin_name)
         return names
 
-    def _is_resolvable(self, member: Placed, rejection: CandidateGone | Rejected | None) -> bool:
+    def _could_more_removals_help(self, member: Placed, rejection: CandidateGone | Rejected | None) -> bool:
         """Whether removing further items could end a rejection."""
         if not isinstance(rejection, Rejected):
             return False

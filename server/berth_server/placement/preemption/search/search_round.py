@@ -2,6 +2,8 @@
 
 The round decides when to give up. It cuts off a branch whose lower bound cannot beat the best solution, and it ends
 when its work is used up. On a large problem the result is therefore the best solution found, which may not be optimal.
+
+*Work* is counted in place of time, so that results are repeatable: reading one unit of victims is a work of 1.
 """
 
 from collections.abc import Set as AbstractSet
@@ -72,7 +74,7 @@ class SearchRound:
         self.best.tie_work += work
 
     def shorten_if_solved(self) -> None:
-        """Once a solution is known, leave the round at most MAX_IMPROVING_WORK."""
+        """Once a solution is known, leave the round at most MAX_IMPROVING_WORK, by counting the rest as spent."""
         if self.best.solution is not None:
             self._work = max(self._work, self.problem.work_limit - MAX_IMPROVING_WORK)
 
