@@ -319,7 +319,10 @@ class PendingQueue:
         return True
 
     def _charge_if_wasted(self, entry: Entry, wait: Wait, now: float) -> None:
-        """Charge the allowance for an attempt that was spent on keeping the queue order, and placed nothing."""
+        """Charge the allowance for an attempt that was spent on keeping the queue order, and placed nothing.
+
+        The allowance limits the time for such attempts: those that were postponed, and those that cut a backoff short.
+        """
         has_cut_backoff_in_vain = entry.is_early and wait.reason in REJECTED
         if wait.reason is WaitReason.POSTPONED or has_cut_backoff_in_vain:
             self._queues.precedence.allowance.charge(entry.started_at, now)
@@ -396,13 +399,14 @@ class PendingQueue:
 
     def unschedulable(self) -> list[str]:
         """Return the UIDs of the keys that wait for an event, unordered. Members of a cleared class are left out."""
-        return list(self._queues.waiting.without_cure())
+        return list(self._queues.waiting.blocked_uids())
 
     def short_of_capacity(self, look_behind: Container[str] = ()) -> Iterator[QueueKey]:
         """Yield the keys that wait for capacity, from which the owners of standing reservations are chosen.
 
         These are the first key of each class that the end of an item would wake, and the keys that are already woken.
-        If the UID of a class's first key is in `look_behind`, all keys of that class are yielded.
+        If the UID of a class's first key is in `look_behind`, all keys of that class are yielded. So a gang that has a
+        soft reservation already does not hide the equal gangs behind it.
         """
         for key_class in self._queues.waiting.classes():
             for uid in _members_short_of_capacity(key_class, look_behind):

@@ -161,7 +161,7 @@ class UnschedulablePool:
         """Return all classes with a hint that matches `event`."""
         return self._wake_index.classes_woken_by(event)
 
-    def without_cure(self) -> Iterator[str]:
+    def blocked_uids(self) -> Iterator[str]:
         """Return the UIDs of the keys that wait for an event, leaving out the members of cleared classes."""
         blocked_classes = (key_class for key_class in self._classes.values() if not key_class.is_clear)
         return chain.from_iterable(key_class.members for key_class in blocked_classes)

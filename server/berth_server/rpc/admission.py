@@ -14,7 +14,7 @@ DEFAULT_LIMIT: Final = 256
 
 
 class CallLimiter:
-    """A context manager that counts a call while it is in progress: `with admission: ...`.
+    """A context manager that counts a call while it is in progress: `with limiter: ...`.
 
     Entering raises PlacementError OVER_LIMIT at the limit, and SHUTTING_DOWN after `close`. One authenticated caller
     gets at most three quarters of the limit, so that its waiting calls cannot lock out other callers.

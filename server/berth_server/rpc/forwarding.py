@@ -101,7 +101,7 @@ class Forwarder:
             return
 
         previous = self._current
-        leader = self._channel_to_current_leader()
+        leader = self._channel_to_current_leader()  # this may replace `self._current`
         leader.calls_in_progress += 1
         try:
             await self._close_if_unused(previous)

@@ -27,7 +27,7 @@ from berth_server.placement.queueing.waiting_members import PodGroupName, Waitin
 RELEASE_SECONDS: Final = 2.0
 """After a member's scheduling gates are removed, its tree waits this long for the other gated members to follow."""
 ARRIVAL_SECONDS: Final = 3.0
-"""A wave that may be incomplete waits until its members have not changed for this long. See `Wave.may_grow`."""
+"""A wave (the members that must start at once) that may still grow waits until none has changed for this long."""
 
 
 class WhyIncomplete(NamedTuple):
@@ -96,9 +96,9 @@ class TreeCompleteness:
 
         if root is not top or fault_of(self._state, top):
             return None  # the tree is invalid, which its attempt reports
-        lack_of_members = describe_missing_members(self._state, top, self._most_members) or self._why_more_may_arrive(
-            top
-        )
+        lack_of_members = describe_missing_members(self._state, top, self._most_members)
+        if not lack_of_members:
+            lack_of_members = self._why_more_may_arrive(top)
         if lack_of_members:
             return WhyIncomplete(IncompleteReason.WAITING_FOR_MEMBERS.value, lack_of_members)
         return None

@@ -29,8 +29,8 @@ from berth_server.state.reservations import Reservations
 
 MANY_EVENTS: Final = 16
 """An update with at least this many events has its duplicates removed first."""
-_GIVEN_BACK: Final = {End.HANDED_OVER, End.RELEASED, End.LEASE_ENDED}
-"""If a reservation ends in one of these ways, its attempt does not count as a conflict."""
+_ENDS_WITHOUT_CONFLICT: Final = {End.HANDED_OVER, End.RELEASED, End.LEASE_ENDED}
+"""The ends of a reservation that was used or given up, and not lost. Any other end is a conflict for its attempt."""
 
 
 @dataclass(eq=False)
@@ -53,7 +53,7 @@ class EventHandlers:
         """Activate the key of an item whose reservation ended without an assignment."""
         attempt = self._attempts.find(reservation.attempt_id)
         # The reservation was lost between Plan and Bind. As a conflict, the key is tried again at once after Done.
-        if attempt is not None and attempt.result.code is Done.RESERVED and end not in _GIVEN_BACK:
+        if attempt is not None and attempt.result.code is Done.RESERVED and end not in _ENDS_WITHOUT_CONFLICT:
             self._attempts.record(attempt.id, CycleResult(CONFLICT, None))
         item = self._reader.state.items.get(reservation.item.uid)
         if end is End.HANDED_OVER:
@@ -145,14 +145,14 @@ class EventHandlers:
 
     def _wake(self, item: Item) -> None:
         """Activate the item's key. For a group member, that is the key of its tree."""
-        if self._groups.has(item):
-            self._groups.freed(item)
+        if self._groups.is_queued_with_group(item):
+            self._groups.member_can_be_tried(item)
         else:
             self._enqueue(item)
 
     def _enqueue(self, item: Item, *, reset_backoff: bool = False) -> None:
         """Queue the item under its own key, unless it is queued with its group."""
-        if self._groups.has(item):
+        if self._groups.is_queued_with_group(item):
             self._queue.remove(item.uid, self._reader.clock.monotonic())
             return
         self._queue.add(self._reader.queue_key(item), self._reader.clock.monotonic(), reset=reset_backoff)

@@ -49,7 +49,7 @@ class GroupKeys:
         self._state = reader.state
         self._queue = queue
         self._waiting = WaitingMembers(reader.state)
-        self._retry_delays = MemberRetryDelays(reader, timers, on_end=self.freed)
+        self._retry_delays = MemberRetryDelays(reader, timers, on_end=self.member_can_be_tried)
         self._completeness = TreeCompleteness(
             reader,
             timers,
@@ -77,7 +77,7 @@ class GroupKeys:
 
     # --- questions about keys ---------------------------------------------------------------------------------------
 
-    def has(self, item: Item) -> bool:
+    def is_queued_with_group(self, item: Item) -> bool:
         """Whether a pending item is queued under its group's key instead of its own."""
         if not item.group:
             return False
@@ -88,7 +88,7 @@ class GroupKeys:
     def key_of(self, item: Item) -> str:
         """Return the UID of the item's queue key. For a pending group member, that is the key of its tree."""
         leaf = leaf_of_member(self._state, item)
-        if leaf is None or not self.has(item):
+        if leaf is None or not self.is_queued_with_group(item):
             return item.uid
         return top_above(self._state, leaf).uid
 
@@ -179,10 +179,11 @@ class GroupKeys:
         if after is not None and after.group:
             self._update_waiting(after)
             has_lost_gates = before is not None and before.gates and not after.gates
-            if has_lost_gates and self.has(after):
+            if has_lost_gates and self.is_queued_with_group(after):
                 self._completeness.start_gate_wait(self.key_of(after))
         self._completeness.note_member_change(before, after)
 
+        # The old version counts as placed on its reserved candidate, so the bind of a reserved member is no change.
         old_fields = relevant_fields_of_member(self._state, before, reserved_on)
         new_fields = relevant_fields_of_member(self._state, after, reserved_on=None)
         if old_fields != new_fields or was_delayed:
@@ -202,7 +203,7 @@ class GroupKeys:
         self._waiting.discard(member)
         self._retry_delays.cancel(member.uid)
 
-    def freed(self, item: Item) -> None:
+    def member_can_be_tried(self, item: Item) -> None:
         """Update the key of a member whose retry delay ended, or whose reservation ended without an assignment."""
         self._mark_changed(leaf_of_member(self._state, item))
 

@@ -10,7 +10,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
-from berth_server.placement.groups.rejections import HINTS
+from berth_server.placement.groups.rejections import HINTS as HINTS_OF_GROUPS
 from berth_server.placement.queueing.event_handlers import EventHandlers
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.queueing.requeuer import Requeuer
@@ -74,13 +74,14 @@ class QueueingParts:
 
 def queueing_hints(kinds: Kinds, engines: Engines) -> QueueingHints:
     """Return, for each rejection reason, the cluster events that wake a key which was rejected for it."""
-    # A key whose pool has no candidate at all waits for a new one.
-    hints = {kind.messages.none: frozenset({ADDED}) for kind in kinds}
+    # A key whose pool has no candidate at all is rejected with the reason `messages.none`, and waits for a new one.
+    hints_without_plugin = {kind.messages.none: frozenset({ADDED}) for kind in kinds}
     # A caveat comes from the item itself, a related object such as an unbound claim, or another item's affinity term.
     changes = ChangeKind.RELATED_CHANGED, ChangeKind.TARGET_REMOVED
-    hints[IneligibleReason.NOT_JUDGED.value] = frozenset(QueueingHint(change, Scope.NAMESPACE) for change in changes)
+    hints_of_caveats = frozenset(QueueingHint(change, Scope.NAMESPACE) for change in changes)
+    hints_without_plugin[IneligibleReason.NOT_JUDGED.value] = hints_of_caveats
 
     hints_of_plugins = []
     for engines_by_kind in engines.values():
         hints_of_plugins += [engine.profile.hints for engine in engines_by_kind.values()]
-    return merged_hints([*hints_of_plugins, hints, HINTS])
+    return merged_hints([*hints_of_plugins, hints_without_plugin, HINTS_OF_GROUPS])

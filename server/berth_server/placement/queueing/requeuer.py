@@ -38,7 +38,10 @@ _SYNC_RESULTS: Final[Mapping[Done | WaitReason, str]] = {
     Done.CANCELLED: "cancelled",
     WaitReason.CONFLICT: "conflict",
 }
-"""The label of the metric `sync` for each result of an attempt that is neither a bind nor an error."""
+"""The label of the metric `sync` for each result of an attempt that is neither a bind nor an error.
+
+`sync` counts the attempts by their result. The label "no_pods" means that no candidate fits.
+"""
 _REJECTED_BY_FILTERS: Final = ""
 """The empty reason of a status says that the filters rejected the item, so that more capacity may help."""
 
@@ -141,10 +144,7 @@ class Requeuer:
         return replace(longest, size=size)
 
     def _abort_unfinished(self, attempt: Attempt) -> Wait:
-        """Return the wait of a key whose driver has called Done without Plan or without Bind.
-
-        Release what it reserved.
-        """
+        """Release what a driver has reserved if it has called Done without Plan or Bind. Return the key's wait."""
         if attempt.result.outcome is Done.NOTHING:
             return Wait(WaitReason.ERROR)
         self._release_unsent(attempt)
@@ -206,7 +206,7 @@ class Requeuer:
         elif code in _SYNC_RESULTS:
             metrics.sync[_SYNC_RESULTS[code]].inc()
         if wait is not None and wait.reason in REJECTED:
-            metrics.no_pods.inc()
+            metrics.no_pods.inc()  # the "pods" are Runtime Pods, but a Pod that fits no Node counts too
 
     def _report(self, attempt: Attempt, wait: Wait) -> None:
         """Report in the items' status why they are pending."""

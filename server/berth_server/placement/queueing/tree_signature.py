@@ -33,7 +33,7 @@ def signature_of_tree(reader: Reader, top: Group, waiting: Sequence[Item]) -> Si
         return None  # the tree's message names one of its members, so other trees cannot share it
 
     subtree = _subtree_signature(reader, top, with_labels=with_labels)
-    if _is_unusable(subtree):
+    if subtree is _MEMBERS_DIFFER:
         return None
     return (top.priority, *subtree)
 
@@ -66,7 +66,7 @@ def _subtree_signature(reader: Reader, group: Group, *, with_labels: bool) -> _S
         return _pod_group_signature(reader, group, with_labels=with_labels)
     children = reader.state.groups.children(group)
     child_signatures = [_subtree_signature(reader, child, with_labels=with_labels) for child in children]
-    if any(_is_unusable(signature) for signature in child_signatures):
+    if any(signature is _MEMBERS_DIFFER for signature in child_signatures):
         return _MEMBERS_DIFFER
     return (group.minimum, group.key, *child_signatures)
 
@@ -89,7 +89,3 @@ def _is_copy(item: Item, other: Item) -> bool:
     # Replicas usually share one spec object, and identity is quick to check.
     has_same_spec = item.spec is other.spec or item.spec == other.spec
     return has_same_spec and item.labels == other.labels
-
-
-def _is_unusable(signature: _SubtreeSignature) -> bool:
-    return None in signature

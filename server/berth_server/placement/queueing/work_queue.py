@@ -50,6 +50,7 @@ class WorkQueue:
         while True:
             popped = self.take(max_items, lease)
             while not popped and self._has_ready_keys():
+                # The queue has broken off a long pop before it found a key to try. Let other tasks run, and go on.
                 await asyncio.sleep(0)
                 popped = self.take(max_items, lease)
             if popped or deadline <= self._reader.clock.monotonic():

@@ -77,7 +77,9 @@ class Sweeper:
             return False
         if why_left_to_caller(self._reader, [item]):
             return False  # a label leaves the item to a caller
-        evaluation = Evaluation(self._reader, self._reader.new_cycle(item), engine=self._reader.engine("", item.kind))
+        cycle = self._reader.new_cycle(item)
+        engine = self._reader.engine(profile="", kind=item.kind)  # without a name, the item gets its own profile
+        evaluation = Evaluation(self._reader, cycle, engine=engine)
         try:
             return evaluation.verdict().code is VerdictCode.FITS
         except PluginError:

@@ -52,7 +52,9 @@ class StandingCreator:
                 continue
 
             seconds_until_due = 0.0 if is_soft else self._rules.seconds_until_due(owner)
-            if not await self._reserve(owner, planner, is_soft=is_soft):
+            # Even an owner that qualifies gets no reservation if the cluster has changed during the planning.
+            has_qualified = await self._reserve(owner, planner, is_soft=is_soft)
+            if not has_qualified:
                 # An owner that is too young for the hard form is passed over only until it is due.
                 seconds = seconds_until_due if seconds_until_due > 0 else hopeless_seconds
                 self._rules.pass_over(key, seconds, is_soft=is_soft)

@@ -46,8 +46,8 @@ class _Ends(Frozen):
     """The row of each item's candidate."""
     amounts: Int64s
     """What each item frees, indexed by [item, resource]."""
-    seconds: NDArray[np.float64]
-    """When each item ends, in seconds from now."""
+    times: NDArray[np.float64]
+    """When each item ends: in seconds from now or, in a forecast from `Forecast.by_use`, as a share of capacity."""
 
     def shares_freed(self) -> NDArray[np.float64]:
         """Return for each item the share of its candidate that it frees, together with the items before it there."""
@@ -102,16 +102,16 @@ class Forecast:
         """
         forecast = Forecast(self._state)
         for key, ends in self._pools.items():
-            forecast._pools[key] = replace(ends, seconds=ends.shares_freed())
+            forecast._pools[key] = replace(ends, times=ends.shares_freed())
         return forecast
 
     def times(self) -> list[float]:
-        """Return the seconds from now at which any item ends, ascending."""
-        seconds_by_pool = [ends.seconds for ends in self._pools.values()]
-        if not seconds_by_pool:
+        """Return the times at which any item ends, ascending. They are seconds from now, except after `by_use`."""
+        times_by_pool = [ends.times for ends in self._pools.values()]
+        if not times_by_pool:
             return []
-        distinct_seconds: list[float] = np.unique(np.concatenate(seconds_by_pool)).tolist()
-        return distinct_seconds
+        distinct_times: list[float] = np.unique(np.concatenate(times_by_pool)).tolist()
+        return distinct_times
 
     async def blockers(self, is_blocker: IsBlocker, pause: Pause) -> Blockers:
         """Find the items for which `is_blocker` is true. Pools without any are left out."""
@@ -126,8 +126,8 @@ class Forecast:
                 by_pool[key] = np.array(positions, np.intp)
         return by_pool
 
-    async def at(self, seconds: float, blockers: Blockers, pause: Pause) -> Trial:
-        """Return a trial that shows the cluster `seconds` from now.
+    async def at(self, time: float, blockers: Blockers, pause: Pause) -> Trial:
+        """Return a trial that shows the cluster at `time`, which has the same unit as `times`.
 
         The items that have ended by then use no capacity, but the filters still see them otherwise. Only the `blockers`
         among them are removed entirely.
@@ -136,7 +136,7 @@ class Forecast:
         ended_blocker_uids: list[str] = []
         for key, ends in self._pools.items():
             await pause()
-            has_ended = ends.seconds <= seconds
+            has_ended = ends.times <= time
             if key in blockers:
                 positions = blockers[key]
                 ended_positions = positions[has_ended[positions]]
@@ -144,7 +144,7 @@ class Forecast:
                 has_ended[positions] = False  # `trial.remove` frees their capacity, so do not subtract it twice
             predicted_use[key] = ends.columns, ends.use_without(has_ended)
 
-        trial = _Later(self._state, predicted_use)
+        trial = _PredictedTrial(self._state, predicted_use)
         for uid in ended_blocker_uids:
             await pause()
             trial.remove(uid)
@@ -186,25 +186,25 @@ async def _table_of_amounts(all_requests: Iterable[Requests], columns: Columns, 
     return np.array(table, np.int64).reshape(len(table), len(columns.resources))
 
 
-class _Later(Trial):
+class _PredictedTrial(Trial):
     """A trial in which the predicted use replaces the current use.
 
     Only blockers are removed from it one by one. Doing that for all ended items would take seconds, and would remove
     the targets of the owner's affinity.
     """
 
-    __slots__ = ("_later",)
+    __slots__ = ("_use_by_pool",)
 
-    def __init__(self, state: ClusterState, later: Mapping[PoolKey, tuple[Columns, Int64s]]) -> None:
+    def __init__(self, state: ClusterState, use_by_pool: Mapping[PoolKey, tuple[Columns, Int64s]]) -> None:
         super().__init__(state)
-        self._later = later
+        self._use_by_pool = use_by_pool
 
     @override
     def view(self, item: Item) -> View:
         """Return the item's pool with the predicted use. Raises OutdatedError."""
         view = super().view(item)
-        if item.pool in self._later:
-            columns, predicted_use = self._later[item.pool]
+        if item.pool in self._use_by_pool:
+            columns, predicted_use = self._use_by_pool[item.pool]
             if columns is not view.columns:
                 raise OutdatedError
             placed_or_removed_in_trial = view.used - columns.used

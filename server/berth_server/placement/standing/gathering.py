@@ -22,7 +22,8 @@ async def gather_places(reader: Reader, owner: Owner, pause: Pause) -> Sequence[
     """Return a placement of as many members of a gang as fit right now."""
     if not owner.is_gang:
         return ()
-    if await blocking_refusals(reader, owner.tree, "", pause):
+    # With the empty name of a profile, here and below, each member gets its own profile.
+    if await blocking_refusals(reader, owner.tree, profile="", pause=pause):
         return ()  # no Node could start this gang, for example because its launcher's claim is missing
 
     context = PlacementContext(reader.state, reader.engines_of(""), reader.kinds, Trial(reader.state), pause)

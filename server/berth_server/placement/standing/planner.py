@@ -117,7 +117,10 @@ class StandingPlanner:
         self._forecast = Forecast(self._state)
 
     async def autoscaled_nodes(self) -> frozenset[str]:
-        """Return the UIDs of the Nodes on which nobody may be blocked: their autoscaler would see them as free."""
+        """Return the UIDs of the Nodes whose free capacity an autoscaler counts. No hard reservation may keep them.
+
+        The autoscaler would see the kept capacity as free, and add no Node for the Pods that the reservation blocks.
+        """
         if self._autoscaled_nodes is None:
             items = list(self._state.items.values())
             autoscaler_pods = await ShortSteps(self._reader.clock).filtered(items, runs_autoscaler)
@@ -229,7 +232,7 @@ class _PlanSearch(Frozen):
 
     async def earliest_placements(self) -> _Placements:
         """Return where the members go at the earliest time at which the owner fits, or nothing if it never fits."""
-        best = await self._placements_after(_AFTER_ALL_ENDS)
+        best = await self._placements_at(_AFTER_ALL_ENDS)
         if not best:
             return best
 
@@ -240,7 +243,7 @@ class _PlanSearch(Frozen):
             if low == high:
                 break
             middle = (low + high) // 2
-            placements = await self._placements_after(times[middle])
+            placements = await self._placements_at(times[middle])
             if placements:
                 best = placements
                 high = middle
@@ -248,12 +251,12 @@ class _PlanSearch(Frozen):
                 low = middle + 1
         return best
 
-    async def _placements_after(self, seconds: float) -> _Placements:
-        """Return where the members go in the cluster as it is after `seconds`, or nothing if the owner does not fit."""
-        trial = await self.forecast.at(seconds, self.blockers, self.pause)
+    async def _placements_at(self, time: float) -> _Placements:
+        """Return where the members go at this time of the forecast, or nothing if the owner does not fit."""
+        trial = await self.forecast.at(time, self.blockers, self.pause)
         context = _OpenCandidates(self.reader, trial, self.pause, self.closed)
         # Only the question whether the owner ever fits is worth a search beyond the greedy pass.
-        is_worth_a_search = seconds == _AFTER_ALL_ENDS
+        is_worth_a_search = time == _AFTER_ALL_ENDS
         outcome = await evaluate(context, self.owner.tree, search=is_worth_a_search, skip=True, steer=False)
         if not outcome.placed:
             return []

@@ -27,7 +27,11 @@ class StandingProgress(Mutable):
     is_soft: bool
     review_at: float
     counted_until: float
-    """For a hard reservation, up to when its time was added to `Patience`. For a soft one, its last progress."""
+    """From when the next check counts the time without progress.
+
+    For a hard reservation that is the last check, which has added the earlier time to `Patience`. For a soft one it is
+    the last progress.
+    """
     lowest_share_in_use: float
     """The lowest share of the kept capacity that was in use so far."""
     earliest_start: float
@@ -60,6 +64,7 @@ class StandingProgress(Mutable):
     def _record_outlook(self, outlook: Outlook, now: float) -> bool:
         """Update the best values so far, and return whether the reservation has made progress."""
         self.earliest_start = min(self.earliest_start, now + outlook.wait)
+        # This is true once more in the first check after the expected start, because the time up to it went to plan.
         is_start_ahead = self.counted_until < self.earliest_start < inf
 
         is_new_low = outlook.share_in_use < self.lowest_share_in_use

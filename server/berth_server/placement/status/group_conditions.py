@@ -1,7 +1,6 @@
 """Decides whether and when the conditions of a group are written.
 
-`group_reporter` computes the conditions, and *offers* them here. This module must not interpret them. It compares them
-with the stored conditions:
+`group_reporter` computes the conditions, and *offers* them here. This module compares them with the stored conditions:
 
 - A new status or reason is written at once.
 - A change of only the message waits until TEXT_PAUSE_SECONDS after the last write.
@@ -126,7 +125,7 @@ class GroupConditions:
 
         patch = StatusPatch({}, changes.conditions)
         older_patch = StatusPatch({}, [_for_older_kubernetes(condition) for condition in changes.conditions])
-        request = note_group(group, patch, older_patch, INVALID_SINCE)
+        request = note_group(group, patch, older=older_patch, since=INVALID_SINCE)
         return request.then(partial(self._written, group, changes.urgent))
 
     def _written(self, group: Group, new_conditions: Sequence[OwnCondition], version: int | None) -> None:
@@ -135,8 +134,8 @@ class GroupConditions:
             self._sent[group.uid] = _Sent(self._reader.clock.monotonic(), version or 0)
         for condition in new_conditions:
             if condition.reason in EVENTS:
-                reason, note = EVENTS[condition.reason]
-                self._telemetry.recorder.record(ref_of(group), reason, condition.message or note)
+                event_reason, default_text = EVENTS[condition.reason]
+                self._telemetry.recorder.record(ref_of(group), event_reason, condition.message or default_text)
 
 
 def _find_changes(group: Group, conditions: Sequence[OwnCondition]) -> _ConditionChanges:

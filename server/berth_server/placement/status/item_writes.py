@@ -93,7 +93,10 @@ class ItemStatusWrites:
     # --- the write itself -------------------------------------------------------------------------------------------
 
     def needed_write(self, uid: str) -> WriteRequest[int | None] | None:
-        """Return the write that the item needs now, or None. The reconciler calls this before each try."""
+        """Return the write that the item needs now, or None. The reconciler calls this before each try.
+
+        Returning a write starts the pause before the item's next message, unless the write changes a nomination.
+        """
         item = self._reader.state.items.get(uid)
         wanted = self.wanted.get(uid)
         if item is None or wanted is None:

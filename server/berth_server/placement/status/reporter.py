@@ -104,7 +104,10 @@ class Reporter:
             self._writes.cancel(item.uid)
 
     def correct_turn(self, item: Item) -> None:
-        """Add or remove the ending NO_CALLER in the status of a rejected item, after its caller has left or come."""
+        """Add or remove the ending NO_CALLER in the status of a rejected item, after its caller has left or come.
+
+        That ending tells a new leader that no caller has a turn in line for the item.
+        """
         if not self._has_wrong_ending(item):
             return
         if self._reader.state.holds.is_preempting(item.uid):
@@ -235,6 +238,7 @@ class Reporter:
 
     def reserved(self, uid: str, candidate: str, message: str, reason: str) -> None:
         """Nominate a reserved item to its candidate, which autoscalers and the next leader respect."""
+        # CLAIMS is the cause for any reserved item, whether it waits for its claims or for its caller.
         cause = HoldCause.PREEMPTION if self._reader.state.holds.is_preempting(uid) else HoldCause.CLAIMS
         item = self._change_nomination(uid, Hold(candidate, cause), message, reason)
         if item is not None:

@@ -57,7 +57,8 @@ class VolcanoPhases:
             return
 
         now = self._reader.clock.monotonic()
-        groups = self._stored_groups(self._ingest.views[followed.kind].held)
+        watched_names = self._ingest.views[followed.kind].held.keys()
+        groups = self._stored_groups(watched_names)
         pending = [group for group in groups if group.value.phase in ("", "Pending")]
         self._pending_since = {group.uid: self._pending_since.get(group.uid, now) for group in pending}
         self._decided &= {group.uid for group in groups}  # forget the deleted PodGroups
@@ -88,7 +89,7 @@ class VolcanoPhases:
         if not others or self._has_traces_of_volcano(all_groups):
             return ours
         unclaimed = [group for group in others if now >= self._pending_since[group.uid] + UNCLAIMED_SECONDS]
-        return ours + self._without_pods(unclaimed)
+        return ours + self._drop_groups_with_pods(unclaimed)
 
     def _has_volcano_scheduler(self) -> bool:
         """Whether a Pod runs Volcano's scheduler."""
@@ -115,7 +116,7 @@ class VolcanoPhases:
         declared = self._reader.state.groups.named(POD_GROUP, group.namespace, group.name)
         return declared is not None and declared.source == VOLCANO
 
-    def _without_pods(self, groups: list[Related]) -> list[Related]:
+    def _drop_groups_with_pods(self, groups: list[Related]) -> list[Related]:
         """Return the groups that no Pod names. The others belong to another scheduler, and are marked as decided."""
         if not groups:
             return []

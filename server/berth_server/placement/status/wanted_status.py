@@ -108,7 +108,7 @@ class StatusComparer:
 
 
 def _will_show_rejection(item: Item, wanted: WantedStatus) -> bool:
-    """A Pod's status shows a rejection only with an empty reason. For a Run, any message counts as one."""
+    """Whether the wanted status is a rejection. For a Pod that needs an empty reason. For a Run, any message is one."""
     if not wanted.message:
         return False
     return item.kind != POD or not wanted.reason

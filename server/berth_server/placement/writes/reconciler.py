@@ -31,8 +31,11 @@ from berth_server.queue.backoff import BASE, backoff
 
 RETRY_LIMIT: Final = 60.0
 """The longest backoff, in seconds."""
-_URGENT_RETRIES: Final = 2
-"""Later retries use the last lane, so that a namespace whose writes all fail cannot use up the rate."""
+_RETRIES_IN_OWN_LANE: Final = 2
+"""How often a status write is retried in its own lane.
+
+Later retries use the last lane, so that a namespace whose writes all fail cannot use up the rate.
+"""
 _NOT_SCHEDULED: Final = inf
 """The due time of a key for which no further try has been asked."""
 
@@ -63,7 +66,7 @@ class _Work(Mutable):
     @property
     def lane_of_next_try(self) -> Lane:
         """The key's own lane, or the last lane for a status write that keeps failing."""
-        if self.failures > _URGENT_RETRIES and self.lane.is_for_status:
+        if self.failures > _RETRIES_IN_OWN_LANE and self.lane.is_for_status:
             return Lane.STATUS
         return self.lane
 
@@ -232,7 +235,8 @@ class Reconciler(Timed):
         return task
 
     async def _send(self, key: Key, work: _Work, lane: Lane) -> bool:
-        title = ""
+        """Make one try, and line the key up again if it needs another. Return False if the write has failed."""
+        title = ""  # of the written object, for the log
 
         def starting(ref: ObjectRef) -> None:
             nonlocal title

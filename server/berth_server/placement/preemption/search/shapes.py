@@ -33,7 +33,10 @@ class MemberShape:
     simple: bool
     """Whether other items can keep the member out only by their requests, so arithmetic can replace the filters."""
     capacity_codes: frozenset[int]
-    """The rejection codes of the filters that read only the row itself."""
+    """The rejection codes that the search treats as a lack of capacity: those of all filters that read only the row.
+
+    Any other code may come from items on other candidates, as a rejection by anti-affinity does.
+    """
     verdicts: NDArray[np.uint8]
     """The code of each filter on each row, indexed by [filter, row]."""
 

@@ -22,7 +22,8 @@ class SpentBudgets:
     def protects(self, item: Item | None) -> bool:
         """Whether a spent budget covers an item."""
         if item is not None and item.namespace in self._by_namespace:
-            for key in self._by_namespace[item.namespace].near(item.labels):
+            possible_matches = self._by_namespace[item.namespace].near(item.labels)
+            for key in possible_matches:
                 if self._budgets[key].covers(item):
                     return True
         return False
@@ -47,6 +48,7 @@ class SpentBudgets:
         for budget in (*removed.values(), *added.values()):
             placed_in_namespace = units.state.occupancy.targets.get((kind, budget.target))
             if placed_in_namespace:
+                # For each set of labels that matches, `selected` yields the numbers of items by the candidate's UID.
                 candidates.update(*placed_in_namespace.selected(budget.selector))
         return candidates
 

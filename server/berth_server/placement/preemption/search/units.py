@@ -37,7 +37,7 @@ _BELOW_ALL_PRIORITIES: Final = -(2**63)
 
 
 class InFlight(Frozen):
-    """What earlier preemptions have done and the watches do not show."""
+    """What this process knows of earlier preemptions and of reservations, and the watches do not show."""
 
     evicting: AbstractSet[str] = frozenset()
     """The UIDs of earlier victims that the watch does not show as terminating yet."""
@@ -188,7 +188,7 @@ class Units:
         started = inf
         candidates = []
         budgets = []
-        exempt = 0
+        exempt_from_budgets = 0
         for item in items:
             if not self._can_evict(item):
                 return None
@@ -199,11 +199,20 @@ class Units:
             if covering:
                 budgets.append(covering)
             elif self.budgets.will_cover_once_ready(item):
-                exempt += 1
+                exempt_from_budgets += 1
         if not items or priority >= self.priority:
             return None
 
-        unit = Unit(tuple(items), tuple(candidates), priority, tuple(budgets), group, level_of(group), started, exempt)
+        unit = Unit(
+            items=tuple(items),
+            candidates=tuple(candidates),
+            priority=priority,
+            budgets=tuple(budgets),
+            group=group,
+            level=level_of(group),
+            started=started,
+            exempt=exempt_from_budgets,
+        )
         if self.rules.hard_budgets and self.budgets.count_violations([unit]):
             return None
         return unit

@@ -45,7 +45,7 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
     """Return kube-scheduler's placement and victims for a tree, or None if it does not fit even without any unit."""
     all_units = await _find_all_units(scenario, tree)
     violations = await _count_violations(scenario, all_units)
-    await scenario.show(all_units)
+    await scenario.show(victims=all_units)  # from now on, the filters see these units as gone
 
     # Evaluate as kube-scheduler does: one greedy pass, without Berth's search or steering.
     outcome = await evaluate(scenario.context, tree, search=False, skip=True, steer=False)
@@ -54,7 +54,7 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
 
     placed = await _place_where_cheapest(scenario, outcome, violations)
     if not placed:
-        placed = outcome.placed
+        placed = outcome.placed  # the cheapest candidates leave a minimum unmet, so keep the evaluation's placement
     if not await scenario.all_fit(all_units, placed):
         return None
 
@@ -132,9 +132,9 @@ async def _spare_unneeded(scenario: Scenario, placed: tuple[Placed, ...], violat
     near: set[Unit] = set()
     for member in placed:
         near.update(scenario.units.on(member.candidate))
-    await scenario.show(victims=())
-    is_simple = scenario.is_simple(placed)
-    if not is_simple:
+    await scenario.show(victims=())  # puts all units back
+    only_capacity_matters = scenario.is_simple(placed)
+    if not only_capacity_matters:
         for member in placed:
             near.update(await scenario.blockers.find(member.item, member.candidate))
 
@@ -144,7 +144,7 @@ async def _spare_unneeded(scenario: Scenario, placed: tuple[Placed, ...], violat
         return sorted(units, key=lambda unit: (unit in near, not violations[unit]))
 
     near_by_importance = (unit for unit in violations if unit in near)
-    if is_simple:
+    if only_capacity_matters:
         return await scenario.spare_by_capacity(order_for_sparing(near_by_importance), placed)
     if await scenario.all_fit(near, placed):  # all far units are spared at once
         return await scenario.spare(order_for_sparing(near_by_importance), placed)

@@ -46,6 +46,7 @@ class VictimSearch:
         self._only = only
         self._best = BestSoFar(best, hard_budgets=problem.scenario.units.rules.hard_budgets)
         self._visits_by_likeness: Counter[Hashable] = Counter()
+        """How often each member has visited rows with like items, in all rounds. After a few, ties are skipped."""
 
     @property
     def best(self) -> Solution | None:
@@ -67,7 +68,9 @@ class VictimSearch:
         """Return the priorities up to which the victims could free enough, in ascending order."""
 
         def could_be_enough(max_priority: int) -> bool:
-            return self._problem.ranking.admit(max_priority, self._only) < inf
+            # `admit` changes which victims the ranking counts on. That does no harm, as each round calls it again.
+            fewest_evictions = self._problem.ranking.admit(max_priority, self._only)
+            return fewest_evictions < inf
 
         # A higher priority only admits more victims, so bisection finds the lowest that could be enough.
         priorities = self._problem.priorities
@@ -170,6 +173,7 @@ class _SearchPass(ABC):
         if best.solution is None or solution.cost < best.solution.cost:
             best.replace(solution)
         elif solution.cost == best.solution.cost:
+            # The lower harm decides a tie. Measuring it runs the filters, so that is put off until there is a tie.
             if best.harm is None:
                 best.harm = self._round.measure_harm(best.solution)
             harm = self._round.measure_harm(solution)
