@@ -59,7 +59,10 @@ class LeaderChannel:
         return True
 
     def leader_seems_dead(self) -> bool:
-        """Whether the leader was reached before, and has been unreachable for less than FAILOVER_SECONDS."""
+        """Whether the leader was reached before, and has been unreachable for less than FAILOVER_SECONDS.
+
+        A dead leader would have lost its Lease after that time, so one that still leads by then is only cut off.
+        """
         if not self._has_ever_connected or self._failing_since is None:
             return False
         return self._clock.monotonic() < self._failing_since + FAILOVER_SECONDS

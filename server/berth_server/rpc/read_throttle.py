@@ -20,7 +20,9 @@ from berth_server.objects.steps import NEXT_STEP
 LATE_SECONDS: Final = 0.05
 """While an iteration of the event loop takes longer than this, reads are rejected instead of queued."""
 MOST_WAITING: Final = 256
+"""While this many reads wait to start, further reads are rejected."""
 RETRY_SECONDS: Final = 0.1
+"""The delay after which a rejected caller is told to try again."""
 
 
 class ReadThrottle:
@@ -32,6 +34,7 @@ class ReadThrottle:
     def __init__(
         self, clock: Clock, *, late: float = LATE_SECONDS, most: int = MOST_WAITING, retry: float = RETRY_SECONDS
     ) -> None:
+        """`late`, `most` and `retry` override LATE_SECONDS, MOST_WAITING and RETRY_SECONDS."""
         self._now = clock.monotonic
         self._slow_iteration_seconds = late
         self._max_waiting = most

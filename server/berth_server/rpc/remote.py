@@ -35,7 +35,7 @@ from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.observability.logging import Log
 from berth_server.rpc.codec.manifest import POD, RUN
 
-PAUSES: Final = (1.0, 2.0, 5.0, 10.0)
+_RETRY_PAUSES: Final = (1.0, 2.0, 5.0, 10.0)
 """The seconds between retries while no server responds. The last value repeats."""
 _REASONS_BY_NAME: Final = {reason.value: reason for reason in Reason}
 _PERMANENT: Final = {Reason.UNAUTHENTICATED, Reason.PERMISSION_DENIED, Reason.INVALID_FIELD}
@@ -80,11 +80,11 @@ class RemotePlacing(Placing):
 
         if earlier_failures == 0:
             self._log.info("cannot pop from the server; retrying", reason=str(error))
-        elif earlier_failures == len(PAUSES):  # a change of leader would be over by now
+        elif earlier_failures == len(_RETRY_PAUSES):  # a change of leader would be over by now
             self._log.warning("still cannot pop from the server; retrying", reason=str(error))
 
-        pause_index = min(earlier_failures, len(PAUSES) - 1)
-        await asyncio.sleep(PAUSES[pause_index])
+        pause_index = min(earlier_failures, len(_RETRY_PAUSES) - 1)
+        await asyncio.sleep(_RETRY_PAUSES[pause_index])
 
     @override
     async def plan(self, request: PlanRequest) -> _Decided:

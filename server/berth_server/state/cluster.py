@@ -91,17 +91,17 @@ class ClusterState:
         """The items and groups that a simulation has deleted, by UID. Only a Fork has any; see `View.removed`."""
         # The parts that every View reads.
         self._shared = SharedState(
-            self.occupancy,
-            self.candidates,
-            self.candidate_uids,
-            self.related,
-            self.holds,
-            self.selectors,
-            self.references,
-            self.assumed,
-            self.indexes,
-            self.groups,
-            self.removed,
+            occupancy=self.occupancy,
+            candidates=self.candidates,
+            candidate_uids=self.candidate_uids,
+            related=self.related,
+            holds=self.holds,
+            selectors=self.selectors,
+            references=self.references,
+            assumed=self.assumed,
+            indexes=self.indexes,
+            groups=self.groups,
+            removed=self.removed,
         )
         self._events: list[StateEvent] = []
 
@@ -222,10 +222,11 @@ class ClusterState:
 
         self.selectors.put(related)
         self.references.put(related)
-        self._shared.indexes.changed(related.kind, before, related)
+        self.indexes.changed(related.kind, before, related)
         if not may_help_waiting_items(before, related):
             return
 
+        # `near` is the pool whose waiting items the object concerns, so `near.kind` is Pod or Run.
         if changes_node_labels(before, related):
             self._forget_domains(related.near.kind)
         if related.kind == DEVICE_CLASS:
@@ -245,10 +246,10 @@ class ClusterState:
 
         self.selectors.remove(key)
         self.references.remove(key)
-        self._shared.indexes.changed(related.kind, related, None)
+        self.indexes.changed(related.kind, related, None)
         if related.kind == BaseNode.kind:
             self._forget_domains(related.near.kind)
-        if related.kind != REFUSAL:
+        if related.kind != REFUSAL:  # a refusal only orders the feasible candidates, so its end lets no item fit
             self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
 
     def put_group(self, group: Group) -> None:
@@ -352,7 +353,7 @@ class ClusterState:
     # --- internals ------------------------------------------------------------------------------------------------
 
     def _record_change(self, table: Table, key: object, before: object) -> None:
-        """Journal a change and start a new generation.
+        """Journal a change and start a new generation. Reservations go into `Table.HOLDS`, and holds into `RELATED`.
 
         Call this for every change that can affect a decision, because replays rebuild past states from the journal.
         """

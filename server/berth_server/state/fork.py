@@ -120,7 +120,8 @@ class Fork(ClusterState):
     def is_running(self, like: Item) -> bool:
         """Whether the cluster has an item with the kind and name of `like` that still runs in the fork.
 
-        An item of the same group as `like` does not count.
+        A simulation asks this to skip the names that are taken, such as the ordinal of a StatefulSet's running Pod. An
+        item of the same group as `like` does not count.
         """
         uid = self._copied_uids.get((like.kind, like.namespace, like.name), "")
         item = self.items.get(uid)

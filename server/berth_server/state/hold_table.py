@@ -89,8 +89,8 @@ class HoldTable:
         record = self._records.get((NOMINATION, item.uid))
         if record is None:
             return None
-        is_status_cleared = record.version > 0
-        if is_status_cleared and item.version >= record.version:
+        has_version_of_clearing_write = record.version > 0
+        if has_version_of_clearing_write and item.version >= record.version:
             return None
         hold: Hold = record.value
         return hold
@@ -210,7 +210,7 @@ class HoldTable:
         return retry_hold.candidate
 
     def forget(self, uid: str) -> Named | None:
-        """Remove an item's nomination. Return the candidate that it was nominated to, or None."""
+        """End an item's time as a nominee, but keep its records. Return the candidate that was held for it, or None."""
         return self._nominees.remove(uid)
 
     def nominees_against(self, columns: Columns, item: Item, besides: AbstractSet[str]) -> Nominees:
@@ -225,7 +225,7 @@ class HoldTable:
         return self._nominees.on_candidate((candidate.pool.kind, candidate.pool.namespace, candidate.name))
 
     def where(self, uids: AbstractSet[str]) -> list[Named]:
-        """Return the candidates that any of these items is nominated to."""
+        """Return the candidates that are held for any of these items, by a nomination or a retry hold."""
         return sorted({name for uid, name in self._nominees.candidate_of.items() if uid in uids})
 
     def nominees(self) -> AbstractSet[str]:

@@ -113,7 +113,7 @@ class Standing(Frozen):
     def steers(self) -> bool:
         """Whether the items that this reservation does not block should use its capacity last.
 
-        This is false only for the blocking reservation of a single item.
+        A soft reservation steers, and so does that of a gang. A blocking reservation of a single item only blocks.
         """
         is_for_a_gang = len(self.members) > 1 or bool(self.gathered)
         return self.is_soft or is_for_a_gang

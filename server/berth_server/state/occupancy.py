@@ -24,7 +24,7 @@ Place = tuple[str, str]
 """The (kind, namespace) of items, which is the scope of a label selector."""
 Named = tuple[str, str, str]
 """The (item kind, namespace, name) of an item or a candidate."""
-Touched = Callable[[str, str, "Presence | None", "Presence | None"], None]
+OnPresenceChange = Callable[[str, str, "Presence | None", "Presence | None"], None]
 """Called with (candidate UID, item UID, before, after) when an item's presence on a candidate has changed."""
 
 _NOWHERE: Mapping[str, "Presence"] = MappingProxyType({})
@@ -47,8 +47,8 @@ class Occupancy:
     __slots__ = (
         "_by_name",
         "_name_of",
+        "_on_change",
         "_resolve",
-        "_touched",
         "_where",
         "catalogs",
         "ledger",
@@ -56,8 +56,8 @@ class Occupancy:
         "targets",
     )
 
-    def __init__(self, resolve: Callable[[Named], str | None], touched: Touched) -> None:
-        """`resolve` returns the UID of the candidate with a given name, or None. `touched` hears of every change."""
+    def __init__(self, resolve: Callable[[Named], str | None], on_change: OnPresenceChange) -> None:
+        """`resolve` returns the UID of the candidate with that name, or None. `on_change` hears of every change."""
         self.ledger = Ledger()
         self.targets: dict[Place, Targets] = {}
         self.catalogs: defaultdict[str, TargetCatalog] = defaultdict(TargetCatalog)
@@ -65,8 +65,9 @@ class Occupancy:
         self.priorities: dict[tuple[str, int], int] = {}
         """The number of presences for each (kind, priority) that has any. It shows cheaply if preemption can help."""
         self._resolve = resolve
-        self._touched = touched
+        self._on_change = on_change
         self._where: dict[str, dict[str, Presence]] = {}
+        """Item UID -> candidate UID -> what the item contributes there."""
         self._by_name: dict[Named, set[str]] = {}
         """The name of a candidate -> the UIDs of the items that are assigned to it by name only."""
         self._name_of: dict[str, Named] = {}
@@ -75,31 +76,31 @@ class Occupancy:
     def place(self, item: Item, reserved_on: str | None) -> None:
         """Make `item` occupy exactly its assigned candidate and the candidate `reserved_on`."""
         self._untrack_by_name(item.uid)
-        wanted: dict[str, Presence] = {}
+        presences: dict[str, Presence] = {}
         if item.holds_capacity:
             assigned = item.assigned_uid or self._track_by_name(item)
             if assigned is not None:
-                wanted[assigned] = presence_of(item)
+                presences[assigned] = presence_of(item)
         if reserved_on is not None:
-            wanted[reserved_on] = presence_of(item)
-        self.occupy(item.uid, wanted)
+            presences[reserved_on] = presence_of(item)
+        self.occupy(item.uid, presences)
 
     def vacate(self, uid: str) -> None:
         """Remove an item from every candidate that it occupies."""
         self._untrack_by_name(uid)
         self.occupy(uid, {})
 
-    def occupy(self, uid: str, wanted: dict[str, Presence]) -> None:
-        """Make an item occupy exactly these candidates. `wanted` is stored, so the caller must not change it."""
+    def occupy(self, uid: str, presences: dict[str, Presence]) -> None:
+        """Make an item occupy exactly these candidates. `presences` is stored, so the caller must not change it."""
         before = self._where.get(uid, {})
-        if before == wanted:
+        if before == presences:
             return
-        if wanted:
-            self._where[uid] = wanted
+        if presences:
+            self._where[uid] = presences
         else:
             del self._where[uid]
-        for candidate in {**before, **wanted}:  # the old and the new candidates, each once
-            self._replace_presence(uid, candidate, before.get(candidate), wanted.get(candidate))
+        for candidate in {**before, **presences}:  # the old and the new candidates, each once
+            self._replace_presence(uid, candidate, before.get(candidate), presences.get(candidate))
 
     def snapshot(self) -> dict[str, dict[str, Presence]]:
         """Return a shallow copy of the presences of all items."""
@@ -151,7 +152,7 @@ class Occupancy:
         # An empty index is dropped last, so that a namespace keeps its index when its only item is updated.
         if before is not None and not self.targets[before.place]:
             del self.targets[before.place]
-        self._touched(candidate, uid, before, after)
+        self._on_change(candidate, uid, before, after)
 
     def _remove_presence(self, uid: str, candidate: str, presence: Presence) -> None:
         self.ledger.discharge(candidate, uid)

@@ -32,6 +32,7 @@ _LOG_BOUND = 4096
 MAX_IMAGE_FACETS = 256
 """The most results that `Pool.image_facet` caches."""
 _epochs = count(1)
+"""Hands out the values of `Columns.epoch`. All pools share it, so a recreated pool never repeats an epoch."""
 
 
 class Columns(Frozen):
@@ -113,7 +114,11 @@ class Pool(Mutable):
     health_changed: set[str] = msgspec.field(default_factory=set)
     """The names of the candidates on which an item's phase or readiness has changed. `occupants` consumes them."""
     is_contested: bool = False
-    """Whether the pool has ever had a blocking standing reservation. See `framework.standing`."""
+    """Whether the pool has ever had a blocking standing reservation.
+
+    From then on, the items of a class must also agree in what decides whether such a reservation blocks them, such as
+    the maximum run time. The flag is never reset, so that the classes stay valid while reservations come and go.
+    """
     _image_facets: dict[tuple[str, tuple[str, ...]], Any] = msgspec.field(default_factory=dict)
     """The results of `image_facet`, by its arguments `name` and `images`."""
     _rows: dict[str, _Row] = msgspec.field(default_factory=dict)
@@ -121,8 +126,11 @@ class Pool(Mutable):
     _columns: Columns | None = None
     """The current layout, or None if the next read must rebuild it."""
     _candidates: list[Candidate] = msgspec.field(default_factory=list)
+    """In row order."""
     _uids: tuple[str, ...] = ()
+    """The UIDs of the rows in the last layout. A new layout with the same UIDs keeps `_epoch`."""
     _epoch: int = msgspec.field(default_factory=lambda: next(_epochs))
+    # These are the writable arrays. `_columns` has read-only views of them.
     _availability: NDArray[np.uint8] = msgspec.field(default_factory=lambda: np.zeros(0, np.uint8))
     _capacity: Int64s = msgspec.field(default_factory=lambda: np.zeros((0, 0), np.int64))
     _used: Int64s = msgspec.field(default_factory=lambda: np.zeros((0, 0), np.int64))

@@ -110,6 +110,7 @@ class Reservation:
     """PRE_BINDING: what the item waits for."""
     term: float = 0.0
     """The seconds for which the caller last asked. 0 if the reservation was made for one bind, as a driver's is."""
+    # OMITTED makes a redacted dump leave the field out.
     fingerprint: int = field(default=0, metadata=OMITTED)
     """Only for a caller's reservation: a checksum of the item when it last fitted. It reveals later changes."""
     is_inherited: bool = False
@@ -145,7 +146,7 @@ class MemberAssignment(Frozen):
 
 
 class Terms(Frozen):
-    """The arguments of `Reservations.hold` that all members of one tree share.
+    """The arguments of `Reservations.hold` that all members of one tree share. These are no affinity terms.
 
     `group` is the root's UID, and `wall` becomes `created_at`. The other fields are those of `Reservation`.
     """

@@ -164,12 +164,12 @@ class Reservations:
     ) -> list[Reservation]:
         """Reserve capacity for all members of a tree, or for those left after `hold_some`. Return all reservations.
 
-        Until `commit`, ending one of these reservations ends all of them.
+        `earlier` has what `hold_some` returned. Until `commit`, ending one of the reservations ends all of them.
         """
         held = [*earlier, *self.hold_some(assignments, terms)]
 
-        # Each reservation advances the state's generation by one. If nothing else advanced it, the filter results are
-        # still valid.
+        # Each reservation after the first has advanced the state's generation by one, so `len(held) - 1` changes are
+        # the tree's own. If nothing else advanced it, the filter results are still valid.
         changes_since_first = self._state.generation - held[0].checked_generation
         are_all_changes_own = changes_since_first < len(held)
         if are_all_changes_own:
@@ -242,7 +242,7 @@ class Reservations:
         self.drop(reservation, end)
 
     def renew(self, reservation: Reservation, held_until: float) -> None:
-        """Extend a HELD reservation to `held_until`. This never shortens it."""
+        """Extend a HELD reservation to `held_until`, and never shorten it. One in PRE_BINDING keeps its time-out."""
         assert reservation.state.is_unsent
         if reservation.state is State.HELD:
             self._hold_until(reservation, max(reservation.held_until, held_until))
@@ -404,7 +404,7 @@ class Reservations:
         root = self._state.groups.get(reservation.group)
         if root is None:
             return
-        is_declared_gang = bool(root.source)
+        is_declared_gang = bool(root.source)  # only a group that Berth derives from a declaration has a `source`
         if is_declared_gang and root.name == group_name:
             reservation.item = replace(reservation.item, group=group_name)
 

@@ -80,7 +80,8 @@ class BySelector(Generic[T]):
 class SelectorIndex:
     """Finds the Services that select a Pod. Controllers are looked up by name instead, so they are not indexed.
 
-    Only a Service whose selector requires some label to have one specific value is indexed.
+    A Service's selector is a map of labels, such as `app: web`, so it requires one specific value for each of them. A
+    Service without any such requirement selects no Pod, and is not indexed.
     """
 
     __slots__ = ("_buckets", "_filed")

@@ -93,8 +93,8 @@ class TargetSearch(Frozen):
         return {uid for uid, count in matches_left.items() if count <= 0}
 
     def _as_found_targets(self, candidate_uids: set[str]) -> FoundTargets:
-        # Ignore targets on unknown candidates, because the item cannot be placed next to them. The first of a set of
-        # items with affinity to each other may go anywhere while no target exists, and these targets would deny that.
+        # Ignore targets on unknown candidates. The first of a set of items with affinity to each other may go anywhere,
+        # but only while no target exists. If such a target counted, the item would have to run next to it, and cannot.
         known_uids = [uid for uid in candidate_uids if self._is_known_in_namespace(uid)]
         row_of_uid = self.columns.row_of_uid
         rows = sorted(row_of_uid[uid] for uid in known_uids if uid in row_of_uid)

@@ -160,11 +160,11 @@ class Targets:
                     uids.add(candidate)
         return uids
 
-    def bearing(self, bears: Callable[[Any], bool], own_targets: Mapping[str, Target]) -> set[str]:
-        """Return the UIDs of the candidates with a term for which `bears` is true, not counting `own_targets`."""
+    def bearing(self, is_relevant: Callable[[Any], bool], own_targets: Mapping[str, Target]) -> set[str]:
+        """Return the UIDs of the candidates with a term for which `is_relevant` is true, not counting `own_targets`."""
         uids: set[str] = set()
         for term, counts in self._by_term.items():
-            if not bears(term):
+            if not is_relevant(term):
                 continue
             for candidate, count in counts.items():
                 own_count = own_targets[candidate].terms.count(term) if candidate in own_targets else 0

@@ -5,7 +5,8 @@ leaves out the item itself, so that a reserved Pod that is checked again does no
 `Trial` also has an *overlay*, with the trial's what-if placements and removals.
 
 A *term* is anything in `Item.terms` through which a placed item affects others: an affinity term, a host port or a
-claim. A *target* is a placed item, as far as its labels and terms go.
+claim. A *target* is a placed item, as far as its labels and terms go. An item *bears* the terms that it has, and an
+argument `bears` is a predicate that picks the terms that matter to the caller.
 
 A view is read-only and valid only until the next await.
 """
@@ -160,7 +161,10 @@ class View:
         return self._state.holds.wanted_by_others(item, self.columns) if self.steers else None
 
     def blocked_by(self, standings: tuple[Standing, ...]) -> "View":
-        """Return a copy in which the members of these standing reservations are among the `holds`."""
+        """Return a copy in which the members of these standing reservations are among the `holds`.
+
+        Steering runs filters on such a copy, to find the rows where the item would be in the way of those members.
+        """
         view = copy(self)
         view.standings = standings
         return view
@@ -386,7 +390,10 @@ class View:
 
     @property
     def departed(self) -> Departed:
-        """The ended items whose volumes and devices a trial treats as released. None assumes no release."""
+        """The UIDs of the ended items whose volumes and devices a trial treats as released.
+
+        With a set, even an empty one, unused volumes count as detached. With None, nothing counts as released.
+        """
         return None if self._overlay is None else self._overlay.departed
 
     def with_overlay(self, overlay: Overlay) -> "View":

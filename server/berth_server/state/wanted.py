@@ -24,8 +24,8 @@ from berth_server.state.pool import Columns, Int64s
 class Wanted(Frozen):
     """The capacity that an item should use last, because standing reservations want it.
 
-    `rows` and `row_set` are the candidates that any member wants. `kept` and `gathered` have one column for each of
-    them.
+    `rows` and `row_set` are the candidates that any member wants. `kept` and `gathered` cover only those:
+    they are int64[resources, len(rows)], in the order of `rows`.
     """
 
     columns: Columns

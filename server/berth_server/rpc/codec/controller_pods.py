@@ -19,7 +19,8 @@ _PRIORITY_FIELDS: Final = ("priorityClassName", "priority")
 def expand_controller(controller: JSON, field: str, check: Violations, count: int | None = None) -> list[InlineObject]:
     """Return the controller's Pods. For a Job with `spec.scheduling`, return its PodGroup before them.
 
-    `field` is the manifest's path in the request. A `count` overrides the replicas or the parallelism.
+    `field` is the manifest's path in the request. A `count` overrides the replicas or the parallelism. If a Job
+    gets a PodGroup, this changes `controller`: its Pod template then names that group.
     """
     if controller["kind"] in _JOB_KINDS:
         return _expand_job(controller, field, check, count)
@@ -40,6 +41,7 @@ def _expand_job(job: JSON, field: str, check: Violations, count: int | None) -> 
     # The Job controller creates a PodGroup with the Job's name, unless the template names a group itself.
     pod_spec = at(spec, "template", "spec")
     if isinstance(spec.get("scheduling"), dict) and "schedulingGroup" not in pod_spec:
+        # `pod_spec` is a part of `job`, so the Pod that is built from `job` below joins the group.
         pod_spec["schedulingGroup"] = {"podGroupName": job["metadata"]["name"]}
         group_spec = _pod_group_spec(spec["scheduling"], pod_spec, parallelism)
         group = {"kind": POD_GROUP, "metadata": job["metadata"], "spec": group_spec}

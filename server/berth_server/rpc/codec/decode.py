@@ -142,7 +142,8 @@ def renew_batch(request: pb.RenewReservationsRequest, *, identity: str) -> Renew
 
     renewals = []
     for index, renewal in enumerate(request.renewals):
-        reservation_ids = parts.names(renewal.reservation_ids[:], f"renewals[{index}].reservation_ids", check)
+        given_ids = renewal.reservation_ids[:]  # slicing copies protobuf's container into a plain list
+        reservation_ids = parts.names(given_ids, f"renewals[{index}].reservation_ids", check)
         owner = parts.owner_of(identity, renewal.owner_token, check)
         hold = parts.hold_seconds(renewal.hold, check)
         renewals.append(Renewal(reservation_ids=reservation_ids, owner=owner, hold=hold))

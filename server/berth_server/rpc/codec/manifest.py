@@ -31,8 +31,8 @@ _API_VERSION_BY_KIND: Final = {
     # TEMPLATES has the controllers with a Pod template, such as Deployment.
     **{kind: version for kind, (version, _) in TEMPLATES.items()},
 }
-_KINDS_WITHOUT_OWN_PODS: Final = ("CronJob", "PodTemplate")
-"""No existing Pod is replaced by the Pods of these kinds. The next Job of a CronJob, for example, replaces no other."""
+_KINDS_THAT_ONLY_ADD_PODS: Final = ("CronJob", "PodTemplate")
+"""The Pods of these kinds come in addition to all existing Pods. A CronJob's next Job, for example, replaces none."""
 
 
 def decode_hypothetical_item(struct: Struct, field: str, check: Violations) -> HypotheticalItem:
@@ -61,7 +61,8 @@ def item_from_manifest(manifest: JSON, field: str, check: Violations) -> Hypothe
     # A claim that a controller has yet to create is described by its template.
     item = wrap_manifest(template.with_unmade_claims(pod, manifest), POD)
 
-    if kind not in _KINDS_WITHOUT_OWN_PODS:
+    may_have_pods_already = kind not in _KINDS_THAT_ONLY_ADD_PODS
+    if may_have_pods_already:
         # `source` lets the service find the Pods that this object has already.
         name = manifest["metadata"]["name"]
         item = replace(item, source=f"{kind}/{name}")
@@ -98,7 +99,7 @@ def _validate_kind(manifest: JSON, field: str, check: Violations) -> str:
 
 
 def _complete_metadata(metadata: Any, field: str, check: Violations) -> JSON:
-    """Return validated metadata, with the default name and namespace filled in."""
+    """Return validated metadata, with the default name and namespace filled in. This changes `metadata` itself."""
     if metadata is None:
         metadata = {}
     if not isinstance(metadata, dict):

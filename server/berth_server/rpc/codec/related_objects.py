@@ -62,6 +62,7 @@ class _ObjectLimits:
             raise invalid_field(field, f"{problem}: leave out those that the workloads do not use")
 
     def _shared_rules_in(self, manifest: JSON) -> int:
+        """Return what one object counts toward MAX_SHARED. A rule is *shared* if it applies to several Nodes."""
         spec = at(manifest, "spec")
         match manifest.get("kind"):
             case "PersistentVolume":
@@ -77,7 +78,10 @@ class _ObjectLimits:
         return 0
 
     def _shared_rules_in_volume(self, spec: JSON) -> int:
-        # Volumes with equal node affinities are evaluated together, so only the first of them counts.
+        """Count the requirements of a volume's node affinity, and remember that affinity.
+
+        Volumes with equal node affinities are evaluated together, so only the first of them counts.
+        """
         affinity = spec.get("nodeAffinity")
         affinity_as_bytes = msgspec.json.encode(affinity, order="sorted")
         if affinity_as_bytes in self._seen_volume_affinities:

@@ -17,7 +17,8 @@ from berth_server.objects.admission import MissingObject
 from berth_server.rpc.codec import encode
 from berth_server.rpc.codec.by_name import MessageEncoder, Source
 
-_MAX_AMOUNT: Final = 2**62  # capacity and use saturate here
+_MAX_AMOUNT: Final = 2**62
+"""A larger capacity or use is reported as this amount, as in the columns of a pool."""
 
 
 def _fields_from(attribute: str, *fields: str) -> dict[str, Source]:
@@ -144,6 +145,7 @@ _OTHER_SOURCES: Final[dict[str, dict[str, Source]]] = {
         "per_node": "step.per_candidate",
         "items_requested": "items",
         "placements": _sorted_placements,
+        # The result's `name` is a record, which has all four parts of the step's name.
         **_fields_from("name", "title", "kind", "namespace", "name"),
         **_fields_from("obstacle", "reason", "message"),
     },

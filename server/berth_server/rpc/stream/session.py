@@ -112,9 +112,10 @@ class StreamSession:
         tokens = len(message.calls) * RATE_SHARE
         # Try again after each sleep, because other calls of the same caller may have taken the new tokens.
         while True:
+            # `wait` does not block. It takes the tokens and returns 0, or takes none and returns the time to wait.
             seconds_until_available = rate_limiter.wait(self._identity, tokens)
             if seconds_until_available <= 0:
-                break  # the tokens are taken
+                break
             await asyncio.sleep(seconds_until_available)
 
         # A large message costs further tokens, by its size.
@@ -143,14 +144,17 @@ class StreamSession:
                     self._start_task([call])
 
     def _start_task(self, calls: Sequence[Call]) -> None:
-        """Start one task for `calls`. The task first waits for the earlier calls about the same items."""
-        item_identifiers = self._ordering.subjects_of(calls)
-        earlier_tasks = self._ordering.tasks_to_wait_for(item_identifiers)
+        """Start one task for `calls`. The task first waits for the earlier calls about the same items.
+
+        The *subjects* of a call are the identifiers of its item, such as the UID and the attempt ID.
+        """
+        subjects = self._ordering.subjects_of(calls)
+        earlier_tasks = self._ordering.tasks_to_wait_for(subjects)
 
         task = asyncio.create_task(self._execute_in_order(calls, earlier_tasks))
         self._tasks.add(task)
         self._backlog.add(len(calls))
-        self._ordering.add_task(item_identifiers, task)
+        self._ordering.add_task(subjects, task)
 
     # --- executing ------------------------------------------------------------------------------------------------
 
