@@ -64,9 +64,9 @@ class Charge(Frozen):
     used: int | Fraction | None
     """The usage that the cluster reports, or None if it is to be summed from the requests in the namespace."""
     entry: str = ""
-    """The name of the entry in the Pod's `spec.resourceClaims` whose claim is counted; empty for other charges.
+    """The name of the entry in a Pod's or group's `spec.resourceClaims` whose claim is counted, or else empty.
 
-    If the Pod's group has a claim of that name, the members share the claim, so it is not charged to each of them.
+    If a Pod's group has an entry of that name, the members share the claim, so it is not charged to each of them.
     """
 
 

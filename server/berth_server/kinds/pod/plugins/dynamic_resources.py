@@ -39,7 +39,7 @@ _RETRY_EVENTS: Final = NODE_CHANGED | {
     QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE),
     QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL),
 }
-"""What retries a rejected Pod: a change of a Node or its capacity, or of a claim, a class or a ResourceSlice."""
+"""What retries a rejected Pod: a change of a Node, of its capacity, or of a related object such as a claim."""
 
 _INSUFFICIENT: Final = REASONS[DeviceReason.INSUFFICIENT - 1]  # the codes count from 1
 """The reason for too few free devices. The end or eviction of another Pod can resolve it."""
