@@ -23,7 +23,10 @@ _RARE_WORKLOADS: Final = (
     *("RayJob", "RayService", "TrainJob", "SparkApplication", "XGBoostJob", "PaddleJob", "JAXJob"),
     *("AppWrapper", "InferenceService"),
 )
-"""The kinds that may also be a namespace by mistake: if no RayJob is named a, `rayjob/a` is a usage error."""
+"""The kinds that are handled like unknown ones: if no RayJob is named a, `rayjob/a` is a usage error.
+
+But that error says only what was not found, and does not suggest that `rayjob` was meant as a namespace.
+"""
 _KINDS_WITHOUT_PODS: Final = {
     *("node", "no", "namespace", "ns", "service", "svc", "ingress", "ing", "configmap", "cm", "secret"),
     *("persistentvolumeclaim", "pvc", "persistentvolume", "pv", "storageclass", "sc", "resourceclaim"),

@@ -225,7 +225,10 @@ class StepResult(Frozen):
     """The number of items in all requested copies."""
     items_placed: int = 0
     would_fit_if: Sequence[str] = ()
-    """For an item, changes that would each let the next copy fit."""
+    """For an item, changes that would each let the next copy fit.
+
+    A step that has a `cause` has the phrases of the request's remedies instead, with each of which all steps would fit.
+    """
     caveats: Sequence[str] = ()
     """What could not be predicted about the creation of the items. Scheduling caveats are in the diagnosis."""
     preemption: PreviewResult | None = None

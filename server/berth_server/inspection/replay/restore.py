@@ -68,7 +68,10 @@ class Restored:
         self._service.state.take_events()
 
     def _put(self, table: Table, key: Any, value: Any) -> None:
-        """Store a value in one table of the state. The table HOLDS has the reservations, by the UID of their item."""
+        """Store a value in one table of the state. `Table` says what the key and the value are.
+
+        Despite its name, the table HOLDS has the reservations, by the UID of their item.
+        """
         state = self._service.state
         match table:
             case Table.RELATED:
