@@ -215,8 +215,8 @@ async def view_too_old(w: Wire) -> object:
 async def view_behind(w: Wire) -> object:
     """Ask for a version that the view does not reach in time."""
     task = asyncio.ensure_future(w.stub.Plan(pb.PlanRequest(item=w.item(version="999")), timeout=A_LONG_WAY))
-    moved = w.harness.service.ingest._moved
-    while not moved._waiters:  # noqa: ASYNC110 - no event signals a new waiter
+    advanced = w.harness.service.ingest._version_advanced
+    while not advanced._waiters:  # noqa: ASYNC110 - no event signals a new waiter
         await asyncio.sleep(0)
     w.harness.clock.advance(2 * A_LONG_WAY)  # gRPC rounds long times
     await w.harness.label("Pod", "p1", anything="new")
