@@ -238,7 +238,7 @@ class Reporter:
 
     def reserved(self, uid: str, candidate: str, message: str, reason: str) -> None:
         """Nominate a reserved item to its candidate, which autoscalers and the next leader respect."""
-        # CLAIMS is the cause for any reserved item, whether it waits for its claims or for its caller.
+        # Unless the item is preempting, the cause is CLAIMS, whether it waits for its claims or for its caller.
         cause = HoldCause.PREEMPTION if self._reader.state.holds.is_preempting(uid) else HoldCause.CLAIMS
         item = self._change_nomination(uid, Hold(candidate, cause), message, reason)
         if item is not None:
