@@ -162,6 +162,8 @@ def _row_with_smallest_shortfall(requests: list[tuple[int, int]], view: View, ro
     # The result is only displayed, so float64 is precise enough.
     amounts = np.array([amount for _, amount in requests], np.float64)
     free = view.columns.capacity[:, rows].astype(np.float64) - view.used[:, rows]
+    if view.nominated is not None:
+        free -= view.nominated[:, rows]
     shortfalls = np.maximum(amounts[:, np.newaxis] - free[indexes], 0.0)
 
     short_resource_counts = (shortfalls > 0).sum(axis=0)

@@ -1,5 +1,6 @@
 """RuntimePodAvailability checks the Pod's state first, and then its capacity for each resource."""
 
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -129,3 +130,19 @@ def test_nearest_miss() -> None:
     assert cycle.nearest(np.array([0, 1]), code) == least
     assert cycle.nearest(np.array([1, 4]), code) == least, "short of one thing, if of more of it"
     assert cycle.nearest(np.array([0, 1]), 1) is None
+
+
+@pytest.mark.parametrize(
+    ("capacity", "held", "want"),
+    [
+        pytest.param(8, 7, Nearest(1, lacks=(Lack("gpu", 4, 2),)), id="the hold makes the larger Pod the worse one"),
+        pytest.param(3, 2, Nearest(1, lacks=(Lack("gpu", 4, 2),)), id="the hold adds to a shortfall"),
+        pytest.param(8, 5, Nearest(0, lacks=(Lack("gpu", 4, 3),)), id="nearest in spite of the hold"),
+    ],
+)
+def test_nearest_miss_counts_held_capacity(capacity: int, held: int, want: Nearest) -> None:
+    """Capacity that is held for a nominated Run is not free."""
+    nominee = replace(item("nominee", requests={"gpu": held}), nominated="a")
+    cycle = cycle_on(candidate("a", capacity={"gpu": capacity}), candidate("b", capacity={"gpu": 2}), nominee, gpu=4)
+    assert reasons_in(cycle) == {"a": "InsufficientCapacity", "b": "InsufficientCapacity"}
+    assert cycle.nearest(np.arange(2), int(cycle.filter()[0])) == want
