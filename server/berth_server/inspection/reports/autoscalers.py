@@ -34,6 +34,8 @@ _GROWTH: Final = re.compile(r" ([0-9]{1,6})->([0-9]{1,6})")
 """The old and the new size of a node group, as in `[{general 0->4 (max: 12)}]`."""
 _RELEVANCE_OF_PROBLEM: Final = 3
 _RELEVANCE_OF_COMING_NODE: Final = 2
+_RELEVANCE_OF_EXISTING_NODE: Final = 1
+_RELEVANCE_OF_NO_DECISION: Final = 0
 
 
 class _ReportTopic(NamedTuple):
@@ -171,7 +173,7 @@ def _relevance(decisions: Sequence[Report]) -> int:
     problems = meanings - {ReportMeaning.NODE_EXISTS, ReportMeaning.NODE_ARRIVED}
     if problems:
         return _RELEVANCE_OF_PROBLEM
-    return len(meanings)  # the Node is there, or there is no decision
+    return _RELEVANCE_OF_EXISTING_NODE if meanings else _RELEVANCE_OF_NO_DECISION
 
 
 def led_by_coming_node(answer: ExplainResult, cause: Cause, whom: str) -> ExplainResult:
