@@ -212,6 +212,8 @@ RESERVATIONS: Final = (
     Column("ITEM", _item_cell),
     Column.of("CANDIDATE", "candidate.name"),
     Column("STATE", _reservation_state_cell),
+    # A server times reservations by its running clock, even when `--as-of` has fixed `now`. If `now` were a day ago,
+    # a hold of 30 seconds would seem to have a day left.
     Column("AGE", lambda row, _: age(row.created_at, datetime.now(UTC)), ticks=True),
     Column("LEFT", lambda row, _: left(row.held_until, datetime.now(UTC)), ticks=True),
     Column.of("OWNER", "owner"),
