@@ -25,8 +25,17 @@ MAX_CPU_SECONDS: Final = 10.0
 """CPU limit for one history, which normally needs about 0.1 s. It interrupts a loop that never yields."""
 
 
-async def _no_pause() -> bool:
-    return False
+class _EndlessStep:
+    """Stands in for `ShortSteps`, and never lets another task run."""
+
+    def __init__(self, _clock: FakeClock) -> None:
+        pass
+
+    def is_used_up(self) -> bool:
+        return False
+
+    async def __call__(self) -> bool:
+        return False
 
 
 class World:
@@ -46,7 +55,7 @@ class World:
         # Virtual time does not advance during an evaluation, so it would never pause without this patch.
         self._patches.enter_context(patch.object(ShortSteps, "__call__", lambda _: self.gates.enter("evaluation")))
         # The oracle knows a view only by its version, so a list has one page and is applied in one step.
-        self._patches.enter_context(patch("berth_server.placement.context.ingest.ShortSteps", lambda _: _no_pause))
+        self._patches.enter_context(patch("berth_server.placement.context.ingest.ShortSteps", _EndlessStep))
         # Holds with the same deadline expire in id order, so ids must be deterministic for a history to repeat.
         self._patches.enter_context(patch("secrets.token_hex", lambda _: f"{next(self._serial):08x}"))
         self._patches.callback(signal.signal, signal.SIGVTALRM, signal.signal(signal.SIGVTALRM, self._interrupt))

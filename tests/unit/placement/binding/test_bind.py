@@ -78,7 +78,7 @@ class TestRoomComesBack:
             raise ValueError("bug")
 
         with monkeypatch.context() as patch:
-            patch.setattr("berth_server.kube.writer.with_own", broken)
+            patch.setattr("berth_server.kube.writer.with_own_conditions", broken)
             assert await reason_of(harness.bind(reservation.id)) is Reason.INTERNAL
         assert [line for line, _ in harness.log.lines] == ["internal error during a bind"]
         await self.b_takes_the_slot(harness)
