@@ -1,7 +1,7 @@
 """The scheduler. It takes cluster events and requests as plain values, without protobuf or Kubernetes JSON.
 
-Start with `service`, which builds the packages below and passes each call to one of them. A package builds its own
-objects in its `parts.py`, and imports only from packages that are listed before it.
+Start with `service`, which builds the packages below and passes each call to one of them. Most packages build their
+own objects in a `parts.py`. A package imports only from packages that are listed before it.
 
 Shared by all:
 

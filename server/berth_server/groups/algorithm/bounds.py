@@ -1,6 +1,6 @@
 """Rules out topology domains by counting, before any member is placed.
 
-Members with affinity or host ports must be placed one at a time, which is slow. So `evaluation` and `search` first ask
+Members with affinity or host ports must be placed one at a time, which is slow. So `greedy` and `search` first ask
 `places_worth_trying`. For example, a gang needs 8 members that use one host port. A rack of 6 Nodes takes at most 6,
 however large the Nodes are.
 

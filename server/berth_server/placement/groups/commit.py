@@ -1,7 +1,7 @@
 """Turns the decision for a tree of groups into reservations, either for all placed members or for none.
 
-`GroupPlacer` calls this after an evaluation, during which the cluster may have changed. Thousands of reservations would
-block the event loop, so the members are handled in chunks:
+`GroupReserver` calls this after an evaluation, during which the cluster may have changed. Thousands of reservations
+would block the event loop, so the members are handled in chunks:
 
 1. If the state has changed since the evaluation began, check that the members of the chunk still fit.
 2. Reserve the chunk, and yield to the event loop.

@@ -1,6 +1,6 @@
 """Sends the writes of a preemption, in an order in which no victim is removed in vain.
 
-`Actuator` calls two methods:
+`Actuator` has the writes sent with two methods:
 
 1. `prepare`, once. It waits for a dry run of the preemptor's binding, and for other preemptions that the plan counts
    on.

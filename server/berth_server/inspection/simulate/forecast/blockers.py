@@ -1,8 +1,8 @@
 """Words what a workload waits for when a rehearsal has come to rest, and what would end the wait.
 
-`drain` and `upgrade` find that a workload is not done, and call the `of_...` function for what they see. That function
-follows the chain to its cause: a budget refuses an eviction, because a replacement is Pending, because no Node has
-enough cpu. The fix is then for the last link: add a Node.
+When a drain or an upgrade finds that a workload is not done, it calls the function for what it sees, such as
+`of_eviction`. That function follows the chain to its cause: a budget refuses an eviction, because a replacement is
+Pending, because no Node has enough cpu. The fix is then for the last link: add a Node.
 
 The texts about rollouts name no Node, because their caller may have no right to list Nodes.
 """

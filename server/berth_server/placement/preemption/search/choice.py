@@ -1,4 +1,4 @@
-"""Chooses the victims and the placement of one preemptor. `PreemptionPlanner` calls `choose`.
+"""Chooses the victims and the placement of one preemptor. `PlanSearch` calls `choose`.
 
 1. Bring the index of what each candidate could free up to date.
 2. Remove from the trial what is leaving anyway, and the members' own nominations.
