@@ -43,7 +43,7 @@ async def test_the_search_finds_nothing_in_a_domain_that_is_ruled_out(chunk, mon
     monkeypatch.setattr(search, "STEPS", 100)
     for number, state, tree in worlds(chunk):
         context = pods_context(state)
-        places = context.placements(tree, ())
+        places = context.places_for(tree, ())
         hopeless = sorted(set(places) - set(await places_worth_trying(context, tree, places)))
         ruled_out += len(hopeless)
         tried = (await evaluate(context, tree, search=False)).tried

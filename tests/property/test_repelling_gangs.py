@@ -7,7 +7,7 @@ import pytest
 
 from berth_server.groups.algorithm import batch_placer, greedy
 from berth_server.groups.algorithm.evaluation import evaluate
-from berth_server.groups.algorithm.recheck import still_fit
+from berth_server.groups.algorithm.recheck import count_still_fitting
 from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import Composite, Leaf, leaves
@@ -96,9 +96,11 @@ def test_the_recheck_equals_one_by_one(chunk, monkeypatch):
     for number, rng, state, tree in worlds(chunk):
         members = next(iter(leaves(tree))).pending[:3]
         placed = [((), Placed(each, rng.choice(list(state.candidates)))) for each in members]
-        got = still_fit(pods_context(state), placed, lambda: False) == len(placed)
+        got = count_still_fitting(pods_context(state), placed, lambda: False) == len(placed)
         with monkeypatch.context() as patch:
             patch.setattr(Shapes, "add", lambda *_: False)
-            assert got == (still_fit(pods_context(state), placed, lambda: False) == len(placed)), f"world {number}"
+            assert got == (count_still_fitting(pods_context(state), placed, lambda: False) == len(placed)), (
+                f"world {number}"
+            )
         answers.add(got)
     assert answers == {True, False}

@@ -70,15 +70,10 @@ def row_scores(profile: Profile, scores: Iterable[tuple[IncrementalScore, int, P
     return results
 
 
-def row_leading(
-    profile: Profile, leading: tuple[ArgmaxScore, Prepared] | None
+def row_argmax_score(
+    profile: Profile, argmax_score: tuple[ArgmaxScore, Prepared]
 ) -> tuple[RowArgmaxScore, Prepared] | None:
-    """Return `leading` as a RowArgmaxScore, or None if it is None or cannot evaluate single rows.
-
-    `leading` is a score that finds its best row without ranking all rows (an ArgmaxScore), with its prepared value.
-    """
-    if leading is None:
-        return None
-    plugin, prepared = leading
-    row_plugin = profile.row_leaders.get(plugin.NAME)
+    """Return the score as a RowArgmaxScore with its prepared value, or None if it cannot evaluate single rows."""
+    plugin, prepared = argmax_score
+    row_plugin = profile.row_argmax_scores.get(plugin.NAME)
     return None if row_plugin is None else (row_plugin, prepared)

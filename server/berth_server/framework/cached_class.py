@@ -7,7 +7,10 @@ The scores have one of two forms:
   its best row from arrays of its own, the *measures*, and the class keeps these.
 
 A *code* is a row's filter result: 0 if the row is feasible, or else the number of the reason for its first rejection.
-Full and incremental updates use the same expressions.
+
+`compute_class` evaluates all rows once. From then on the pool logs each row whose usage changes, and `update_rows`
+evaluates those rows again, with the same expressions. A change of a capacity, a label or a taint is not in that log,
+and makes the class invalid.
 """
 
 from collections.abc import Container, Hashable, Sequence
@@ -16,7 +19,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.by_row import FEW, RowChain, row_chain, row_leading
+from berth_server.framework.by_row import FEW, RowChain, row_argmax_score, row_chain
 from berth_server.framework.contracts import Codes, Plugin, Prepared
 from berth_server.framework.cycle import ALL, Cycle
 from berth_server.framework.cycle_state import (
@@ -28,7 +31,7 @@ from berth_server.framework.cycle_state import (
 )
 from berth_server.framework.fast_paths import ArgmaxScore, RowArgmaxScore
 from berth_server.framework.profile import Profile
-from berth_server.framework.scored import Scored, scored
+from berth_server.framework.scored import CachedTotals, filter_and_score_all_rows
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.state.pool import Columns, Pool
@@ -70,7 +73,7 @@ class CachedClass(Mutable):
     """The code of each row."""
     counts: list[int]
     """The number of rows with each code."""
-    totals: Scored | None
+    totals: CachedTotals | None
     argmax_score: tuple[ArgmaxScore, Prepared] | None
     measures: _Measures
     single_row_plugins: _SingleRowPlugins | None
@@ -114,7 +117,7 @@ class CachedClass(Mutable):
         for measure, value in zip(self.measures, values, strict=True):
             measure[row] = value
 
-    def _update_totals(self, totals: Scored, rows: list[int], view: View) -> None:
+    def _update_totals(self, totals: CachedTotals, rows: list[int], view: View) -> None:
         selection = _as_array_index(rows)
         old_codes = self.codes[selection].tolist()
         totals.patch(view, rows, self.codes)  # this also updates the codes
@@ -144,8 +147,8 @@ def compute_class(cycle: Cycle, cycle_state: CycleState, fixed_codes: Codes) -> 
     """
     profile = cycle.profile
     view = cycle.view
-    argmax_score = cycle_state.leader  # the ArgmaxScore that applies, alone or beside other scores
-    totals: Scored | None = None
+    argmax_score = cycle_state.argmax_score
+    totals: CachedTotals | None = None
     measures: _Measures = []
     single_row_plugins = None
     if argmax_score is not None and cycle_state.is_cacheable(profile):
@@ -153,7 +156,7 @@ def compute_class(cycle: Cycle, cycle_state: CycleState, fixed_codes: Codes) -> 
         measures = _measure_rows(view, argmax_score, ALL, codes)
         single_row_plugins = _find_single_row_plugins(profile, cycle_state.filters, argmax_score)
     else:
-        totals_and_codes = scored(profile, cycle_state, view, fixed_codes)
+        totals_and_codes = filter_and_score_all_rows(profile, cycle_state, view, fixed_codes)
         if totals_and_codes is None:
             return None
         totals, codes = totals_and_codes
@@ -180,7 +183,7 @@ def _find_single_row_plugins(
     profile: Profile, filters: Sequence[ActiveFilter], argmax_score: tuple[ArgmaxScore, Prepared]
 ) -> _SingleRowPlugins | None:
     row_filters = row_chain(profile, filters)
-    row_score = row_leading(profile, argmax_score)
+    row_score = row_argmax_score(profile, argmax_score)
     if row_filters is None or row_score is None:
         return None
     score, prepared = row_score

@@ -1,7 +1,16 @@
 """Picks the best row for an item from the cached results of its class, without filtering and scoring all rows again.
 
-A *volatile* plugin, such as inter-pod affinity, cannot be cached, because its result on one row depends on other rows.
-It runs for each item, on top of the cached results.
+A class of Pods has the *total* score of each row. A class of Runs has *measures* instead: the arrays from which an
+ArgmaxScore, such as LeastLoaded, finds its best row. There are four cases:
+
+- Measures, and other scores apply too: the cycle computes those scores, and combines them with the measures.
+- Measures alone: the ArgmaxScore picks the row.
+- Totals, and a *volatile* plugin applies, such as inter-pod affinity. It cannot be cached, because its result on one
+  row depends on other rows. So it runs for each item, on top of the cached results.
+- Totals alone: the highest total wins.
+
+With totals, *steering* away from the rows that a waiting gang wants is applied here too, and `cycle.is_steered` tells
+`framework.choice` not to repeat it. `decide_on_only_row` serves an item that needs no class, because it has no choice.
 
 A *code* is a row's filter result: 0 if the row is feasible, or else the number of the reason for its first rejection.
 """
@@ -15,10 +24,12 @@ from berth_server.framework.cached_class import CachedClass
 from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes, Prepared
 from berth_server.framework.cycle import ALL, Cycle
 from berth_server.framework.cycle_state import (
+    CycleState,
     assemble,
     guarded,
 )
-from berth_server.framework.scored import Scored, merge_codes
+from berth_server.framework.merged_codes import merge_codes
+from berth_server.framework.scored import CachedTotals
 from berth_server.framework.steering import best_of_totals
 from berth_server.state.pool import Int64s
 
@@ -35,22 +46,31 @@ def decide_from_class(
 
     `volatile` has the prepared values of the volatile plugins, and `has_volatile` says whether any applies to the item.
     """
-    if cached.cycle_state.beside is not None:
+    if cached.cycle_state.argmax_beside_others is not None:
         # The class has the measures of its ArgmaxScore, such as LeastLoaded for Runs, but other scores apply beside it.
         # Those may depend on where other items are, so the cycle prepares them afresh.
         return cycle.best(cached.codes, cached.measures), cached.counts
-    if cached.totals is not None and has_volatile:
-        cycle.cycle_state = assemble(cycle.profile, {**cached.cycle_state.prepared, **volatile})
-        return _decide_with_volatile_plugins(cycle, cached, cached.totals, volatile)
 
-    # The caller goes on to Reserve and to explain rejections. With the class's values it need not prepare again.
-    cycle.cycle_state = cached.cycle_state
+    set_cycle_state(cycle, cached.cycle_state, volatile, has_volatile=has_volatile and cached.totals is not None)
     if cached.totals is None:
         return _best_row_by_measures(cycle, cached), cached.counts
+    if has_volatile:
+        return _decide_with_volatile_plugins(cycle, cached, cached.totals, volatile)
     best_row = cached.totals.best()
     if cycle.view.steers:  # a waiting gang wants some rows
         best_row = _apply_steering(cycle, best_row, cached.totals.total)
     return best_row, cached.counts
+
+
+def set_cycle_state(cycle: Cycle, stable: CycleState, volatile: Mapping[str, Prepared], *, has_volatile: bool) -> None:
+    """Give the cycle the prepared values of the class's plugins (`stable`), and of the volatile ones if any applies.
+
+    The cycle then need not run PreFilter again to filter, to reserve, or to explain a rejection.
+    """
+    if has_volatile:
+        cycle.cycle_state = assemble(cycle.profile, {**stable.prepared, **volatile})
+    else:
+        cycle.cycle_state = stable
 
 
 def _best_row_by_measures(cycle: Cycle, cached: CachedClass) -> int:
@@ -62,8 +82,9 @@ def _best_row_by_measures(cycle: Cycle, cached: CachedClass) -> int:
 
 
 def _decide_with_volatile_plugins(
-    cycle: Cycle, cached: CachedClass, cached_totals: Scored, volatile: Container[str]
+    cycle: Cycle, cached: CachedClass, cached_totals: CachedTotals, volatile: Container[str]
 ) -> RowAndCounts:
+    """Add the rejections and scores of the plugins named in `volatile`. Call `set_cycle_state` first."""
     all_filters = cycle.cycle_state.filters
     volatile_filters = [
         (plugin, offset, prepared) for plugin, offset, prepared in all_filters if plugin.NAME in volatile
@@ -75,7 +96,7 @@ def _decide_with_volatile_plugins(
         return NO_ROW, counts
 
     (feasible_rows,) = (codes == FEASIBLE).nonzero()
-    stable_totals = cached_totals.within(codes) if has_new_rejections else cached_totals.total
+    stable_totals = cached_totals.totals_among(codes) if has_new_rejections else cached_totals.total
     totals = stable_totals[feasible_rows]
     for score, weight, prepared in cycle.cycle_state.scores:
         if prepared is not None and score.NAME in volatile:

@@ -10,6 +10,11 @@ the Node of the first. `ClassCache.decide` takes these steps:
 3. Re-evaluate the rows that the pool's log names as changed since the class was last used.
 4. Run the volatile plugins on top of the class's results, and pick the best row.
 
+The cache declines an item that chooses volumes or devices, or whose plugins cannot be cached. The engine then runs all
+plugins on all rows. An item that only one row can take, such as a DaemonSet's Pod, gets no class either.
+
+What was prepared on the way is left in `cycle.cycle_state`, so that the caller need not run PreFilter again.
+
 The cache is bounded, and every entry can be rebuilt from the current state of the pool.
 """
 
@@ -19,16 +24,15 @@ from collections.abc import Container, Hashable
 import numpy as np
 
 from berth_server.framework.cached_class import CachedClass, compute_class
-from berth_server.framework.class_decision import RowAndCounts, decide_from_class, decide_on_only_row
+from berth_server.framework.class_decision import RowAndCounts, decide_from_class, decide_on_only_row, set_cycle_state
 from berth_server.framework.contracts import Codes, PluginError, Prepared
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import (
-    CycleState,
     assemble,
     prepare_some,
 )
+from berth_server.framework.merged_codes import fixed_filter_codes
 from berth_server.framework.profile import Profile
-from berth_server.framework.scored import fixed_filter_codes
 
 MAX_CLASSES = 256
 """Each class keeps several arrays as long as its pool, so this bounds the memory."""
@@ -92,12 +96,12 @@ class ClassCache:
         # DaemonSet, there is nothing to score or to cache.
         fixed_codes = fixed_filter_codes(profile, stable, cycle.view)
         if _leave_only_one_row(fixed_codes):
-            _keep_prepared_values(cycle, stable, volatile, has_volatile=has_volatile)
+            set_cycle_state(cycle, stable, volatile, has_volatile=has_volatile)
             return decide_on_only_row(cycle, fixed_codes)
 
         computed = compute_class(cycle, stable, fixed_codes)
         if computed is None:
-            _keep_prepared_values(cycle, stable, volatile, has_volatile=has_volatile)
+            set_cycle_state(cycle, stable, volatile, has_volatile=has_volatile)
             return None
         self._store(slot, computed)
         up_to_date = self._bring_up_to_date(slot, computed, cycle)
@@ -194,11 +198,3 @@ def _key_with_custom_plugins(cycle: Cycle, volatile: Container[str]) -> Hashable
 def _leave_only_one_row(codes: Codes) -> bool:
     """Whether these filter codes reject all rows of a larger pool but one."""
     return len(codes) > 1 and bool(np.count_nonzero(codes) == len(codes) - 1)
-
-
-def _keep_prepared_values(cycle: Cycle, stable: CycleState, volatile: _PreparedByPlugin, *, has_volatile: bool) -> None:
-    """Give the cycle what was prepared so far, so that a decision without the cache need not prepare again."""
-    if has_volatile:
-        cycle.cycle_state = assemble(cycle.profile, {**stable.prepared, **volatile})
-    else:
-        cycle.cycle_state = stable

@@ -6,6 +6,12 @@ decision needs only `filter` and `choose`. The other methods check a single row 
 Each filter numbers its own reasons from 1, and returns such a number as its *verdict* on a row. The profile numbers the
 reasons of all filters in one sequence, the *codes*. A verdict plus the filter's offset is the code: after filters with
 three reasons in all, the next filter has the offset 3, and its verdict 1 is the code 4. Both use 0 for "feasible".
+
+The best row is usually found by adding up all scores. An *ArgmaxScore*, such as LeastLoaded for Runs, has a shortcut:
+it computes arrays of its own, the *measures*, and finds the winner from them. It works alone or beside other scores.
+
+A *custom* plugin is one that a user wrote. It is promised only rows that no earlier filter has rejected. The methods
+that go on after a rejection therefore ask it *tentatively*: a row on which it fails counts as passing.
 """
 
 from collections.abc import Container, Sequence
@@ -161,7 +167,7 @@ class Cycle:
         """Return the best feasible row, or NO_ROW. Pass the result of `filter` as `codes` to avoid filtering again."""
         if codes is None:
             codes = self.filter()
-        only_score = self.cycle_state.leading
+        only_score = self.cycle_state.argmax_alone
         if only_score is None:
             return self.best(codes)
 
@@ -180,7 +186,7 @@ class Cycle:
         if len(rows) == 1 and not self.profile.custom:
             return int(rows[0])
 
-        if self.cycle_state.beside is not None and len(rows):  # an ArgmaxScore applies beside other scores
+        if self.cycle_state.argmax_beside_others is not None and len(rows):
             best_row = self._best_row_without_ranking(rows, codes, measures)
             if best_row is not None:
                 return best_row
@@ -190,8 +196,8 @@ class Cycle:
         self, feasible_rows: Rows, codes: Codes, measures: Sequence[NDArray[Any]] | None
     ) -> int | None:
         """Give the ArgmaxScore the sums of the other scores, and let it find the best row. Return None if it cannot."""
-        assert self.cycle_state.beside is not None
-        index, plugin = self.cycle_state.beside
+        assert self.cycle_state.argmax_beside_others is not None
+        index, plugin = self.cycle_state.argmax_beside_others
         _, weight, prepared = self.cycle_state.scores[index]
         other_scores = self._sum_scores_except(index, feasible_rows)
 
@@ -214,7 +220,7 @@ class Cycle:
             scores = self.scores_of(plugin, prepared, rows)
             weighted = scores if weight == 1 else scores * weight
             total = weighted if total is None else total + weighted
-        assert total is not None, "`beside` implies that another score applies"
+        assert total is not None, "`argmax_beside_others` implies that another score applies"
         return total
 
     def score(self, rows: Rows) -> Ranked:

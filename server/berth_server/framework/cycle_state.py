@@ -7,7 +7,11 @@ A *code* is a row's filter result, and 0 means feasible. The profile numbers all
 numbers its own from 1, and returns such a number as its *verdict*. A filter's *offset* is the difference: after filters
 with three reasons in all, the next filter's verdict 1 is the code 4.
 
-Any exception from a plugin becomes a PluginError that names the plugin.
+An *ArgmaxScore*, such as LeastLoaded for Runs, can find its best row without ranking all rows. A cycle takes that
+shortcut if exactly one is active, so the CycleState says which, and whether other scores are active beside it.
+
+The file ends with the helpers through which later phases call plugins. `guarded` turns any exception from a plugin into
+a PluginError that names the plugin.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -36,12 +40,9 @@ class CycleState(Struct, frozen=True):
     """The filters that apply to the item, in profile order."""
     scores: list[PreparedScore]
     """Every score plugin of the profile, also those that are skipped."""
-    leading: tuple[ArgmaxScore, Prepared] | None
-    """Set if exactly one score plugin applies and it is an ArgmaxScore: that plugin and its prepared value.
-
-    An ArgmaxScore can find its best row without ranking all rows; see `fast_paths`.
-    """
-    beside: tuple[int, ArgmaxScore] | None
+    argmax_alone: tuple[ArgmaxScore, Prepared] | None
+    """Set if exactly one score plugin applies and it is an ArgmaxScore: that plugin and its prepared value."""
+    argmax_beside_others: tuple[int, ArgmaxScore] | None
     """Set if several score plugins apply and exactly one is an ArgmaxScore: its index in `scores`, and the plugin."""
     prepared: Mapping[str, Prepared | None]
     """The result of each plugin's `prepare`, by name."""
@@ -51,11 +52,11 @@ class CycleState(Struct, frozen=True):
     """The plugins that are skipped."""
 
     @property
-    def leader(self) -> tuple[ArgmaxScore, Prepared] | None:
-        """The one ArgmaxScore that applies, alone (`leading`) or with others (`beside`), and its prepared value."""
-        if self.beside is None:
-            return self.leading
-        position, plugin = self.beside
+    def argmax_score(self) -> tuple[ArgmaxScore, Prepared] | None:
+        """The one ArgmaxScore that applies, alone or beside other scores, and its prepared value."""
+        if self.argmax_beside_others is None:
+            return self.argmax_alone
+        position, plugin = self.argmax_beside_others
         _, _, prepared = self.scores[position]
         return plugin, prepared
 
@@ -93,18 +94,20 @@ def assemble(profile: Profile, prepared_by_name: Mapping[str, Prepared | None]) 
         else:
             active.append(profile.plugins[name])
 
-    leading = None
-    beside = None
+    argmax_alone = None
+    argmax_beside_others = None
     argmax_scores = _active_argmax_scores(profile, scores)
     if len(argmax_scores) == 1:
         index, plugin = argmax_scores[0]
         active_scores = [score for score, _, prepared in scores if prepared is not None]
         if len(active_scores) == 1:
-            leading = (plugin, prepared_by_name[plugin.NAME])
+            argmax_alone = (plugin, prepared_by_name[plugin.NAME])
         else:
-            beside = (index, plugin)
+            argmax_beside_others = (index, plugin)
 
-    return CycleState(filters, scores, leading, beside, prepared_by_name, tuple(active), tuple(skipped))
+    return CycleState(
+        filters, scores, argmax_alone, argmax_beside_others, prepared_by_name, tuple(active), tuple(skipped)
+    )
 
 
 def _active_filters(profile: Profile, prepared_by_name: Mapping[str, Prepared | None]) -> list[ActiveFilter]:
@@ -125,7 +128,7 @@ def _active_filters(profile: Profile, prepared_by_name: Mapping[str, Prepared | 
 def _active_argmax_scores(profile: Profile, scores: list[PreparedScore]) -> list[tuple[int, ArgmaxScore]]:
     """Return each ArgmaxScore that applies to the item, with its index in `scores`."""
     found = []
-    for index, argmax_score in enumerate(profile.leaders):
+    for index, argmax_score in enumerate(profile.argmax_scores):
         if argmax_score is None:
             continue  # the score at this index is no ArgmaxScore
         _, _, prepared = scores[index]

@@ -53,10 +53,10 @@ class Profile:
     filters: tuple[Filter, ...]
     scores: tuple[tuple[Score, int], ...]
     """Each score plugin with its weight."""
-    leaders: tuple[ArgmaxScore | None, ...]
+    argmax_scores: tuple[ArgmaxScore | None, ...]
     """For each entry of `scores`, the plugin if it is an ArgmaxScore, else None.
 
-    An ArgmaxScore can pick its best row, the *leader*, without ranking all rows.
+    An ArgmaxScore can pick its best row without ranking all rows.
     """
     incremental: tuple[IncrementalScore | None, ...]
     """For each entry of `scores`, the plugin if its cached results can be updated row by row, else None."""
@@ -78,7 +78,7 @@ class Profile:
     """The filters that can say which resources a row lacks, by name."""
     row_scores: Mapping[str, RowScore]
     """The scores that can evaluate a single row, by name."""
-    row_leaders: Mapping[str, RowArgmaxScore]
+    row_argmax_scores: Mapping[str, RowArgmaxScore]
     """The ArgmaxScores that can evaluate a single row, by name."""
     reservers: tuple[Reserve, ...]
     """The filters that also implement Reserve and PreBind."""
@@ -320,14 +320,14 @@ def _index_plugins(
     """Index the plugins by the optional protocols that they implement, so that no cycle has to ask again."""
     filters = enabled.filters
     scores = [plugin for plugin, _weight in enabled.scores]
-    leaders = tuple(plugin if implements(plugin, ArgmaxScore) else None for plugin in scores)
+    argmax_scores = tuple(plugin if implements(plugin, ArgmaxScore) else None for plugin in scores)
     incremental = tuple(plugin if implements(plugin, IncrementalScore) else None for plugin in scores)
     fixed_filters = implementers_by_name(filters, Fixed)
     return Profile(
         name=name,
         filters=tuple(filters),
         scores=tuple(enabled.scores),
-        leaders=leaders,
+        argmax_scores=argmax_scores,
         incremental=incremental,
         fixed=frozenset(plugin.NAME for plugin in fixed_filters.values() if plugin.FIXED),
         volatile=_find_volatile_plugins(filters, scores, custom),
@@ -336,7 +336,7 @@ def _index_plugins(
         row_filters=implementers_by_name(filters, RowFilter),
         capacity_filters=implementers_by_name(filters, CapacityFilter),
         row_scores=implementers_by_name(scores, RowScore),
-        row_leaders=implementers_by_name(scores, RowArgmaxScore),
+        row_argmax_scores=implementers_by_name(scores, RowArgmaxScore),
         reservers=tuple(plugin for plugin in filters if implements(plugin, Reserve)),
         arguments=enabled.arguments,
         custom=custom,

@@ -1,7 +1,7 @@
 """The cached total scores of one class of equal items, and their update when rows change.
 
 Placing a replica changes one Node, so the next replica needs new results only for that Node. `framework.cached_class`
-builds a `Scored` once, and calls `patch` with the changed rows before each later decision.
+builds a `CachedTotals` once, and calls `patch` with the changed rows before each later decision.
 
 - *Moving* filters and scores depend on resource usage, as NodeResourcesFit does. They run again on the changed rows.
 - *Fixed* filters and scores depend only on labels and status, as NodeAffinity does. They run once.
@@ -21,10 +21,9 @@ from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes
 from berth_server.framework.cycle_state import (
     ActiveFilter,
     CycleState,
-    call_on_feasible_rows,
     guarded,
-    verdicts_to_codes,
 )
+from berth_server.framework.merged_codes import merge_codes
 from berth_server.framework.profile import Profile
 from berth_server.framework.score_keys import ActiveScore, Bounds, ScoreKeys, score_all_rows
 from berth_server.objects.frozen import Mutable
@@ -34,7 +33,6 @@ from berth_server.state.view import Rows, View
 _INFEASIBLE: Final = -1
 """The total of an infeasible row. No real total is negative, so `argmax` skips such rows without a mask."""
 _ALL: Final = slice(None)
-_ONE: Final = np.uint8(1)
 _MOST_SLICES: Final = 4
 """Up to this many changed rows, it is faster to update each row through a slice than all through an index array."""
 
@@ -50,8 +48,11 @@ class _Totals(Mutable):
     """The weighted sum of all scores of each row, or _INFEASIBLE."""
 
 
-class Scored(Mutable):
-    """The filter results and total scores of a class."""
+class CachedTotals(Mutable):
+    """The total scores of a class, and all that is needed to update them.
+
+    The *codes*, each row's filter result, belong to the CachedClass, which passes them in. 0 means feasible.
+    """
 
     fixed_codes: Codes
     """The codes of the fixed filters alone. A patch starts from them, so that a row can become feasible again."""
@@ -79,7 +80,7 @@ class Scored(Mutable):
         row = int(total.argmax())
         return row if total[row] > _INFEASIBLE else NO_ROW
 
-    def within(self, codes: Codes) -> Int64s:
+    def totals_among(self, codes: Codes) -> Int64s:
         """Return the totals for the feasible rows of `codes`, which reject more rows than the class's filters do."""
         # Scores are normalized over the feasible rows, so fewer rows can change the order of those that remain. That
         # cannot happen if each scaled score has the same key on all rows.
@@ -121,7 +122,7 @@ class Scored(Mutable):
         return False
 
     def _patch_row(self, filters: RowChain, scores: RowScores, view: View, row: int, codes: Codes) -> bool:
-        """Like `_patch_rows`, for one row and without numpy."""
+        """Re-evaluate one row without numpy. Return True if a bound may have moved, so that all totals are outdated."""
         was_feasible = codes.item(row) == FEASIBLE
         code = filters.first_rejection(view, row, code=self.fixed_codes.item(row))
         codes[row] = code
@@ -130,11 +131,12 @@ class Scored(Mutable):
         moving_sum = 0
         for (score, weight, prepared), keys in zip(scores, self.moving_scores.keys, strict=True):
             if not is_feasible and score.NAME in self.custom:
-                continue
+                continue  # a custom plugin is promised only feasible rows
             key = guarded(score.NAME, score.score_row, prepared, view, row)
             keys[row] = key
             moving_sum += key * weight
 
+        # These moving scores are not scaled. So only a fixed score's bound can move, if the row joins or leaves.
         totals = self.totals
         if was_feasible != is_feasible and self.fixed_scores.may_move_bounds(
             totals.fixed_bounds, row, is_now_feasible=is_feasible
@@ -171,16 +173,9 @@ def _compute_totals(fixed: ScoreKeys, moving: ScoreKeys, codes: Codes, previous:
     return _Totals(fixed_bounds, moving_bounds, fixed_sum, total)
 
 
-def fixed_filter_codes(profile: Profile, cycle_state: CycleState, view: View) -> Codes:
-    """Return each row's first rejection by a fixed filter, or FEASIBLE."""
-    fixed_filters = [
-        (plugin, offset, prepared) for plugin, offset, prepared in cycle_state.filters if plugin.NAME in profile.fixed
-    ]
-    all_feasible = np.zeros(len(view.columns), np.uint8)
-    return merge_codes(fixed_filters, view, _ALL, all_feasible, custom=())
-
-
-def scored(profile: Profile, cycle_state: CycleState, view: View, fixed_codes: Codes) -> tuple[Scored, Codes] | None:
+def filter_and_score_all_rows(
+    profile: Profile, cycle_state: CycleState, view: View, fixed_codes: Codes
+) -> tuple[CachedTotals, Codes] | None:
     """Filter and score all rows, and return the totals and the codes. `fixed_codes` comes from `fixed_filter_codes`.
 
     Return None if the results cannot be cached, because a plugin's result for one row depends on other rows.
@@ -201,7 +196,7 @@ def scored(profile: Profile, cycle_state: CycleState, view: View, fixed_codes: C
     moving_scores = score_all_rows(moving, view, codes, profile.custom)
     moving_scores.keys = [keys.copy() for keys in moving_scores.keys]  # patches write into these too
 
-    result = Scored(
+    result = CachedTotals(
         fixed_codes=fixed_codes,
         moving_filters=moving_filters,
         fixed_scores=fixed_scores,
@@ -229,32 +224,3 @@ def _incremental_scores(profile: Profile, cycle_state: CycleState) -> list[Activ
 def _moving_filters(profile: Profile, cycle_state: CycleState) -> list[ActiveFilter]:
     filters = cycle_state.filters
     return [(plugin, offset, prepared) for plugin, offset, prepared in filters if plugin.NAME not in profile.fixed]
-
-
-def merge_codes(
-    filters: Sequence[ActiveFilter], view: View, rows: Rows | slice, codes: Codes, custom: Container[str]
-) -> Codes:
-    """Run the filters on `rows`, and return `codes` with their rejections added. `codes` itself is not changed.
-
-    Each row keeps its first rejection, which is the smallest nonzero code. `custom` has the names of the custom
-    plugins.
-    """
-    merged = codes
-    for plugin, offset, prepared in filters:
-        if plugin.NAME in custom:
-            verdicts = call_on_feasible_rows(plugin.filter, prepared, view, rows, merged)
-        else:
-            verdicts = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
-        if not np.count_nonzero(verdicts):
-            continue
-
-        new_codes = verdicts_to_codes(verdicts, offset) if offset else verdicts
-        merged = _first_rejections(merged, new_codes) if np.count_nonzero(merged) else new_codes
-    return merged
-
-
-def _first_rejections(codes: Codes, other_codes: Codes) -> Codes:
-    """Return for each row the smaller of its two codes, where FEASIBLE counts as the largest."""
-    # Codes are bytes, so subtracting 1 wraps FEASIBLE from 0 to 255, and adding 1 wraps it back.
-    first: Codes = np.minimum(codes - _ONE, other_codes - _ONE) + _ONE
-    return first

@@ -32,7 +32,7 @@ def test_every_plugin_as_it_comes() -> None:
         ("PreferredRunAffinity", 1),
         ("LeastLoaded", 1),
     ]
-    assert [leader.NAME if leader else None for leader in profile.leaders] == [None, "LeastLoaded"]
+    assert [score.NAME if score else None for score in profile.argmax_scores] == [None, "LeastLoaded"]
     assert profile.arguments["WorkspacePlacement"] == {"unbound": "ignore"}
 
 
@@ -80,7 +80,7 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
         "RuntimePodStandingReservations",
     ]
     assert [(plugin.NAME, weight) for plugin, weight in profile.scores] == [("LeastLoaded", 7)]
-    assert len(profile.leaders) == 1
+    assert len(profile.argmax_scores) == 1
     assert profile.arguments["WorkspacePlacement"] == {"unbound": "wait"}
     assert "ExistingRunAntiAffinity" not in profile.arguments
 

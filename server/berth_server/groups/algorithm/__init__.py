@@ -18,8 +18,8 @@ Further tries after that greedy pass has failed:
 
 Shortcuts for large gangs, which give the same result:
 
-- `shapes`: finds the members that the plugins treat alike.
-- `domain_evaluator`, `counting`, `batch_placer`: evaluate such members in all domains at once.
+- `shapes`: finds the members that the plugins treat alike. `sort_keys` orders the candidates for such members.
+- `domain_evaluator`, `counting`, `mixed_evaluator`, `batch_placer`: evaluate such members in all domains at once.
 - `bounds`: rules out domains by counting, if members must be placed one at a time.
 
 After a decision, `recheck` checks that it still holds in the current cluster.

@@ -2,7 +2,7 @@
 
 Trying 1,000 members in each of 50 racks would take 50,000 scheduling cycles. But no candidate is in two racks, so one
 array can hold the resource usage of all racks, and one plugin call can evaluate them all. `counting` and
-`domain_evaluator` call this module; they check the minimums and explain the rejections.
+`mixed_evaluator` call this module; they check the minimums and explain the rejections.
 
 - A *row* is one candidate, and a *shape* is a set of members that the plugins treat alike.
 - A row's *key* says how good the row is for the next member of a shape. The smallest key is best. A key has one or more
@@ -23,7 +23,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.shapes import INFEASIBLE, IncomparableError, Shape
+from berth_server.groups.algorithm.shapes import Shape
+from berth_server.groups.algorithm.sort_keys import INFEASIBLE, IncomparableError
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 
@@ -49,7 +50,10 @@ class _Offers(NamedTuple):
 
 
 class _Race:
-    """The best `winner_count` keys that each line has been offered so far. Only the first part of a key is kept."""
+    """The best `winner_count` keys that each line has been offered so far, by which hopeless offers are dropped early.
+
+    Only the first part of a key is kept. Offers that tie in it all stay in the race, and the final sort decides.
+    """
 
     def __init__(self, line_count: int, width: int, winner_count: int) -> None:
         self._width = width
@@ -121,7 +125,7 @@ class BatchPlacer:
         best_rows = self._row_of_cell[best_cells]
         fits = keys[0].take(best_cells) != INFEASIBLE
 
-        shape.add(best_rows[fits])  # adds one member's usage to each of these rows
+        shape.put_members(best_rows[fits])
         self._change_log.append(best_cells[fits])
 
         row_of_line = np.where(fits, best_rows, NO_ROW)
@@ -162,7 +166,7 @@ class BatchPlacer:
         Each round collects one offer from every cell that is still in the race. A cell leaves the race when its offer
         cannot win, because its later offers are no better.
         """
-        saved_usage = [(array, array.copy()) for array in shape.scratch]
+        saved_usage = [(array, array.copy()) for array in shape.arrays_with_members]
         race = _Race(self._line_count, self._width, count)
         offers = _Offers(np.arange(len(self._row_of_cell)), self._current_keys(shape))
         rounds = []
@@ -173,25 +177,18 @@ class BatchPlacer:
             if not len(offers.cells):
                 break
             await self._context.pause()
-            offers = self._next_offers(shape, offers)
+            # A cell's next offer is its key once it has one more member.
+            rows = self._row_of_cell[offers.cells]
+            shape.put_members(rows)
+            offers = _next_offers(offers, shape.sort_keys.of_rows(rows))
 
-        # Take back the members that `_next_offers` has added. Only the offers that win will get one.
+        # Take back the members that the rounds have put on the rows. Only the offers that win will get one.
         for array, saved in saved_usage:
             array[:] = saved
 
         all_cells = np.concatenate([of_round.cells for of_round in rounds])
         all_keys = np.concatenate([of_round.keys for of_round in rounds], axis=1)
         return race.contenders(_Offers(all_cells, all_keys))
-
-    def _next_offers(self, shape: Shape, offers: _Offers) -> _Offers:
-        """Add a member to each of these cells, and return what the cells offer for one more.
-
-        A member may improve a row's key, as with a score that prefers full Nodes. The next member then takes that row
-        too, but not before the first one has. So an offer's key is the row's worst key so far.
-        """
-        rows = self._row_of_cell[offers.cells]
-        shape.add(rows)
-        return _Offers(offers.cells, _worse_keys(offers.keys, shape.keys(rows)))
 
     def _cells_by_line_and_key(self, offers: _Offers) -> Rows:
         """Return the cells of the offers, sorted by line, then by key, and then by cell."""
@@ -209,7 +206,7 @@ class BatchPlacer:
     def _add_members(self, shape: Shape, cell_of_member: Rows) -> None:
         members_per_cell = np.bincount(cell_of_member)
         changed_cells = np.flatnonzero(members_per_cell)
-        shape.add(self._row_of_cell[changed_cells], members_per_cell[changed_cells])
+        shape.put_members(self._row_of_cell[changed_cells], members_per_cell[changed_cells])
         self._change_log.append(changed_cells)
 
     # --- keys -------------------------------------------------------------------------------------------------------
@@ -220,7 +217,7 @@ class BatchPlacer:
             keys, applied_entries = self._cached_keys[shape]
             if applied_entries < len(self._change_log):
                 changed_cells = np.concatenate(self._change_log[applied_entries:])
-                keys[:, changed_cells] = shape.keys(self._row_of_cell[changed_cells])
+                keys[:, changed_cells] = shape.sort_keys.of_rows(self._row_of_cell[changed_cells])
         else:
             keys = self._initial_keys(shape)
         self._cached_keys[shape] = keys, len(self._change_log)
@@ -229,7 +226,7 @@ class BatchPlacer:
     def _initial_keys(self, shape: Shape) -> Int64s:
         """Return the keys of all cells, with INFEASIBLE for the padding. Raises IncomparableError."""
         real_cells = np.flatnonzero(self._row_of_cell != NO_ROW)
-        real_keys = shape.keys(self._row_of_cell[real_cells])
+        real_keys = shape.sort_keys.of_rows(self._row_of_cell[real_cells])
         is_feasible = real_keys[0] != INFEASIBLE
         self._require_equal_scaled_scores(shape, real_cells[is_feasible])
 
@@ -243,11 +240,20 @@ class BatchPlacer:
 
         Keys omit such scores. That is right only if they are equal for all feasible rows of a line.
         """
-        for raw_scores in shape.scaled(self._row_of_cell[feasible_cells]):
+        for raw_scores in shape.sort_keys.omitted_scores(self._row_of_cell[feasible_cells]):
             is_next_in_same_line = np.diff(feasible_cells // self._width) == 0
             difference_to_next = np.diff(raw_scores)
             if difference_to_next[is_next_in_same_line].any():
                 raise IncomparableError
+
+
+def _next_offers(offers: _Offers, new_keys: Int64s) -> _Offers:
+    """Return what the same cells offer for one more member, now that their rows have `new_keys`.
+
+    A member may improve a row's key, as with a score that prefers full Nodes. The next member then takes that row too,
+    but not before the first one has. So an offer's key is the row's worst key so far.
+    """
+    return _Offers(offers.cells, _worse_keys(offers.keys, new_keys))
 
 
 def _worse_keys(keys: Int64s, other_keys: Int64s) -> Int64s:

@@ -100,7 +100,7 @@ async def places_worth_trying(context: PlacementContext, group: Tree, places: Se
     """Return the places in which counting does not rule out the group's minimum. Raises PluginError."""
     members = [item for leaf in leaves(group) for item in leaf.pending]
     # Capacity that is held for a member is free for that member alone, so a count for its class would be too low.
-    if any(map(context.has_own_place, members)):
+    if any(map(context.has_own_preferences, members)):
         return list(places)
     # If no member depends on where the others go, placing a member can only take rows away from the others.
     is_monotone = all(context.is_independent(item) for item in members)

@@ -5,7 +5,9 @@ Each evaluation has its own `PlacementContext`, through which the other files of
 - The *trial* overlays tentative placements on the cluster state, so that each member sees the members before it.
 - A *view* presents one pool of candidates as *rows*.
 - A *region* is the set of candidates with given topology labels, such as (("zone", "b"), ("rack", "b1")). A *place* is
-  a region in which a group is tried.
+  a region in which a group is tried. kube-scheduler calls it a "placement".
+- Two things make a member avoid a candidate that fits. The candidate has *refused* it if a bind has failed there.
+  *Steering* gives a cost to the candidates that another gang waits for.
 
 An evaluation may pause between two members to let other tasks run. A view must not be kept across a pause, and the
 cached rows are dropped if the state changed during the pause.
@@ -112,7 +114,7 @@ class PlacementContext:
         # A profile can couple items that have no constraints of their own, as with a default topology spread.
         return self.kinds.of(item).eligibility.is_independent(item) and not self.profile_of(item).couples_items
 
-    def has_own_place(self, item: Item) -> bool:
+    def has_own_preferences(self, item: Item) -> bool:
         """Whether a member has preferences of its own, so that it cannot be counted with others that look the same.
 
         That is so if capacity is held for the member, as after a preemption, or if the member avoids candidates that
@@ -182,10 +184,8 @@ class PlacementContext:
             self._cached_domains[key] = _split_by_label(view, self.rows(view, region), label)
         return self._cached_domains[key]
 
-    def placements(self, group: Tree, region: Region) -> list[Region]:
+    def places_for(self, group: Tree, region: Region) -> list[Region]:
         """Return the places in which to try the group: one per domain of its topology key in `region`, in name order.
-
-        "Placement" is kube-scheduler's word for such a place. No member is placed here.
 
         If the group has no topology key, the result is just `region`. If it has scheduled members, the result is
         limited to their domain. Raises PinnedError.

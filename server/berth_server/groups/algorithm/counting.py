@@ -5,6 +5,9 @@ fits a fixed number of such members, independent of other rows, so a topology do
 passes over all candidates give that sum for every domain. Members are placed only in the chosen domain.
 
 For example, members of 4 cpu meet a rack whose Nodes have 10, 8 and 3 cpu free. The rack takes 2 + 2 + 0 members.
+
+All this happens in the shapes' private view of the pool. `outcomes` fills every row of it, so that a refusal is
+explained by a full domain. `completed` then clears the rows, and places the members of the chosen domain in order.
 """
 
 from typing import Final
@@ -17,7 +20,7 @@ from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import ALL
 from berth_server.groups.algorithm.batch_placer import NO_ROW, BatchPlacer
 from berth_server.groups.algorithm.bounds import count_copies_by_capacity
-from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, Subject
+from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, LeafInPlaces
 from berth_server.groups.algorithm.scores import Load
 from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.algorithm.shortfall import leaf_outcome
@@ -31,7 +34,7 @@ _ONLY_SHAPE: Final = 0
 """The index of the members' single shape."""
 _ANY_ROW: Final = 0
 """Stands for a member's row if the group does not fit. Then only the number of members matters."""
-# The last argument of `Subject.explain` says whether the member is the first that does not fit in its domain.
+# The last argument of `LeafInPlaces.explain` says whether the member is the first that does not fit in its domain.
 _FIRST_REFUSAL: Final = True
 _LATER_REFUSAL: Final = False
 
@@ -39,7 +42,7 @@ _LATER_REFUSAL: Final = False
 class CountingEvaluator(DomainEvaluator):
     """The DomainEvaluator for members of one shape."""
 
-    def __init__(self, subject: Subject) -> None:
+    def __init__(self, subject: LeafInPlaces) -> None:
         """`subject` has the PodGroup (`leaf`), its shapes, and the rows of each domain to try (`places`)."""
         self._subject = subject
         (self._shape,) = subject.shapes.distinct
@@ -60,15 +63,16 @@ class CountingEvaluator(DomainEvaluator):
         return outcomes
 
     def _fill_all_rows(self) -> tuple[Int64s, Codes]:
-        """Return for each row of the pool how many members it takes, and why it then rejects one more."""
+        """Fill the rows of the view. Return for each row how many members it took, and why it rejects one more."""
         shapes = self._subject.shapes
         pool_size = len(self._shape.cycle.view.columns)
         rows = self._rows_to_evaluate(pool_size)
 
         members_per_row = np.zeros(pool_size, np.int64)
         members_per_row[rows] = count_fitting_members(shapes, rows)
+        shapes.set_members_on_rows(rows, members_per_row[rows])
         codes_when_full = np.zeros(pool_size, np.uint8)
-        codes_when_full[rows] = filter_after(shapes, rows, members_per_row[rows])
+        codes_when_full[rows] = self._shape.cycle.filter(rows)
         return members_per_row, codes_when_full
 
     def _rows_to_evaluate(self, pool_size: int) -> Rows | slice:
@@ -96,7 +100,8 @@ class CountingEvaluator(DomainEvaluator):
         rows = subject.places[outcome.region]
         refusals = self._count_refusals(outcome.found)
 
-        # The first refusal already has its explanation. All later refusals share a second one.
+        # The first refusal already has its explanation. All later refusals share a second one. It needs the full rows
+        # that `outcomes` has left in the view, so it must be made before `_place` clears them.
         explanation = None
         if refusals > 1:
             explanation = subject.explain(cycle, rows, cycle.filter(rows), _LATER_REFUSAL)
@@ -106,11 +111,11 @@ class CountingEvaluator(DomainEvaluator):
         else:
             rows_of_placed = [_ANY_ROW] * outcome.found
         row_of_member = rows_of_placed + [NO_ROW] * refusals
-        return await subject.with_members(outcome, row_of_member, explanations={_ONLY_SHAPE: explanation})
+        return await subject.complete_outcome(outcome, row_of_member, explanations={_ONLY_SHAPE: explanation})
 
     async def _place(self, rows: Rows, count: int) -> list[int]:
         """Return the row of each of the first `count` members, if they are placed on these `rows` of one domain."""
-        self._subject.shapes.reset()
+        self._subject.shapes.clear_rows()
         placer = BatchPlacer(self._subject.context, [rows])
         chosen: list[int] = []
         for batch in placer.batches([_ONLY_SHAPE] * count):
@@ -124,8 +129,7 @@ class CountingEvaluator(DomainEvaluator):
         The evaluation stops at the rejection that makes the minimum unreachable.
         """
         left_over = len(self._subject.leaf.pending) - placed
-        may_fail = self._subject.slack  # the members beyond those that the minimum needs
-        return min(left_over, may_fail + 1)
+        return min(left_over, self._subject.allowed_refusals + 1)
 
 
 def count_fitting_members(shapes: Shapes, rows: Rows | slice) -> Int64s:
@@ -133,7 +137,7 @@ def count_fitting_members(shapes: Shapes, rows: Rows | slice) -> Int64s:
 
     This is a bisection on all rows at once. Each probe puts members on the rows and asks the filters for one more.
     """
-    shapes.reset()
+    shapes.clear_rows()
     member_count = len(shapes.of_member)
     by_capacity = count_copies_by_capacity(shapes.distinct[0].cycle, member_count)[rows]
     # `low` members are known to fit on each row, and more than `high` do not.
@@ -156,13 +160,6 @@ def count_fitting_members(shapes: Shapes, rows: Rows | slice) -> Int64s:
 def _do_members_fit(shapes: Shapes, rows: Rows | slice, counts: Int64s) -> NDArray[np.bool_]:
     """Return for each row whether it takes its count of members: whether the last one passes beside the others."""
     all_but_last = np.maximum(counts - 1, 0)
-    fits: NDArray[np.bool_] = filter_after(shapes, rows, all_but_last) == 0
+    shapes.set_members_on_rows(rows, all_but_last)
+    fits: NDArray[np.bool_] = shapes.distinct[0].cycle.filter(rows) == 0
     return fits
-
-
-def filter_after(shapes: Shapes, rows: Rows | slice, counts: Int64s) -> Codes:
-    """Put exactly `counts` members of the single shape on `rows`, and return the filter codes for one more member."""
-    (shape,) = shapes.distinct
-    shapes.reset()
-    shape.add(rows, counts)
-    return shape.cycle.filter(rows)

@@ -4,31 +4,23 @@ Placing 1,000 members one by one in each of 100 racks would be too slow. So an e
 that fit in each place (`outcomes`). The caller chooses a place, and gets the list of placements for that place alone
 (`completed`). The result equals that of placing the members one by one.
 
-A *shape* is a set of members that no plugin can distinguish. This module has the evaluator for several shapes, such as
-a launcher and its workers. `counting` has the evaluator for a single shape.
+A *shape* is a set of members that no plugin can distinguish. This module has the interface and the input of the two
+evaluators: `counting` for a single shape, and `mixed_evaluator` for several, such as a launcher and its workers.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, Final, Protocol
+from typing import Any, Protocol
 
-import numpy as np
-from numpy.typing import NDArray
-from typing_extensions import override
-
-from berth_server.groups.algorithm.batch_placer import NO_ROW, BatchPlacer
+from berth_server.groups.algorithm.batch_placer import NO_ROW
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.algorithm.filling import Explain
 from berth_server.groups.algorithm.scores import Load
 from berth_server.groups.algorithm.shapes import Shapes
-from berth_server.groups.algorithm.shortfall import leaf_outcome
 from berth_server.groups.model.outcome import Outcome, Placed, Refused, Region
 from berth_server.groups.model.tree import Leaf
 from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows
-
-_MAX_CELLS: Final = 2**18
-"""The size limit of one BatchPlacer grid, measured as places * max(rows in the largest place, members)."""
 
 
 class DomainEvaluator(Protocol):
@@ -46,7 +38,7 @@ class DomainEvaluator(Protocol):
         ...
 
 
-class Subject(Frozen):
+class LeafInPlaces(Frozen):
     """The input of a DomainEvaluator."""
 
     context: PlacementContext
@@ -58,14 +50,14 @@ class Subject(Frozen):
     """Says why a member fits none of some rows."""
 
     @property
-    def slack(self) -> int:
+    def allowed_refusals(self) -> int:
         """The number of members that may fail to fit while the group still reaches its minimum.
 
         One more failure ends the evaluation of that place.
         """
         return len(self.leaf.pending) - self.leaf.needed
 
-    async def with_members(self, outcome: Outcome, rows: Sequence[int], explanations: dict[int, Any]) -> Outcome:
+    async def complete_outcome(self, outcome: Outcome, rows: Sequence[int], explanations: dict[int, Any]) -> Outcome:
         """Fill in an outcome's placements and refusals.
 
         `rows` holds the row of each member that was tried, or NO_ROW. `explanations` says, by shape index, why members
@@ -88,144 +80,3 @@ class Subject(Frozen):
 
         later_refusals = refused[1:]
         return replace(outcome, placed=tuple(placed), refused=(*outcome.refused, *later_refusals))
-
-
-class MixedEvaluator(DomainEvaluator):
-    """The DomainEvaluator for several shapes. It tries every member in every place.
-
-    Refused members of the same shape share one explanation.
-    """
-
-    def __init__(self, subject: Subject) -> None:
-        self._subject = subject
-        self._shape_of_member = np.array(subject.shapes.of_member)
-        """The shape index of each member."""
-        self._member_rows: dict[Region, Rows] = {}
-        """For each place, the row of each member, or NO_ROW if the member does not fit."""
-        self._explanations: dict[Region, dict[int, Any]] = {place: {} for place in subject.places}
-        """For each place: the index of a shape -> why its members were refused there."""
-
-    @override
-    async def outcomes(self) -> list[tuple[Outcome, Load]]:
-        for places in self._split_places_into_grids():
-            await self._place_members(places)
-
-        results = []
-        for place in self._subject.places:
-            await self._subject.context.pause()
-            member_fits = self._rows_of_tried_members(place) != NO_ROW
-            results.append((self._outcome_of(place, member_fits), self._load_of(member_fits)))
-        return results
-
-    @override
-    async def completed(self, outcome: Outcome) -> Outcome:
-        place = outcome.region
-        rows = self._rows_of_tried_members(place).tolist()
-        return await self._subject.with_members(outcome, rows, self._explanations[place])
-
-    def _split_places_into_grids(self) -> Iterator[list[Region]]:
-        """Split the places into lists, each for the grid of one BatchPlacer.
-
-        The grid of a BatchPlacer is as wide as its largest place, so places of similar size go together.
-        """
-        rows_by_place = self._subject.places
-        largest_first = sorted(rows_by_place, key=lambda place: -len(rows_by_place[place]))
-        while largest_first:
-            most_rows = len(rows_by_place[largest_first[0]])
-            cells_per_place = max(most_rows, len(self._shape_of_member))
-            places_per_grid = max(_MAX_CELLS // cells_per_place, 1)
-            yield sorted(largest_first[:places_per_grid])
-            largest_first = largest_first[places_per_grid:]
-
-    async def _place_members(self, places: Sequence[Region]) -> None:
-        """Place the members in these places, and record their rows. Stop once no place can reach the minimum."""
-        subject = self._subject
-        shapes = subject.shapes
-        placer = BatchPlacer(subject.context, [subject.places[place] for place in places])
-        # A batch is some consecutive members of one shape. Its rows are an array [places, members of the batch].
-        no_members = np.zeros((len(places), 0), np.intp)  # lets `concatenate` work even without a batch
-        rows_of_batches = [no_members]
-        refusals = _RefusalCounts(len(places), len(shapes.distinct), allowed=subject.slack)
-
-        for batch in placer.batches(shapes.of_member):
-            shape = shapes.of_member[batch.start]
-            rows = await placer.place(shapes.distinct[shape], batch.stop - batch.start)
-            rows_of_batches.append(rows)
-            fits_everywhere = rows.min() > NO_ROW  # NO_ROW is smaller than every row
-            if fits_everywhere:
-                continue
-            for place_index in refusals.add_batch(shape, rows):
-                await self._explain_refusal(places[place_index], shape)
-            if refusals.have_all_places_failed():
-                break
-
-        rows_of_all_members = np.concatenate(rows_of_batches, axis=1)
-        self._member_rows.update(zip(places, rows_of_all_members, strict=True))
-
-    async def _explain_refusal(self, place: Region, shape: int) -> None:
-        subject = self._subject
-        explanations = self._explanations[place]
-        await subject.context.pause()
-        cycle = subject.shapes.distinct[shape].cycle
-        rows = subject.places[place]
-        is_first_refusal = not explanations
-        explanations[shape] = subject.explain(cycle, rows, cycle.filter(rows), is_first_refusal)
-
-    def _rows_of_tried_members(self, place: Region) -> Rows:
-        """Return the row of each member, up to the refusal that makes the minimum unreachable."""
-        rows = self._member_rows[place]
-        allowed_refusals = self._subject.slack
-        refused_members = np.flatnonzero(rows == NO_ROW)
-        if len(refused_members) <= allowed_refusals:
-            return rows
-        fatal_refusal = refused_members[allowed_refusals]
-        return rows[: fatal_refusal + 1]
-
-    def _outcome_of(self, place: Region, member_fits: NDArray[np.bool_]) -> Outcome:
-        """Return the outcome of a place without its placements. `member_fits` has an entry for each tried member."""
-        leaf = self._subject.leaf
-        refused_members = np.flatnonzero(~member_fits)
-        found = len(member_fits) - len(refused_members)
-        if len(refused_members) == 0:
-            return leaf_outcome(leaf, place, found, unschedulable=0)
-
-        first_refused = int(refused_members[0])
-        explanation = self._explanations[place][self._shape_of_member[first_refused]]
-        first_refusal = Refused(leaf.pending[first_refused], explanation)
-        return leaf_outcome(leaf, place, found, unschedulable=len(refused_members), refused=(first_refusal,))
-
-    def _load_of(self, member_fits: NDArray[np.bool_]) -> Load:
-        """Return the resource usage of the members that fit."""
-        subject = self._subject
-        shapes_of_tried = self._shape_of_member[: len(member_fits)]
-        fitting_by_shape = np.bincount(shapes_of_tried[member_fits]).tolist()
-        load = Load()
-        for shape, count in enumerate(fitting_by_shape):
-            if count:
-                load.add(subject.context, subject.shapes.distinct[shape].cycle.item, count)
-        return load
-
-
-class _RefusalCounts:
-    """Counts the members that each place has refused. A place has failed once it has refused more than `allowed`."""
-
-    def __init__(self, place_count: int, shape_count: int, allowed: int) -> None:
-        self._allowed = allowed
-        self._refused = np.zeros(place_count, np.int64)
-        self._is_unexplained = np.ones((shape_count, place_count), np.bool_)
-
-    def add_batch(self, shape: int, rows: Rows) -> list[int]:
-        """Count the refusals in a batch, and return the indexes of the places that need an explanation now.
-
-        These are the places that refuse this shape for the first time, and that had not failed before.
-        """
-        refused_in_batch = (rows == NO_ROW).sum(axis=1)
-        had_not_failed = self._refused <= self._allowed
-        needs_explanation = (refused_in_batch > 0) & had_not_failed & self._is_unexplained[shape]
-        self._is_unexplained[shape, needs_explanation] = False
-        self._refused += refused_in_batch
-        place_indexes: list[int] = np.flatnonzero(needs_explanation).tolist()
-        return place_indexes
-
-    def have_all_places_failed(self) -> bool:
-        return bool(self._refused.min() > self._allowed)

@@ -8,6 +8,12 @@ tried, such as one rack. The pass does this for each group:
 3. Otherwise try all places. A leaf places its members, in all places at once if the members allow that. A composite
    evaluates its children in order, and each child sees the placements of its earlier siblings.
 4. Among the places in which the group reaches its minimum, take the best.
+
+Placements go into the *trial*, an overlay on the cluster state, and are undone after each place so that the next place
+starts clean. Those of the best place are put back if a later sibling must see them.
+
+With `skip`, step 3 takes a shortcut where places are tried one after another: it leaves out those that a count of
+capacity rules out, tries the others best first, and stops at one that no later place can beat.
 """
 
 from dataclasses import replace
@@ -17,7 +23,7 @@ from berth_server.groups.algorithm.best_place import PlaceResult, choose_best_pl
 from berth_server.groups.algorithm.bounds import places_worth_trying
 from berth_server.groups.algorithm.context import CHUNK, PlacementContext
 from berth_server.groups.algorithm.counting import CountingEvaluator
-from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, MixedEvaluator, Subject
+from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, LeafInPlaces
 from berth_server.groups.algorithm.feasibility import (
     Prospect,
     is_all_or_nothing,
@@ -27,10 +33,12 @@ from berth_server.groups.algorithm.feasibility import (
 )
 from berth_server.groups.algorithm.filling import Explain, unexplained
 from berth_server.groups.algorithm.members import place_all
+from berth_server.groups.algorithm.mixed_evaluator import MixedEvaluator
 from berth_server.groups.algorithm.scores import load_of, rank_places
-from berth_server.groups.algorithm.shapes import IncomparableError, shapes_of
+from berth_server.groups.algorithm.shapes import shapes_of
 from berth_server.groups.algorithm.sharing import fill_sharing
 from berth_server.groups.algorithm.shortfall import composite_failure, failed_outcome, leaf_outcome
+from berth_server.groups.algorithm.sort_keys import IncomparableError
 from berth_server.groups.model.outcome import EVERYWHERE, Outcome, OutcomeCode, Region
 from berth_server.groups.model.tree import Composite, Leaf, Tree, pending_members
 
@@ -68,7 +76,7 @@ class GreedyPass:
         With `keep_in_trial`, the placements are sure to stay in the trial, so that later siblings see them.
         """
         await self._context.pause()
-        places = self._context.placements(group, region)
+        places = self._context.places_for(group, region)
         if not places and is_finished(group):
             return await self._place_group(group, region)  # all its members have succeeded, so it needs no domain
         if not places:
@@ -144,7 +152,7 @@ class GreedyPass:
             return None
 
         rows_by_place = {place: context.rows(shapes.view, place) for place in places}
-        subject = Subject(context, leaf, shapes, rows_by_place, self._explain)
+        subject = LeafInPlaces(context, leaf, shapes, rows_by_place, self._explain)
         if len(shapes.distinct) == 1:
             return CountingEvaluator(subject)
         return MixedEvaluator(subject)

@@ -92,6 +92,6 @@ def allowed_places(context: PlacementContext, group: Tree, region: Region) -> li
     if is_finished(group):
         return [region]  # all its members have succeeded, so it needs no domain of its own
     try:
-        return context.placements(group, region)
+        return context.places_for(group, region)
     except PinnedError:  # its scheduled members already violate its topology constraint
         return []

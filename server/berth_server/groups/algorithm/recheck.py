@@ -4,6 +4,13 @@ Only the decision's preconditions are checked: each member must still fit its ch
 the same structure. A heartbeat or an unrelated placement must not invalidate the decision; otherwise a large group
 would never be placed.
 
+The file has three parts:
+
+1. `tree_holds` checks the groups, and the members that were scheduled before the decision.
+2. `count_still_fitting` checks the members that the decision places, as many at a time as fit between two pauses.
+3. `waivable_codes_by_member` serves the later checks of those members' reservations. It finds the rejections that the
+   members cause each other, which must not end a reservation.
+
 A member's *seat* is the candidate on which it is assigned or reserved. A *region* is the topology domain of its group.
 """
 
@@ -17,7 +24,6 @@ import numpy as np
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.recheck import not_judged_reason, recheck
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.counting import filter_after
 from berth_server.groups.algorithm.members import place_all
 from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.model.headcount import headcount
@@ -30,7 +36,7 @@ from berth_server.state.cluster import ClusterState
 from berth_server.state.domains import topology_value
 
 _NO_LONGER_FITS: Final = 0
-"""The result of `still_fit` if a member has lost its place."""
+"""The result of `count_still_fitting` if a member has lost its place."""
 _ROW_OF_GONE_CANDIDATE: Final = -1
 """A row that is in no region."""
 
@@ -58,7 +64,7 @@ def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outco
 
     `objects` holds the evaluated groups by UID. The members that the outcome places are not checked here.
     """
-    if not all(_is_unchanged(state, group, objects) for group in objects.values()):
+    if not all(_is_group_unchanged(state, group, objects) for group in objects.values()):
         return False
 
     newly_placed = {member.item.uid for member in outcome.placed}
@@ -81,7 +87,7 @@ def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outco
     return True
 
 
-def _is_unchanged(state: ClusterState, group: Group, evaluated: Mapping[str, Group]) -> bool:
+def _is_group_unchanged(state: ClusterState, group: Group, evaluated: Mapping[str, Group]) -> bool:
     """Whether a group still has the spec that was evaluated, and has gained no child since."""
     now = state.groups.get(group.uid)
     # A write of the status changes the version too, so the comparison leaves the version out.
@@ -108,7 +114,7 @@ def _is_within(state: ClusterState, candidate_uid: str, region: Region) -> bool:
 # --- the members that the decision places -----------------------------------------------------------------------------
 
 
-def is_same(now: Item, then: Item) -> bool:
+def is_member_unchanged(now: Item, then: Item) -> bool:
     """Whether a member is unchanged in every field that the decision used. Berth's own status message is ignored."""
     return now is then or _deciding_fields(now) == _deciding_fields(then)
 
@@ -117,7 +123,7 @@ def _deciding_fields(item: Item) -> tuple[object, ...]:
     return item.spec, item.labels, item.requests, item.pool, item.attempt, item.group
 
 
-def still_fit(
+def count_still_fitting(
     context: PlacementContext, members: Sequence[tuple[Region, Placed]], must_pause: Callable[[], bool]
 ) -> int:
     """Check members in order until `must_pause()`. Return how many were checked, or 0 if a member no longer fits.
@@ -177,7 +183,8 @@ def _all_fit(context: PlacementContext, shapes: Shapes, region: Region, alike: S
     # Put all but one of its members on each row, and ask the filters whether the last one fits.
     rows = np.array(list(members_by_row))
     all_but_one = np.array(list(members_by_row.values())) - 1
-    rejections = filter_after(shapes, rows, all_but_one)
+    shapes.set_members_on_rows(rows, all_but_one)
+    rejections = shapes.distinct[0].cycle.filter(rows)
     return not rejections.any()
 
 
@@ -203,7 +210,7 @@ def place_again(context: PlacementContext, region: Region, member: Placed, *, an
 # --- rejections that may be waived ------------------------------------------------------------------------------------
 
 
-async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -> dict[str, tuple[int, ...]]:
+async def waivable_codes_by_member(context: PlacementContext, placed: Sequence[Placed]) -> dict[str, tuple[int, ...]]:
     """Return the rejection codes that each member gets once all other members are placed, by UID.
 
     The caller can waive these rejections, because affinity and spread only have to hold at the moment when a member is

@@ -7,36 +7,31 @@ A row is one candidate in the members' pool. Shapes can be used only if placing 
 no other row. One plugin call can then evaluate many rows in many topology domains. A member changes its own row in two
 ways: it uses capacity, and it may *repel* its copies, as with anti-affinity by hostname.
 
-The shapes of a group share a private copy of the pool's usage, so they stay valid while other tasks run. This module
-changes neither the cluster state nor the tentative placements.
+The shapes of a group share one view, with a private copy of the pool's usage, so they stay valid while other tasks run.
+That view is a scratch pad: `put_members`, `set_members_on_rows` and `clear_rows` write to it, and every later filter or
+sort key of any shape sees the result. The cluster state and the tentative placements never change.
 """
 
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Sequence
 from functools import cached_property
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import Codes, Plugin, Prepared, Score
+from berth_server.framework.contracts import Codes, Plugin
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.cycle_state import call_on_feasible_rows, guarded
-from berth_server.framework.fast_paths import ArgmaxScore, Comparable, IncrementalScore
+from berth_server.framework.cycle_state import guarded
 from berth_server.framework.steering import steering_of
 from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.sort_keys import SortKeys
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 
-INFEASIBLE: Final = 2**63 - 1
-"""The first sort key of a row that a filter rejects."""
 MAX_SHAPES: Final = 32
 """The limit on shapes per group. Each shape keeps sort keys for all rows and is compared with later members."""
-
-
-class IncomparableError(Exception):
-    """The rows have no integer sort keys that are independent of each other, so members must be tried one by one."""
 
 
 class _Demand(NamedTuple):
@@ -63,10 +58,9 @@ class Shape:
     def __init__(self, cycle: Cycle) -> None:
         self.cycle = cycle
         self._demands = _demands_of(cycle)
-        self._steering = steering_of(cycle)
-        """The cost of each row that a waiting gang wants, or None if no gang wants any."""
-        if self._steering is not None:
-            self._steering.conflicts()  # fills its cache now, because the live state may change before `keys` runs
+        steering = steering_of(cycle)  # None unless a waiting gang wants some rows
+        if steering is not None:
+            steering.conflicts()  # fills its cache now, because the live state may change before keys are computed
 
         self._predictable_plugins: set[str] = set()
         """The names of the `Repeatable` filters that have predicted how these members affect each other."""
@@ -76,9 +70,12 @@ class Shape:
             if codes_with_member.any():
                 self._repelling_filters.append(_RepellingFilter(codes, codes.copy(), codes_with_member))
 
+        self.sort_keys = SortKeys(cycle, steering, self._predictable_plugins)
+        """Says which rows are best for the next member."""
+
     @property
-    def scratch(self) -> list[NDArray[Any]]:
-        """The arrays that `add` changes."""
+    def arrays_with_members(self) -> list[NDArray[Any]]:
+        """The arrays that `put_members` changes."""
         return [self.cycle.view.used] + [repelling.codes for repelling in self._repelling_filters]
 
     @property
@@ -93,26 +90,10 @@ class Shape:
         for plugin, _offset, _prepared in cycle_state.filters:
             if not plugin.ROW_LOCAL and plugin.NAME not in self._predictable_plugins:
                 return False
-        has_argmax_score = cycle_state.leader is not None  # a score that picks the best row itself, as for Runs
-        return self._is_comparable or not has_argmax_score
+        has_argmax_score = cycle_state.argmax_score is not None  # a score that picks the best row itself, as for Runs
+        return self.sort_keys.are_available or not has_argmax_score
 
-    @cached_property
-    def _is_comparable(self) -> bool:
-        """Whether the rows can be ordered by keys that each depend on one row alone.
-
-        Either a single `Comparable` score supplies the keys, or each score that applies is unchanged by members or is
-        not scaled by other rows.
-        """
-        cycle_state = self.cycle.cycle_state
-        if cycle_state.leading is not None:
-            only_score, _prepared = cycle_state.leading
-            return isinstance(only_score, Comparable)
-        active_scores = [plugin for plugin, _weight, prepared in cycle_state.scores if prepared is not None]
-        # A FIXED score does not depend on usage. A SCALED score is normalized by the scores of the other rows.
-        simple_scores = [plugin for plugin, _weight, _prepared in self._scores if plugin.FIXED or not plugin.SCALED]
-        return len(simple_scores) + len(self._predictable_scores) == len(active_scores)
-
-    def has(self, item: Item) -> bool:
+    def includes(self, item: Item) -> bool:
         """Whether the item has this shape. The caller has already checked its pool and requests."""
         first = self.cycle.item
         if item.terms != first.terms:
@@ -127,7 +108,7 @@ class Shape:
         skipped_plugins = self.cycle.cycle_state.skipped
         return all(guarded(plugin.NAME, plugin.prepare, item, self.cycle.view) is None for plugin in skipped_plugins)
 
-    def add(self, rows: Rows | slice, counts: Int64s | None = None) -> None:
+    def put_members(self, rows: Rows | slice, counts: Int64s | None = None) -> None:
         """Add the resource usage of one member, or of `counts` members, to each of `rows`.
 
         `rows` must not contain duplicates. Sums are capped at MAX_UNITS.
@@ -144,97 +125,10 @@ class Shape:
             old_codes = repelling.codes[rows]
             repelling.codes[rows] = np.where(old_codes, old_codes, new_codes)  # an earlier rejection stays
 
-    def reset(self) -> None:
+    def undo_repulsions(self) -> None:
         """Undo the rejections that members have caused by repelling each other."""
         for repelling in self._repelling_filters:
             repelling.codes[:] = repelling.codes_without_members
-
-    def keys(self, rows: Rows) -> Int64s:
-        """Return a sort key for each of `rows`, as the columns of a 2-D array. Keys compare like tuples.
-
-        The row with the smallest key is best. Of equal rows the first wins, and rows are ordered by candidate name.
-
-        The keys omit scores that are scaled relative to other rows (see `scaled`). Raises IncomparableError and
-        PluginError.
-        """
-        if not self._is_comparable:
-            raise IncomparableError
-        rejected = self._run_filters(rows)
-        only_score = self.cycle.cycle_state.leading
-        if only_score is None:
-            keys = self._keys_from_total_score(rows, rejected)
-        else:
-            keys = self._keys_from_plugin(only_score, rows)
-
-        if self._steering is not None:
-            keys = np.vstack((self._steering.costs()[rows], keys))  # the cost decides before the scores do
-        np.putmask(keys[0], rejected != 0, INFEASIBLE)
-        return keys
-
-    def _keys_from_total_score(self, rows: Rows, rejected: NDArray[np.uint8]) -> Int64s:
-        # A higher score gives a smaller key. Scores often tie, and adding the row breaks these ties, so that
-        # BatchPlacer sorts fewer offers.
-        pool_size = len(self.cycle.view.columns)
-        keys: Int64s = rows - self._total_score(rows, rejected) * pool_size
-        return keys[np.newaxis]
-
-    def _keys_from_plugin(self, only_score: tuple[ArgmaxScore, Prepared], rows: Rows) -> Int64s:
-        """Let the only score that applies supply the keys, as LeastLoaded does for Runs."""
-        plugin, prepared = only_score
-        # `_is_comparable` has checked the type, and isinstance with a Protocol is slow.
-        comparable = cast("Comparable", plugin)
-        parts = guarded(plugin.NAME, comparable.comparables, prepared, self.cycle.view, rows)
-        if parts is None:
-            raise IncomparableError
-        return np.array(parts)
-
-    def scaled(self, rows: Rows) -> Iterator[Int64s]:
-        """Yield the raw scores that `keys` omits. They can be ignored if they are equal for all compared rows."""
-        for plugin, _, prepared in self._scores:
-            if plugin.SCALED:
-                yield guarded(plugin.NAME, plugin.score, prepared, self.cycle.view, rows)
-        for score, prepared in self._predictable_scores:
-            yield guarded(score.NAME, score.score, prepared, self.cycle.view, rows)
-
-    def _run_filters(self, rows: Rows) -> NDArray[np.uint8]:
-        """Return a nonzero value for each of `rows` that a filter rejects. The values do not say which filter."""
-        view = self.cycle.view
-        custom = self.cycle.profile.custom
-        rejected = np.zeros(len(rows), np.uint8)
-        for plugin, _, prepared in self.cycle.cycle_state.filters:
-            if plugin.NAME in custom:  # a user's plugin may see only the rows that are still feasible
-                rejected |= call_on_feasible_rows(plugin.filter, prepared, view, rows, rejected)
-            else:
-                rejected |= guarded(plugin.NAME, plugin.filter, prepared, view, rows)
-        return rejected
-
-    def _total_score(self, rows: Rows, rejected: NDArray[np.uint8]) -> Int64s:
-        """Return the weighted sum of the scores of each row, without the scores that `scaled` yields."""
-        total = np.zeros(len(rows), np.int64)
-        for plugin, weight, prepared in self._scores:
-            if plugin.NAME in self.cycle.profile.custom:
-                total += call_on_feasible_rows(plugin.score, prepared, self.cycle.view, rows, rejected) * weight
-            elif not plugin.SCALED:
-                raw = guarded(plugin.NAME, plugin.score, prepared, self.cycle.view, rows)
-                total += guarded(plugin.NAME, plugin.scale, raw, 0, 0) * weight  # an unscaled score ignores the bounds
-        return total
-
-    @cached_property
-    def _scores(self) -> list[tuple[IncrementalScore, int, Prepared]]:
-        """The IncrementalScores that apply to the members, each with its weight and its prepared value."""
-        # `incremental` has each score plugin whose result for a row depends on that row alone, and None for any other.
-        incremental_plugins = self.cycle.profile.incremental
-        scores = []
-        for plugin, (_, weight, prepared) in zip(incremental_plugins, self.cycle.cycle_state.scores, strict=True):
-            if plugin and prepared is not None:
-                scores.append((plugin, weight, prepared))
-        return scores
-
-    @cached_property
-    def _predictable_scores(self) -> list[tuple[Score, Prepared]]:
-        """The scores of the `_predictable_plugins`. Placing a member does not change these scores."""
-        scores = self.cycle.cycle_state.scores
-        return [(plugin, prepared) for plugin, _, prepared in scores if plugin.NAME in self._predictable_plugins]
 
     @cached_property
     def _class_keys(self) -> list[Hashable]:
@@ -299,7 +193,7 @@ class Shapes:
         """Classify the next member. Return False if the members must be tried one by one. Raises PluginError."""
         if item.pool != self.view.pool.key or self._context.profile_of(item) is not self._profile:
             return False
-        if self._context.has_own_place(item):
+        if self._context.has_own_preferences(item):
             return False  # with a nomination, for example, it is unlike the members that look the same
         index = self._find_or_add_shape(item)
         if index is None:
@@ -307,17 +201,23 @@ class Shapes:
         self.of_member.append(index)
         return True
 
-    def reset(self) -> None:
-        """Remove all members from the view."""
+    def set_members_on_rows(self, rows: Rows | slice, counts: Int64s) -> None:
+        """Make the view show exactly `counts` members on `rows`, and none elsewhere. There must be a single shape."""
+        (shape,) = self.distinct
+        self.clear_rows()
+        shape.put_members(rows, counts)
+
+    def clear_rows(self) -> None:
+        """Take all members off the rows of the view. They stay classified."""
         self.view.used[:] = self._used_without_members
         for shape in self.distinct:
-            shape.reset()
+            shape.undo_repulsions()
 
     def _find_or_add_shape(self, item: Item) -> int | None:
         """Return the index of the item's shape, or None if shapes cannot be used."""
         with_same_requests = self._by_requests.setdefault((item.requests, item.tally), [])
         for index in with_same_requests:
-            if self.distinct[index].has(item):
+            if self.distinct[index].includes(item):
                 return index
 
         if self.distinct and (item.terms or self.distinct[0].cycle.item.terms):

@@ -20,7 +20,7 @@ from berth_server.api.decisions import Basis
 from berth_server.api.requests import ReserveGroupRequest
 from berth_server.framework.contracts import PluginError
 from berth_server.groups.algorithm.context import chunks
-from berth_server.groups.algorithm.recheck import is_same, placed_leaves, still_fit, tree_holds
+from berth_server.groups.algorithm.recheck import count_still_fitting, is_member_unchanged, placed_leaves, tree_holds
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome, Placed, Region
 from berth_server.groups.model.tree import leaves
@@ -39,7 +39,7 @@ from berth_server.state.reservations import Reservations
 _Member = tuple[Region, Placed]
 """The topology domains to which a placed member's PodGroup is confined, and the member."""
 _CHECK_FAILED: Final = 0
-"""Returned instead of a count if a member no longer fits. `still_fit` returns the same value in that case."""
+"""Returned instead of a count if a member no longer fits. `count_still_fitting` returns the same value in that case."""
 
 
 class GroupDecision(Frozen):
@@ -187,7 +187,7 @@ class GroupCommitter:
         if not all(self._is_still_placeable(member.item) for _, member in members):
             return _CHECK_FAILED
         try:
-            return still_fit(self._trees.context(profile), members, step.is_used_up)
+            return count_still_fitting(self._trees.context(profile), members, step.is_used_up)
         except PluginError:
             return _CHECK_FAILED  # the next evaluation reports it
 
@@ -197,7 +197,7 @@ class GroupCommitter:
         current = state.items.get(evaluated.uid)
         if current is None or current.uid in state.reserved:
             return False
-        return is_same(current, evaluated) and not self._reader.member_ineligibility(current)
+        return is_member_unchanged(current, evaluated) and not self._reader.member_ineligibility(current)
 
     def _build_assignments(self, members: Sequence[_Member], attempt_id: str) -> list[MemberAssignment]:
         """Return what to reserve for each member. In a driver's attempt, each member gets a child attempt too."""

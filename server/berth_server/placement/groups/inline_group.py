@@ -137,5 +137,5 @@ async def _list_regions(context: PlacementContext, tree: Tree, parent_regions: S
     for parent_region in parent_regions:
         await context.pause()
         with suppress(PinnedError):  # the evaluation reports it
-            regions += context.placements(tree, parent_region)
+            regions += context.places_for(tree, parent_region)
     return regions

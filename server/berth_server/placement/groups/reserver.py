@@ -13,7 +13,7 @@ from berth_server.api.requests import ReserveGroupRequest
 from berth_server.api.verdict import PLACED
 from berth_server.framework.contracts import PluginError
 from berth_server.groups.algorithm.context import Pause
-from berth_server.groups.algorithm.recheck import caused_by_later
+from berth_server.groups.algorithm.recheck import waivable_codes_by_member
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome
 from berth_server.objects.group import Group
@@ -141,7 +141,7 @@ class GroupReserver:
         """
         context = self._trees.context(decision.request.read.profile, pause)
         try:
-            waived_by_member = await caused_by_later(context, decision.outcome.placed)
+            waived_by_member = await waivable_codes_by_member(context, decision.outcome.placed)
         except PluginError:
             return None  # the next evaluation reports it
         await pause()

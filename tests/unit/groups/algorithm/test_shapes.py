@@ -11,7 +11,8 @@ from berth_server.framework.engine import Engine
 from berth_server.groups.algorithm.batch_placer import NO_ROW, BatchPlacer
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.counting import count_fitting_members
-from berth_server.groups.algorithm.shapes import IncomparableError, Shapes
+from berth_server.groups.algorithm.shapes import Shapes
+from berth_server.groups.algorithm.sort_keys import IncomparableError
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS

@@ -15,7 +15,8 @@ from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.counting import count_fitting_members
-from berth_server.groups.algorithm.shapes import IncomparableError, Shapes
+from berth_server.groups.algorithm.shapes import Shapes
+from berth_server.groups.algorithm.sort_keys import IncomparableError
 from berth_server.kinds.pod.model.features import required_features
 from berth_server.kinds.pod.model.objects import PodSpec
 from berth_server.kinds.pod.model.pod_item import item_of
@@ -131,7 +132,7 @@ def test_members_of_a_service_are_counted_at_once_and_placed_one_by_one():
     assert all(map(shapes.add, members))
     assert count_fitting_members(shapes, slice(None)).tolist() == [2, 1]
     with pytest.raises(IncomparableError):
-        shapes.distinct[0].keys(np.arange(2))
+        shapes.distinct[0].sort_keys.of_rows(np.arange(2))
 
 
 @pytest.mark.parametrize("kind", ["Service", "ReplicaSet"])

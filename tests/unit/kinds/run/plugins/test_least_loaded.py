@@ -101,7 +101,7 @@ def test_use_beyond_measure_is_shown_as_it_can_be() -> None:
 def test_it_leads_alone() -> None:
     """As the only active score plugin, it picks the best row without ranking, and agrees with the full ranking."""
     cycle = cycle_of(state_of(candidate("p1"), candidate("p2"), item("o", on="p1")), item("judged"))
-    leading = cycle.cycle_state.leading
+    leading = cycle.cycle_state.argmax_alone
     assert leading is not None
     assert isinstance(leading[0], LeastLoaded)
     assert cycle.choose() == cycle.score(np.arange(2)).best() == 1
@@ -109,4 +109,4 @@ def test_it_leads_alone() -> None:
 
 def test_an_empty_pool_has_no_load() -> None:
     """The plugin is skipped, because there is nothing to compare."""
-    assert cycle_of(state_of(), item("judged")).cycle_state.leading is None
+    assert cycle_of(state_of(), item("judged")).cycle_state.argmax_alone is None
