@@ -19,6 +19,7 @@ Knowing which devices exist and which are free:
 - `uses`, `usage`: the allocations of each device, stored or only reserved.
 - `layout`: the Site of each Node, and the cached search results.
 - `kept_counters`: remembers what an allocated device consumes if its driver stops publishing it.
+- `stored_counters`: the form in which the state keeps that.
 
 Placing one Pod:
 

@@ -157,9 +157,9 @@ class _DevicePreBind(Frozen):
         if shown_assumption is not None and shown_assumption != assumption:
             return Fail(f"{claim.title} is being allocated for another Pod")
 
-        # `show` switches the shared table of devices in use to these assumptions. The claim's own is left out, or the
+        # Switch the shared table of devices in use to these assumptions. The claim's own is left out, or the
         # check would find the chosen devices taken.
-        index.usage.show(other_assumptions, released=frozenset())
+        index.usage.switch_to(other_assumptions, released=frozenset())
         allocation = allocation_of(devices_of(assumption).allocation)
         if loss := self._describe_lost_device(claim, allocation):
             return Fail(f"{loss}, so it cannot be allocated to {claim.title}")

@@ -109,7 +109,7 @@ class Demand:
     def _filter_variant(self, variant: Variant, rows: Rows) -> Codes:
         if variant.leftover_claim is not None:  # a claim from an earlier attempt has to be deleted first
             return np.full(len(rows), DeviceReason.UNAVAILABLE, np.uint8)
-        if variant.declined:  # the selectors are too expensive to evaluate
+        if variant.excess_selector_cost:
             return np.full(len(rows), DeviceReason.SELECTOR_LIMIT, np.uint8)
 
         is_usable = np.ones(len(rows), np.bool_)
@@ -144,7 +144,7 @@ class Demand:
             return scores
         for variant in self.variants:
             has_requests = any(claim.requests.options for claim in variant.pending)
-            if not has_requests or variant.declined:
+            if not has_requests or variant.excess_selector_cost:
                 continue  # no search runs on these Nodes
             allocated_score = _score_allocated_claims(variant)
             if allocated_score == 0 and not _has_pending_prioritized_list(variant):
@@ -202,7 +202,7 @@ class Demand:
         `released` count as free.
         """
         claims = self.variant(row).pending
-        self.index.usage.show(self._assumed, self._released | released)
+        self.index.usage.switch_to(self._assumed, self._released | released)
         site = self.index.layout(self.view).site(row)
         if first or last:
             site = reorder_site(site, first, last)
@@ -229,7 +229,7 @@ class Demand:
 
     def _switch_shared_usage(self) -> None:
         """Switch the table of devices in use, which all Demands share, to this Demand's view."""
-        self.index.usage.show(self._assumed, self._released)
+        self.index.usage.switch_to(self._assumed, self._released)
 
 
 def _positions_of(variant: Variant, rows: Rows) -> Mask | slice:

@@ -79,7 +79,7 @@ def detail(demand: Demand, row: int, code: int) -> str:
     if code == DeviceReason.INSUFFICIENT:
         return _describe_shortage(demand, row)
     if code == DeviceReason.SELECTOR_LIMIT:
-        return demand.variant(row).declined  # names the selector that is too expensive
+        return demand.variant(row).excess_selector_cost
     # Search the Node again for the message. If this search has none, the filter had run out of steps before this Node.
     return demand.solve(row).message or "the search used up its steps on other Nodes"
 

@@ -16,14 +16,13 @@ from berth_server.kinds.pod.devices.layout import Layout
 from berth_server.kinds.pod.devices.objects import DeviceTaint, RuleSpec, SliceSpec
 from berth_server.kinds.pod.devices.pool_builder import build_pool
 from berth_server.kinds.pod.devices.stored import (
-    KEPT_COUNTERS,
     DeviceClass,
     DeviceTaintRule,
     ResourceClaim,
     ResourceSlice,
-    kept_of,
     slice_of,
 )
+from berth_server.kinds.pod.devices.stored_counters import KEPT_COUNTERS, kept_of
 from berth_server.kinds.pod.devices.usage import Usage, uses_of
 from berth_server.objects.related import Related
 from berth_server.state.view import View
@@ -48,7 +47,7 @@ class DeviceIndex:
         self.claims: dict[ClaimKey, Claim] = {}
         self._layout = Layout()
         self.usage = Usage(self.claims, changed=self._layout.outdate)
-        """Which devices are in use. Views differ in that, so a reader first selects its own with `usage.show`."""
+        """Which devices are in use. Views differ in that, so a reader first selects its own with `usage.switch_to`."""
         self._claim_keys_by_uid: dict[str, set[ClaimKey]] = {}
         """For the UID of a Pod or PodGroup, the claims that it controls or that are reserved for it."""
 
@@ -114,7 +113,7 @@ class DeviceIndex:
 
         This switches the shared `usage` to a view without assumptions.
         """
-        self.usage.show(assumed={}, released=frozenset())
+        self.usage.switch_to(assumed={}, released=frozenset())
         return {name for _, _, name in self.usage.uses.in_pool(pool)}
 
     def taints(self, device: DeviceId) -> list[DeviceTaint]:
@@ -144,7 +143,7 @@ class DeviceIndex:
 
         This switches the shared `usage` to a view without assumptions.
         """
-        self.usage.show(assumed={}, released=frozenset())
+        self.usage.switch_to(assumed={}, released=frozenset())
         claims_by_device: dict[DeviceId, list[Claim]] = {}
         for device, shares in self.usage.uses.items():
             if len(shares) > 1 and None in shares:  # an exclusive allocation is listed as None, in place of a share

@@ -17,7 +17,8 @@ from berth_server.kinds.pod.devices.device_parsing import counters_of
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.inventory import Counters, PoolId, larger_counters, newest_slices
 from berth_server.kinds.pod.devices.objects import SliceSpec
-from berth_server.kinds.pod.devices.stored import ResourceClaim, ResourceSlice, kept_object, slice_of
+from berth_server.kinds.pod.devices.stored import ResourceClaim, ResourceSlice, slice_of
+from berth_server.kinds.pod.devices.stored_counters import kept_object
 from berth_server.kinds.pod.devices.usage import uses_of
 from berth_server.objects.related import Related
 from berth_server.state.cluster import ClusterState

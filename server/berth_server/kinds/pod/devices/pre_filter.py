@@ -3,6 +3,13 @@
 The Demand needs the Pod's own claims, and the devices that the Pod must leave alone. Reservations have chosen their
 devices already. A nomination or a standing reservation names only a Node, so this module chooses the devices that its
 owner would get there. Otherwise another Pod could take the GPU that a preemptor has just evicted a victim for.
+
+So `demand_of` calls itself, one level deep:
+
+1. `demand_of(pod)` asks `_allocations_of_others` which devices are taken.
+2. For each hold, that calls `demand_of(owner, assumed=...)` with the devices that are taken so far. A call with
+   `assumed` does not look at the holds again.
+3. `held_devices` chooses the owner's devices. They count as taken for the next owner, and for the Pod.
 """
 
 from berth_server.kinds.pod.devices import extended
@@ -71,7 +78,7 @@ def _has_leftover_claim(item: Item, index: DeviceIndex) -> bool:
     """
     routing = routing_of(item)
     if not routing.allocates:
-        return False
+        return False  # the configuration turns device allocation off
     return bool(routing.extended_claim or extended.find_extended_claim(index, item))
 
 
@@ -105,8 +112,8 @@ def held_devices(demand: Demand, row: int) -> Assumptions:
     variant = demand.variant(row)
     if not variant.pending:
         return ()  # no claim needs an allocation on this Node
-    if variant.declined:
-        return ()  # the selectors are too expensive to evaluate
+    if variant.excess_selector_cost:
+        return ()  # no search may run
 
     solution = demand.preferred(row)
     if not _has_succeeded(solution):

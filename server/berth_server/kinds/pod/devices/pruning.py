@@ -42,7 +42,7 @@ class BranchPruner:
         """The pruner only reads its arguments.
 
         `uses` has the allocations from before the search, and `stack` the search's current picks. `all_matches` has the
-        devices of each option with `allocationMode: All`.
+        devices of each option with `allocationMode: All`. The search fills `stack` and `all_matches` as it goes.
         """
         self._claims = claims
         self._classes = classes
@@ -91,7 +91,7 @@ class BranchPruner:
         """Whether counting proves that the current branch has no solution. False if counting cannot tell.
 
         The option needs `count` more of `devices`, and then the later requests need theirs. A pick never makes another
-        device available, so what is too few now stays too few.
+        device available, so what is too few now stays too few. The work is added to `devices_examined`.
         """
         if self._may_meet_error:
             # kube-scheduler reports an error even from a branch without a solution, so every branch must be searched.

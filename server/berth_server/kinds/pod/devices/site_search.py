@@ -2,6 +2,9 @@
 
 A *Site* is the list of devices that a Node can reach. Nodes with the same list share a Site, and so one search.
 `layout` caches the result of each Site, so Pods with equal requests share the searches too.
+
+The work is limited, so that other Pods do not wait long. A Site gets NODE_STEPS. Once a call has spent _STEPS_PER_CALL,
+each further Site gets only _FEW_STEPS. A search that runs out of steps rejects its Nodes with SEARCH_LIMIT.
 """
 
 from collections.abc import Iterable, Sequence
@@ -23,8 +26,7 @@ from berth_server.state.view import Rows
 
 NODE_STEPS: Final = 2_000
 """The backtracking steps that the search may take on one Node."""
-_CALL_STEPS: Final = 10_000
-"""After this many steps in one call, each further Site gets only _FEW_STEPS, so that other Pods do not wait long."""
+_STEPS_PER_CALL: Final = 10_000
 _FEW_STEPS: Final = 16
 _MAX_OPTIONS: Final = 8
 """The API's limit on the length of a prioritized list."""
@@ -49,7 +51,11 @@ def shape_of(claims: Sequence[Claim]) -> Shape:
 
 
 def search_nodes(claims: Sequence[Claim], rows: Rows, layout: Layout, index: DeviceIndex) -> Codes:
-    """Return the search's code for each Node. Only Sites without a cached result are searched."""
+    """Return the search's code for each Node, and fill the layout's cache of codes and scores.
+
+    Only Sites without a cached result are searched. The caller must first switch the shared `index.usage` to the Pod's
+    view, because the searches read from it which devices are in use.
+    """
     shape = shape_of(claims)
     cache = layout.results(shape)
     site_numbers = layout.site_of[rows]
@@ -59,7 +65,7 @@ def search_nodes(claims: Sequence[Claim], rows: Rows, layout: Layout, index: Dev
     spent_steps = 0
     for number in uncached_sites:
         site = layout.sites[number]
-        max_steps = NODE_STEPS if spent_steps < _CALL_STEPS else _FEW_STEPS
+        max_steps = NODE_STEPS if spent_steps < _STEPS_PER_CALL else _FEW_STEPS
         search = DeviceSearch(shape, index.classes, site, index.usage.uses, max_steps)
         solution = run_search(search, claims, site)
         spent_steps += solution.steps

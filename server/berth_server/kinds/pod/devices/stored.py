@@ -2,18 +2,19 @@
 
 `device_related_of` reduces a resource to the fields that Berth reads, and stores those as JSON in a related object.
 `index` parses that JSON again for the scheduler.
+
+Berth also makes three kinds of these objects itself: a substitute for a claim that it cannot decode
+(`unreadable_claim`), the slices of a simulated Node (`replica_slices`), and the objects of `stored_counters`.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from dataclasses import field
-from fractions import Fraction
 from typing import ClassVar, Final
 
 import msgspec
 from msgspec.structs import replace
 
 from berth_server.kinds.pod.devices import v1beta1
-from berth_server.kinds.pod.devices.inventory import Counters, PoolId
 from berth_server.kinds.pod.devices.objects import (
     AllocatedDevice,
     AllocatedDevices,
@@ -32,10 +33,11 @@ from berth_server.objects.resources import ObjectMeta, Resource
 from berth_server.objects.sensitive import OMITTED
 
 EXTENDED_ANNOTATION: Final = "resource.kubernetes.io/extended-resource-claim"
-KEPT_COUNTERS: Final = "KeptDeviceCounters"
-"""The kind under which the state stores a StoredCounters. It is Berth's own: the API server has no such kind."""
 _slice_decoder: Final = msgspec.json.Decoder(SliceSpec)
 _ENTRY_ANNOTATION: Final = "resource.kubernetes.io/pod-claim-name"
+
+
+# --- the resources, as the watch decodes them ---------------------------------------------------------------------
 
 
 class StoredOwner(Fields, frozen=True):
@@ -110,6 +112,9 @@ class ResourceClaimTemplate(_Versioned, frozen=True):
     spec: TemplateSpec = TemplateSpec()
 
 
+# --- what the state stores ----------------------------------------------------------------------------------------
+
+
 class StoredClass(Fields, frozen=True):
     """What the state keeps of a DeviceClass."""
 
@@ -134,18 +139,6 @@ class StoredClaim(Fields, frozen=True):
     """Whether this replaces a claim that cannot be decoded. Its devices stay allocated, and no Pod may use it."""
 
 
-class StoredCounters(Fields, frozen=True):
-    """What the allocated devices of one pool consume, if its slices no longer say so.
-
-    For example, a driver removes an allocated partition of a GPU from its slices. Berth *keeps* the partition's
-    counters, such as its memory, because the partitions that overlap it would otherwise look free.
-    """
-
-    pool: PoolId
-    devices: dict[str, list[tuple[str, str, str]]]
-    """What each device consumes, by its name: (counter set, counter, exact amount as text)."""
-
-
 @read_only
 class DeviceObject:
     """The value of a related object of this API group."""
@@ -154,6 +147,9 @@ class DeviceObject:
     """A SliceSpec, RuleSpec, StoredClass or StoredClaim, the DeviceClaim of a template, or StoredCounters."""
     config: str = field(default="", metadata=OMITTED)
     """The driver configuration of a class or claim, as a JSON list. It is opaque and may hold secrets."""
+
+
+# --- translations -------------------------------------------------------------------------------------------------
 
 
 def device_related_of(resource: Resource) -> Related | None:
@@ -240,26 +236,7 @@ def replica_slices(node: str, new_node: str, related: Iterable[Related]) -> Iter
         # A pool that is named after its Node is named after the copy. Any other gets the copy as a prefix.
         pool_name = new_node if spec.pool.name == node else f"{new_node}/{spec.pool.name}"
         copied_spec = replace(spec, node_name=new_node, pool=replace(spec.pool, name=pool_name))
-        yield _related_without_resource(stored.kind, f"{new_node}/{stored.name}", copied_spec)
-
-
-def kept_object(pool: PoolId, kept: Mapping[str, Counters]) -> Related:
-    """Return the related object that stores what the allocated devices of a pool consume. `kept` is by device name."""
-    devices: dict[str, list[tuple[str, str, str]]] = {}
-    for device_name, counters in kept.items():
-        devices[device_name] = []
-        for (counter_set, counter), amount in sorted(counters.items()):
-            devices[device_name].append((counter_set, counter, str(amount)))
-    return _related_without_resource(KEPT_COUNTERS, "/".join(pool), StoredCounters(pool, devices))
-
-
-def kept_of(related: Related) -> tuple[PoolId, dict[str, Counters]]:
-    """Reverse `kept_object`."""
-    stored = msgspec.json.decode(related.value.json, type=StoredCounters)
-    kept: dict[str, Counters] = {}
-    for device_name, entries in stored.devices.items():
-        kept[device_name] = {(counter_set, counter): Fraction(amount) for counter_set, counter, amount in entries}
-    return stored.pool, kept
+        yield related_without_resource(stored.kind, f"{new_node}/{stored.name}", copied_spec)
 
 
 def _related_for_resource(resource: Resource, value: DeviceObject) -> Related:
@@ -268,7 +245,7 @@ def _related_for_resource(resource: Resource, value: DeviceObject) -> Related:
     return Related(NODES, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
 
 
-def _related_without_resource(kind: str, name: str, stored: Fields) -> Related:
+def related_without_resource(kind: str, name: str, stored: Fields) -> Related:
     """Wrap a value that Berth has made itself, and that therefore has no UID and no resource version."""
     return Related(NODES, kind, namespace="", name=name, uid="", version=0, value=DeviceObject(to_json(stored)))
 

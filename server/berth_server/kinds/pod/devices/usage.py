@@ -1,7 +1,13 @@
 """Tracks which devices are in use: by stored allocations, and by those that reservations and trials assume.
 
 Views differ in what is in use. For example, a trial of a preemption treats the claims of its victims as deallocated.
-Instead of a table for each view there is one `Usage`, and every reader first switches it to its own view with `show`.
+Instead of a table for each view there is one shared `Usage`, so a reader must take two steps, with no `await` between:
+
+    usage.switch_to(assumed, released)  # recounts the claims on which this view differs from the previous one
+    usage.uses                          # describes this view, until anybody switches again
+
+A claim counts with its stored allocation, unless the view has *released* the claim. A claim without such an allocation
+counts with the devices that a reservation has chosen for it, which are an `AssumedDevices`.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -37,7 +43,7 @@ def devices_of(assumption: Assumption) -> AssumedDevices:
 
 
 class Usage:
-    """The uses of devices as one view sees them. `show` switches views, and recounts only the claims that differ."""
+    """The uses of devices as the view of the latest `switch_to` sees them."""
 
     def __init__(self, claims: Mapping[ClaimKey, Claim], changed: Callable[[PoolId], None]) -> None:
         """`claims` is the index's own mapping, not a copy. `changed` is called for each pool whose uses change."""
@@ -49,9 +55,11 @@ class Usage:
         self._users: dict[DeviceId, set[ClaimKey]] = {}
         """The claims that use each device."""
         self._assumed: dict[ClaimKey, Assumption] = {}
+        """The current view's assumptions."""
         self._released: AbstractSet[ClaimKey] = frozenset()
+        """The claims that count as deallocated in the current view."""
 
-    def show(self, assumed: Mapping[ClaimKey, Assumption], released: AbstractSet[ClaimKey]) -> None:
+    def switch_to(self, assumed: Mapping[ClaimKey, Assumption], released: AbstractSet[ClaimKey]) -> None:
         """Switch to a view that has these assumptions, and in which the claims `released` count as deallocated."""
         changed_claims = self._switch_assumptions(assumed)
         changed_claims += released ^ self._released  # released in only one of the two views
@@ -69,7 +77,7 @@ class Usage:
         self._assumed = dict(assumed)
         return [*new_keys, *ended_keys]
 
-    def stored(self, claim: Claim) -> Allocation | None:
+    def stored_allocation(self, claim: Claim) -> Allocation | None:
         """Return the claim's stored allocation, or None if it has none or the current view has released it."""
         return None if claim.key in self._released else claim.allocation
 
@@ -98,7 +106,7 @@ class Usage:
     def _current_uses(self, key: ClaimKey) -> list[_Use]:
         """Return the devices that a claim takes in the current view, by its stored allocation or by an assumption."""
         claim = self._claims.get(key)
-        stored = None if claim is None else self.stored(claim)
+        stored = None if claim is None else self.stored_allocation(claim)
         uses = list(uses_of(stored))
         assumption = self._assumed.get(key)
         if assumption is None:

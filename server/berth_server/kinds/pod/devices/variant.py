@@ -4,6 +4,9 @@ A Pod usually has the same claims on all Nodes. The exception is an extended res
 that advertises the resource serves it without a claim, and the other Nodes need one. Each case is a `Variant`.
 
 An *assumption* records the devices that a reservation has chosen for a claim, until the watch shows the allocation.
+
+`VariantBuilder` does the sorting, before the search for devices. After the search, `assumptions_for` turns a variant
+and the devices that were picked into the assumptions of the Pod's own reservation.
 """
 
 from collections.abc import Mapping, Sequence
@@ -48,12 +51,16 @@ class Variant(Frozen):
 
     The Nodes are rejected until that claim is gone.
     """
-    declined: str = ""
+    excess_selector_cost: str = ""
     """Why the selectors of the pending claims are too expensive to evaluate, or empty."""
 
 
 class VariantBuilder(Frozen):
-    """Builds the variants of one Pod."""
+    """Builds the variants of one Pod.
+
+    The caller must first switch the shared `index.usage` to the Pod's view. That decides whether a stored allocation
+    counts, because a what-if may have released it.
+    """
 
     item: Item
     view: View
@@ -89,14 +96,16 @@ class VariantBuilder(Frozen):
                 pending.append(claim)
             else:
                 allocated.append((claim, allocation))
-        return Variant(rows, pending, allocated, extended_name, extended_spec, declined=self._excess_cost(pending))
+        excess_cost = self._excess_cost(pending)
+        return Variant(rows, pending, allocated, extended_name, extended_spec, excess_selector_cost=excess_cost)
 
     def first_refusal(self, pending: Sequence[Claim]) -> DeviceRefusal | None:
         """Return why one of the pending claims cannot be allocated on any Node, or None."""
         for claim in pending:
             if claim.requests.error:
                 return DeviceRefusal.invalid(claim.title, claim.requests.error)
-            # The claim is pending despite an assumption, which may be about an earlier claim of this name.
+            # A reservation has an assumption under this name that gives the claim no devices. For example, the claim
+            # was deleted and created again, and the assumption is about the earlier one.
             if claim.key in self.assumed:
                 return DeviceRefusal(DeviceReason.FULL, f"{claim.title} is in the process of being allocated")
             for option in claim.requests.every_option():
@@ -113,7 +122,7 @@ class VariantBuilder(Frozen):
 
     def _current_allocation(self, claim: Claim) -> Allocation | None:
         """Return the claim's stored allocation, or else the one that a reservation has chosen, or else None."""
-        stored = self.index.usage.stored(claim)
+        stored = self.index.usage.stored_allocation(claim)
         if stored is not None:
             return stored
 

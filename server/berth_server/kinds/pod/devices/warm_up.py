@@ -4,7 +4,12 @@ A cycle cannot yield to the event loop, and on a large cluster a new selector ta
 caches of `selectors`: the cycle reaches the same result without it.
 
 The work is done for each Site, which is the list of devices that a Node reaches. The search stops at the first free
-devices that suffice, so the warm-up usually stops there too.
+devices that suffice, so the warm-up usually stops there too. The layout remembers how far each Site has got for these
+requests, as its *warmth*:
+
+- COLD: no device has been evaluated. Only such Sites are worked on.
+- FIRST_FREE: the first free devices have been. The Site turns COLD again when its allocations change.
+- ALL_DEVICES: every device has been, so no allocation makes the Site cold again.
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -72,8 +77,7 @@ def _warm_up_claims(claims: Sequence[Claim], view: View) -> Iterator[None]:
     cost_limit = layout.cost_limit
     shape = tuple(claim.requests for claim in claims)
 
-    # For each Site, `warmth` says on which devices these requests have been evaluated. COLD means on none.
-    warmth = layout.results(shape).warmth
+    warmth = layout.results(shape).warmth  # the layout's own array, by Site number, which is updated below
     cold_site_numbers = np.flatnonzero(warmth == COLD).tolist()
     if not cold_site_numbers:
         return
@@ -92,7 +96,8 @@ def _warm_up_claims(claims: Sequence[Claim], view: View) -> Iterator[None]:
     for site_number in cold_site_numbers:
         site = sites[site_number]
         wanted_devices = enough_devices if len(site.devices) <= _FEW_DEVICES else inf
-        # The search is never run. It only evaluates single devices.
+        # The search is never run. It only evaluates single devices. `usage` may be switched to any view, which does no
+        # harm: it only decides how many verdicts are cached.
         search = DeviceSearch(shape, classes, site, index.usage.uses, steps=0)
         for option in options:
             yield from _evaluate_option(search, site, option, wanted_devices)

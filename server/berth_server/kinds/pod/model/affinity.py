@@ -4,6 +4,9 @@ A parsed term is self-contained: it includes the namespace of the Pod that decla
 matchLabelKeys. Terms with the same meaning therefore compare equal, even if they come from different Pods. Counting the
 matching Pods is left to the plugins.
 
+A term works in two directions. While its Pod waits, it says where that Pod may go: `Affinities` has the terms in that
+form. Once its Pod is placed, it attracts or repels later Pods: that form is a `PlacedTerm`.
+
 The input is unvalidated JSON. Each parser gets the `path` of its field, and reports errors with it to `faults`.
 """
 
@@ -33,13 +36,13 @@ class Term(Frozen):
     namespaces: frozenset[str]
     namespace_selector: Selector = NOTHING
 
-    def looks_at(self, namespace: str, labels: Mapping[str, str] | None) -> bool:
-        """Whether the term covers a namespace. `labels` are the namespace's labels, or None if they are unknown."""
-        return namespace in self.namespaces or self.namespace_selector.matches(labels or {})
-
     def matches(self, namespace: str, namespace_labels: Mapping[str, str] | None, labels: Mapping[str, str]) -> bool:
-        """Whether the term selects a Pod with this namespace and these labels."""
-        return self.looks_at(namespace, namespace_labels) and self.selector.matches(labels)
+        """Whether the term selects a Pod with this namespace and these labels.
+
+        `namespace_labels` is None if the namespace is unknown. It then counts as one without labels.
+        """
+        covers_namespace = namespace in self.namespaces or self.namespace_selector.matches(namespace_labels or {})
+        return covers_namespace and self.selector.matches(labels)
 
 
 class TermRole(Enum):
@@ -83,7 +86,7 @@ class Affinities(Frozen, dict=True):
     """The preferred terms with their weights, which are negative for anti-affinity."""
 
     @cached_property
-    def bearings(self) -> tuple[PlacedTerm, ...]:
+    def placed_terms(self) -> tuple[PlacedTerm, ...]:
         """All terms as `PlacedTerm`s: the form in which they affect other Pods once this Pod is placed."""
         if not (self.repelled or self.required or self.preferred):
             return ()

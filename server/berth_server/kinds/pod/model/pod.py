@@ -3,6 +3,13 @@
 It says which scheduler places the Pod, and what holds the Pod up. It is stored in `Item.status`, and read with
 `routing_of`. `build_routing` runs for every version of every Pod. Most Pods have nothing special and share one
 Routing, which is copied only to add something.
+
+Its fields serve four purposes:
+
+- Who places the Pod, and when: `scheduler`, `is_ours`, `gates` and `is_runtime`.
+- Devices: `made_claims`, `extended_claim`, `allocates` and `holds_devices`.
+- What the Pod's controller will do: `failed_by_node` and `deletion_cost`.
+- What is wrong with the Pod: `stall`, `obstacles`, `restarts`, `deletion` and `defaulted`.
 """
 
 from collections.abc import Container, Iterable
@@ -48,8 +55,12 @@ class Routing(Frozen):
     holds_devices: bool = False
     """Whether this server allocates the Pod's devices, so that a hold of the Pod covers them.
 
-    This is not the same as `allocates`, which is also True for another scheduler's Pod and for a Pod without devices.
-    Both depend on the configuration, so `kinds.pod.eligibility` sets them after `build_routing`.
+    `kinds.pod.eligibility` sets this and `allocates` after `build_routing`. There are three cases:
+
+        the Pod                                              allocates  holds_devices
+        is this server's, may need devices, allocation on    True       True
+        is this server's, may need devices, allocation off   False      False
+        is another scheduler's, or needs no devices          True       False
     """
     is_ours: bool = False
     """Whether the Pod names this server. If not, its nomination counts as in kube-scheduler: on its Node alone."""

@@ -6,6 +6,10 @@
 
 During a resize, the spec has the *desired* amount, the kubelet admits it as the *allocated* one, and the running
 container gets it as the *actuated* one. The largest counts: a Pod that shrinks from 4 cpu to 2 has 4 until the end.
+The exception is an *infeasible* resize, which the kubelet will never grant: the desired amount does not count then.
+
+The total is computed twice. The filter uses the real requests. Scores use *assumed* requests, in which a container that
+requests no cpu or memory counts with a default amount.
 """
 
 from collections.abc import Mapping
@@ -146,7 +150,11 @@ class _PodAmounts:
         return add_amounts(desired, self._device_requests)
 
     def _granted_totals(self, defaults: Mapping[str, Amount]) -> list[Amounts]:
-        """Return the allocated and the actuated total, or nothing if they would only repeat the desired one."""
+        """Return the allocated and the actuated total.
+
+        These are the kubelet's totals for the whole Pod, if it reports both. Otherwise they are summed from the
+        containers, unless they would only repeat the desired total: the result is then empty.
+        """
         if self._reports_both_totals:
             return self._reported_totals
         if not self._is_resizing():
@@ -165,7 +173,10 @@ class _PodAmounts:
         return False
 
     def _effective_pod_level(self) -> Amounts:
-        """Return the amounts that replace the containers' sum. There are none without a Pod-level request."""
+        """Return the amounts that replace the containers' sum. There are none without a Pod-level request.
+
+        During a resize, the largest of the Pod-level request and the kubelet's totals for the whole Pod counts.
+        """
         if not self._pod_level or not self._reports_pod_resources:
             return self._pod_level
         desired = {} if self._is_resize_infeasible else self._pod_level

@@ -6,6 +6,10 @@ nothing, or everything, is not stored.
 
 A controller's other fields, such as its template and its status, tell which gang it declares, how many Pods it has
 failed to create, and which Pods it would create next.
+
+The structs form a hierarchy. A `Selecting` object has a selector: it is a Service, or a `Replicating` controller.
+Pods and controllers both name their owners, so their common metadata, `PodMeta`, is here too. A Pod's `PodNeeds` keeps
+its owner as a `Controller`.
 """
 
 from typing import Any, ClassVar, Final
@@ -41,7 +45,7 @@ class PodMeta(ObjectMeta, frozen=True, rename="camel"):
     deletion_grace_period_seconds: int | None = None
     finalizers: Any = None
 
-    def controller(self) -> OwnerReference | None:
+    def controller_for_default_spread(self) -> OwnerReference | None:
         """Return the reference to the Pod's controller, if default spreading applies to that kind of controller."""
         for owner in self.owner_references or ():
             if owner.controller:
@@ -154,7 +158,7 @@ class Controller(Frozen):
 
 
 def controller_of(owner: OwnerReference | None) -> Controller | None:
-    """Translate the result of `PodMeta.controller`."""
+    """Translate the result of `PodMeta.controller_for_default_spread`."""
     if owner is None:
         return None
     return Controller(owner.kind or "", owner.name or "", _compile_unless_empty(owner.selector))

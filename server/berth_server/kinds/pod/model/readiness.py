@@ -2,6 +2,12 @@
 
 Each finding is a `Stall`, with a reason. The reason is the kubelet's, such as CrashLoopBackOff, or one of the constants
 below. An *obstacle* is a stall that keeps the Pod from being ready. `advice.unready` puts them into words.
+
+Every container is first described as a Stall, also a healthy one. Which reasons are obstacles depends on the phase:
+
+- A Pending Pod waits for its stuck containers, such as one in ImagePullBackOff, or else for a running init container.
+- After the start, a container that is down or unready is an obstacle, and so is an unmet readiness gate. A ready
+  container is one only if another has finished, because it then keeps the Pod from ending.
 """
 
 import re
@@ -31,8 +37,8 @@ _GATE: Final = re.compile(r'readiness gate "([^"]+)"')
 
 def obstacles_of(status: PodStatus) -> tuple[Stall, ...]:
     """Return the containers and readiness gates that a Pod waits for or has failed with, the likeliest cause first."""
-    inits = [_stall_of(container, is_init=True) for container in status.init_container_statuses or ()]
-    mains = [_stall_of(container, is_init=False) for container in status.container_statuses or ()]
+    inits = [_describe_container(container, is_init=True) for container in status.init_container_statuses or ()]
+    mains = [_describe_container(container, is_init=False) for container in status.container_statuses or ()]
     if status.phase == "Pending":
         obstacles = _obstacles_to_start(inits, mains)
     else:
@@ -113,14 +119,14 @@ def restarts_of(status: PodStatus) -> tuple[Stall, ...]:
 
     # Only a sidecar still runs. The retries of any other init container are over.
     sidecars = [container for container in inits if container.state and container.state.running]
-    restarted = [_stall_of(container, is_init=False) for container in mains]
-    restarted += [_stall_of(container, is_init=True) for container in sidecars]
+    restarted = [_describe_container(container, is_init=False) for container in mains]
+    restarted += [_describe_container(container, is_init=True) for container in sidecars]
     restarted.sort(key=lambda stall: stall.restarted_at, reverse=True)
     return tuple(replace(stall, reason=RESTARTED, message="") for stall in restarted if stall.restarts > 0)
 
 
-def _stall_of(container: ContainerStatus, *, is_init: bool) -> Stall:
-    """Describe the state of one container."""
+def _describe_container(container: ContainerStatus, *, is_init: bool) -> Stall:
+    """Return the state of one container as a Stall, even if the container is fine. Callers filter by the reason."""
     state = container.state or ContainerState()
     reason, message = _reason_and_message(state, is_ready=bool(container.ready))
     restarts = container.restart_count if type(container.restart_count) is int else 0

@@ -125,7 +125,7 @@ class PodNeeds:
     @property
     def terms(self) -> tuple[Hashable, ...]:
         """The affinity terms, host ports and volumes through which the Pod affects other Pods. See `Item.terms`."""
-        affinity_terms = self.affinities.bearings
+        affinity_terms = self.affinities.placed_terms
         terms = (*affinity_terms, *self.host_ports, *self.claims, *self.disks)
         if not self.claim_templates:
             return terms

@@ -6,6 +6,9 @@ Thousands of Pods come from a few templates, and parsing each of them would slow
    is a `PodManifest`, encoded as JSON.
 2. The Pods of a DaemonSet still differ in their required node affinity, and those of a StatefulSet in their claims. For
    such *siblings* only that part is parsed. The second cache has what they have in common.
+
+Three cases are parsed whole, and not as siblings: a manifest that is too large to cache, a sibling that has an error or
+may cost too much to evaluate, and a manifest that msgspec cannot decode.
 """
 
 import json
@@ -48,6 +51,18 @@ class _CommonPart(NamedTuple):
 
 def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None) -> PodNeeds:
     """Parse a Pod. `status` provides the resources that a bound Pod holds. Never raises, for any JSON."""
+    manifest_json = msgspec.json.encode(_manifest_of(spec, metadata, status))
+    try:
+        if len(manifest_json) <= _MAX_CACHED_BYTES:
+            return _parse_with_cache(manifest_json)
+        return _intern(parse_manifest(_manifest_decoder.decode(manifest_json)))
+    except (msgspec.DecodeError, UnicodeError) as error:
+        # The watch leaves large fields as raw JSON, so an error in them, such as a number out of range, shows only now.
+        return _parse_undecodable(manifest_json, error)
+
+
+def _manifest_of(spec: PodSpec, metadata: PodMeta, status: PodStatus | None) -> PodManifest:
+    """Return the Pod without what differs between the Pods of a template, unless the parser needs it."""
     volumes = [volume for volume in spec.volumes or () if volume.affects_placement]
     has_ephemeral_volume = bool(volumes) and any(volume.ephemeral is not None for volume in volumes)
 
@@ -62,22 +77,14 @@ def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None)
     if status is not None and spec.node_name:
         held_resources = status.with_only_resources()
 
-    manifest = PodManifest(
+    return PodManifest(
         spec=structs.replace(spec, node_name=None, scheduling_group=None, volumes=volumes),
         kubelet=held_resources,
         namespace=metadata.namespace,
         name=metadata.name if has_ephemeral_volume else "",
         labels=labels or {},
-        controller=metadata.controller(),
+        controller=metadata.controller_for_default_spread(),
     )
-    manifest_json = msgspec.json.encode(manifest)
-    try:
-        if len(manifest_json) <= _MAX_CACHED_BYTES:
-            return _parse_with_cache(manifest_json)
-        return _intern(parse_manifest(_manifest_decoder.decode(manifest_json)))
-    except (msgspec.DecodeError, UnicodeError) as error:
-        # The watch leaves large fields as raw JSON, so an error in them, such as a number out of range, shows only now.
-        return _parse_undecodable(manifest_json, error)
 
 
 @lru_cache(maxsize=8192)  # each Pod of a DaemonSet has its own entry, and is seen again once it is bound
@@ -128,6 +135,7 @@ def _parse_as_sibling(manifest: PodManifest) -> PodNeeds | None:
     if needs.fault or faults.first():
         return None  # only the whole parse knows which error comes first
 
+    # A Pod whose constraints cost too many points must get a fault, which only the whole parse gives it.
     # This is an upper bound: it may count a claim twice, and adds 1 for rounding. The whole parse counts exactly.
     own_points = points.selector_points("", required_nodes) + points.CLAIM * len(claims) + 1
     if common.points + own_points > points.MAX_STORED_POINTS:

@@ -11,6 +11,10 @@ The rules are those of kube-scheduler's InterPodAffinity:
 
 In `Affinities`, `required` is the required affinity, `repelled` is the required anti-affinity, and `preferred` has the
 preferred terms of both, with a negative weight for anti-affinity.
+
+`prepare` does all the work, for all rows, and `filter` and `score` only read its arrays. The methods `class_key`,
+`signature`, `exclusions`, `copy_key` and `repulsion` serve the framework's shortcuts for equal Pods. They say which
+Pods this plugin cannot tell apart, and what placing one of them changes for the next.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -101,13 +105,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
         if own == _NO_TERMS and not existing_terms and not repelling_holds:
             return None
 
-        # A later check overwrites the code of an earlier one, so they run in the reverse of kube-scheduler's order.
-        codes = np.zeros(len(view.columns), np.uint8)
-        _reject_for_existing_anti_affinity(codes, existing_terms, repelling_holds, view)
-        _reject_for_own_anti_affinity(codes, own.repelled, view)
-        if own.required:
-            _reject_for_own_affinity(codes, own.required, item, view)
-
+        codes = _filter_codes(item, own, existing_terms, repelling_holds, view)
         return _Prepared(codes, self._sum_weights(own, existing_terms, view))
 
     def _sum_weights(self, own: Affinities, existing_terms: CountedTerms, view: View) -> Int64s:
@@ -157,8 +155,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
         So the Pods of an indexed Job are copies of each other, although each has a label with its own index.
         """
         own = needs_of(item).affinities
-        # `bearings` has all the Pod's terms, in the form in which they affect other Pods once this Pod is placed.
-        matches_itself = tuple(term_matches_pod(placed.term, item, view) for placed in own.bearings)
+        matches_itself = tuple(term_matches_pod(placed.term, item, view) for placed in own.placed_terms)
         existing_terms = frozenset(placed for placed, _ in placed_terms_matching(item, view))
 
         held_rows: list[tuple[str, int]] = []
@@ -174,7 +171,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
         anti-affinity whose domains are single Nodes, as with `kubernetes.io/hostname`. Otherwise return None.
         """
         codes_with_copy = np.zeros(len(view.columns), np.uint8)
-        for placed in needs_of(item).affinities.bearings:
+        for placed in needs_of(item).affinities.placed_terms:
             if not term_matches_pod(placed.term, item, view):
                 continue
             domains = view.domains(placed.term.topology_key)
@@ -213,6 +210,22 @@ def _existing_terms(item: Item, view: View) -> CountedTerms:
     if not view.bears_anywhere:
         return []  # no placed Pod has any term, which saves the search
     return placed_terms_matching(item, view)
+
+
+def _filter_codes(
+    item: Item, own: Affinities, existing_terms: CountedTerms, repelling_holds: Mapping[str, list[HeldRow]], view: View
+) -> Codes:
+    """Return the code of each row.
+
+    Each check writes into `codes`, over the code of an earlier one. So they run in the reverse of kube-scheduler's
+    order, and a row ends up with the reason that kube-scheduler finds first.
+    """
+    codes = np.zeros(len(view.columns), np.uint8)
+    _reject_for_existing_anti_affinity(codes, existing_terms, repelling_holds, view)
+    _reject_for_own_anti_affinity(codes, own.repelled, view)
+    if own.required:
+        _reject_for_own_affinity(codes, own.required, item, view)
+    return codes
 
 
 def _reject_for_existing_anti_affinity(
