@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from berth_server.app.errors import StartError
-from berth_server.app.plugins import custom_plugin_names, keep_metadata, profiles_in, profiles_of
+from berth_server.app.plugins import custom_plugin_names, make_kinds_keep_plugin_metadata, profiles_in, profiles_of
 from berth_server.app.traced import TracedEngine
 from berth_server.config.file import Config
 from berth_server.config.groups import NEWEST, OFF
@@ -55,7 +55,7 @@ def build_kinds(settings: Settings, config: Config) -> tuple[Kind, ...]:
         raise StartError("kinds.run.mode and kinds.pod.mode are both off: set kinds.pod.mode to read or schedule")
 
     try:
-        keep_metadata(config, kinds)  # loads the custom plugins, to learn which labels and annotations they read
+        make_kinds_keep_plugin_metadata(config, kinds)
     except ProfileError as error:
         raise StartError(str(error)) from None
     return tuple(kinds)

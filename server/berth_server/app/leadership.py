@@ -2,12 +2,21 @@
 
 `kube.election` decides which replica holds the Lease. Holding it is not enough to lead: the replica first waits until
 its watches show the previous leader's writes, and restores what that leader kept for callers and waiting items.
+
+The life of a replica:
+
+1. It reads the Lease, and then lists the cluster.
+2. As a standby, it copies the leader's addresses from the Lease into `Replica`, so that calls can be sent there.
+3. It acquires the Lease, and waits for its watches. It skips that wait if the Lease was free in step 1 and nobody else
+   has held it since, because the lists then have every earlier write.
+4. It leads. If it loses the Lease, the process exits. At a normal shutdown it releases the Lease, unless one of its
+   writes may still be applied behind the next leader's back.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from berth_server.app.catch_up import LastChange, Newest, WatchCatchUp
+from berth_server.app.catch_up import ReadLastChange, ReadNewestVersion, WatchCatchUp
 from berth_server.app.stopping import cancel_and_wait
 from berth_server.kube.election.election import LeaderState, LeaseRecord
 from berth_server.kube.election.elector import Elector
@@ -28,10 +37,10 @@ class Candidacy:
         self,
         elector: Elector,
         replica: Replica,
-        newest: Newest,
+        newest: ReadNewestVersion,
         clock: Clock,
         log: Log,
-        last_change: LastChange | None = None,
+        last_change: ReadLastChange | None = None,
     ) -> None:
         self._elector = elector
         self._replica = replica
@@ -53,8 +62,8 @@ class Candidacy:
         """Set the name by which a sidecar's clients verify this replica's certificate while it leads."""
         self._elector.tls_name = name
 
-    async def look(self) -> None:
-        """Read the Lease. Call this before the cluster is listed.
+    async def read_lease_before_listing(self) -> None:
+        """Have the elector remember whether the Lease is free now, before the cluster is listed.
 
         If the Lease is free, and no other replica leads from now on, the lists contain every earlier leader's writes.
         This replica can then lead without waiting for its watches.
@@ -97,7 +106,7 @@ class Candidacy:
         await self._lease_acquired.wait()
         began = self._clock.monotonic()
 
-        # If nobody else has led since before the cluster was listed, there is nothing to catch up with.
+        # `is_first`: the Lease was free at `read_lease_before_listing`, and nobody else has held it since.
         optional_catch_ups: list[asyncio.Task[None]] = []
         if not self._elector.is_first:
             self._log.info("acquired the lease: waiting for the watches to catch up")

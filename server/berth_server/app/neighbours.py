@@ -3,6 +3,9 @@
 Two schedulers do not see each other's reservations, so both can give away the same capacity. The extender is the
 *guard* against that: it checks each bind of kube-scheduler against what Berth holds. This check looks at the running
 Pods, and warns if both schedulers use a Node or a pool without a guard.
+
+If Berth has no Pod yet, nothing is shared so far. The check then warns of all that Berth could come to share: whatever
+the other schedulers use, except the Nodes that Berth's profiles rule out.
 """
 
 from collections.abc import AsyncIterator, Iterable
@@ -26,7 +29,7 @@ _MAX_NAMES_IN_WARNING: Final = 3
 
 
 @dataclass(slots=True)
-class _Usage:
+class _UseByScheduler:
     """The names of the Nodes, or of the device pools, that Berth's Pods and those of other schedulers use."""
 
     by_berth: set[str] = field(default_factory=set)
@@ -38,7 +41,8 @@ class _Usage:
         else:
             self.by_others.update(names)
 
-    def shared_names(self) -> list[str]:
+    def contested_names(self) -> list[str]:
+        """Return what both sides use, or may come to use."""
         if not self.by_berth:
             return sorted(self.by_others)  # Berth uses none yet, so it may come to share any of these
         return sorted(self.by_others & self.by_berth)
@@ -49,7 +53,7 @@ class _RunningPods:
     """Which scheduler each running Pod counts for, and which Nodes the Pods use."""
 
     is_berths_by_uid: dict[str, bool] = field(default_factory=dict)
-    nodes: _Usage = field(default_factory=_Usage)
+    nodes: _UseByScheduler = field(default_factory=_UseByScheduler)
 
     def add(self, pod: dict[str, Any], router: Router, config: Config) -> None:
         metadata = pod["metadata"]
@@ -79,20 +83,20 @@ async def neighbours(settings: Settings, config: Config, kinds: Kinds, checkup: 
     pods = await _read_running_pods(config, kinds, checkup)
     pools = await _read_usage_of_device_pools(config, kinds, checkup, pods)
     nodes = pods.nodes
-    # If Berth has no Pods yet, every Node of the others counts, except those that its profiles rule out.
+    contested_nodes = nodes.contested_names()
     if nodes.by_others and not nodes.by_berth:
-        nodes.by_others -= await _read_nodes_ruled_out(config, kinds, checkup)
+        ruled_out = await _read_nodes_ruled_out(config, kinds, checkup)
+        contested_nodes = [name for name in contested_nodes if name not in ruled_out]
 
     # Only the extender counts as a guard here. `preemption.taintNodes` protects a Node only during a preemption.
-    shared_nodes = nodes.shared_names()
-    if shared_nodes and settings.extender_listen is None:
-        yield _unguarded_warning("Nodes", shared_nodes, f"Either {SHARED_NODES_REMEDY}.")
+    if contested_nodes and settings.extender_listen is None:
+        yield _unguarded_warning("Nodes", contested_nodes, f"Either {SHARED_NODES_REMEDY}.")
 
     # No guard covers devices: the other scheduler allocates them before the extender sees its bind.
-    shared_pools = pools.shared_names()
-    if shared_pools:
+    contested_pools = pools.contested_names()
+    if contested_pools:
         remedy = "Let one scheduler allocate from each pool, or a device can be given twice."
-        yield _unguarded_warning("device pools", shared_pools, remedy)
+        yield _unguarded_warning("device pools", contested_pools, remedy)
 
 
 async def _read_running_pods(config: Config, kinds: Kinds, checkup: Checkup) -> _RunningPods:
@@ -105,8 +109,10 @@ async def _read_running_pods(config: Config, kinds: Kinds, checkup: Checkup) -> 
     return pods
 
 
-async def _read_usage_of_device_pools(config: Config, kinds: Kinds, checkup: Checkup, pods: _RunningPods) -> _Usage:
-    pools = _Usage()
+async def _read_usage_of_device_pools(
+    config: Config, kinds: Kinds, checkup: Checkup, pods: _RunningPods
+) -> _UseByScheduler:
+    pools = _UseByScheduler()
     claims_api = kinds.followed["ResourceClaim"].api
     if not config.pods.allocate_devices or not await checkup.may(NeededRight("list", claims_api)):
         return pools

@@ -1,6 +1,9 @@
 """Builds the profiles with the custom plugins that they name, and connects those plugins to the metrics and the log.
 
 A profile of the configuration file becomes one `Profile` for each kind, because Pods and Runs have different plugins.
+
+A custom plugin is created several times: once to learn which labels and annotations decoding must keep for it, and
+again for each kind of each profile, so that no two of them share an instance.
 """
 
 from collections.abc import Sequence
@@ -73,10 +76,10 @@ def _built_in_names(kinds: Sequence[Kind]) -> list[str]:
     return [factory.NAME for kind in kinds for factory in kind.plugins]  # type: ignore[attr-defined]  # a plugin class
 
 
-def keep_metadata(config: Config, kinds: Sequence[Kind]) -> None:
+def make_kinds_keep_plugin_metadata(config: Config, kinds: Sequence[Kind]) -> None:
     """Make each kind keep the labels and annotations that a custom plugin reads. Raises ProfileError.
 
-    Decoding drops most others, to save memory.
+    Decoding drops most others, to save memory. This loads the plugins, to ask them what they read.
     """
     plugins: list[Adapter] = []
     for profile in config.profiles:

@@ -162,7 +162,7 @@ async def _start_extender(
 
 async def _load_cluster(settings: Settings, parts: Parts) -> None:
     if parts.candidacy is not None:
-        await parts.candidacy.look()  # reads the Lease, which must come before the lists
+        await parts.candidacy.read_lease_before_listing()
 
     # On a real cluster, do not wait for an optional resource whose list fails.
     await parts.service.start(needs_all=parts.connection is None)

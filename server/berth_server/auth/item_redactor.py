@@ -4,7 +4,7 @@ An answer about the caller's own Pod may name other items, such as the victims o
 is in the way. The caller sees such a name only if it may list the items of that namespace.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import replace
 
 from berth_server.api.explanation import ExplainResult
@@ -12,7 +12,6 @@ from berth_server.api.preemption import PreviewResult
 from berth_server.api.simulation import StepResult
 from berth_server.auth import rights
 from berth_server.auth.access import Authorizer
-from berth_server.auth.redaction import namespaces_of, redact_awaited, redact_evictions, redact_mentions
 from berth_server.objects.advice import Cause, Remedy
 
 
@@ -38,24 +37,24 @@ class ItemRedactor:
 
     async def redact_preview(self, answer: PreviewResult) -> PreviewResult:
         """Hide the victims of a preemption, and their PodDisruptionBudgets."""
-        named_namespaces = namespaces_of(answer)
+        named_namespaces = _namespaces_named_in(answer)
         visible_namespaces = await self._visible_among(named_namespaces)
         if visible_namespaces == named_namespaces:
             return answer
-        return redact_evictions(answer, visible_namespaces)
+        return _redact_evictions(answer, visible_namespaces)
 
     async def redact_remedies(self, remedies: Sequence[Remedy]) -> list[Remedy]:
         """Hide the terminating items whose end a remedy waits for."""
         named_namespaces: set[str] = set()
         for remedy in remedies:
             named_namespaces.update(item.namespace for item in remedy.awaited)
-        return redact_awaited(remedies, await self._visible_among(named_namespaces))
+        return _redact_awaited(remedies, await self._visible_among(named_namespaces))
 
     async def _redact_cause(self, cause: Cause | None) -> Cause | None:
         if cause is None:
             return None
         named_namespaces = {other_item.namespace for other_item in cause.mentions}
-        return redact_mentions(cause, await self._visible_among(named_namespaces))
+        return _redact_mentions(cause, await self._visible_among(named_namespaces))
 
     async def _visible_among(self, namespaces: set[str]) -> set[str]:
         """Return the namespaces in which the caller may list items."""
@@ -64,3 +63,39 @@ class ItemRedactor:
         if await self._authorizer.allows(rights.ITEMS):  # a right without a namespace is cluster-wide
             return namespaces
         return {name for name in namespaces if await self._authorizer.allows(rights.ITEMS.within(name))}
+
+
+def _redact_awaited(remedies: Sequence[Remedy], visible: Container[str]) -> list[Remedy]:
+    """Return remedies that name terminating items only in the `visible` namespaces. `count` still counts all."""
+    redacted = []
+    for remedy in remedies:
+        visible_items = [item for item in remedy.awaited if item.namespace in visible]
+        redacted.append(replace(remedy, awaited=visible_items))
+    return redacted
+
+
+def _redact_mentions(cause: Cause, visible: Container[str]) -> Cause:
+    """Return a cause that names other items only in the `visible` namespaces."""
+    # A fact about another item begins with that item's title, which is replaced.
+    facts = cause.facts
+    for other_item in cause.mentions:
+        if other_item.namespace not in visible:
+            facts = [fact.replace(f"{other_item.title} ", "A Pod that you may not list ") for fact in facts]
+    return replace(cause, facts=facts, mentions=())
+
+
+def _namespaces_named_in(answer: PreviewResult) -> set[str]:
+    """Return the namespaces of the victims and awaited items. A budget shares the namespace of its victims."""
+    return {victim.namespace for victim in (*answer.evictions.victims, *answer.evictions.awaited)}
+
+
+def _redact_evictions(answer: PreviewResult, visible: Container[str]) -> PreviewResult:
+    """Return a preview that names victims and budgets only in the `visible` namespaces, and counts the others."""
+    evictions = answer.evictions
+    shown = replace(
+        evictions,
+        victims=[victim for victim in evictions.victims if victim.namespace in visible],
+        awaited=[victim for victim in evictions.awaited if victim.namespace in visible],
+        budgets=[budget for budget in evictions.budgets if budget.namespace in visible],
+    )
+    return replace(answer, evictions=shown)

@@ -1,4 +1,9 @@
-"""Limits the call rate of each caller, so that one caller cannot monopolize the event loop."""
+"""Limits the call rate of each caller, so that one caller cannot monopolize the event loop.
+
+Each caller has a bucket of tokens, which refills at a steady rate. A request pays in two steps. Before it is served, it
+takes a token: `take` raises if there is none, and `try_take` says how long to wait, which suits a stream. Once its size
+is known, `charge` takes more tokens for a large request. Nothing here sleeps.
+"""
 
 from collections import OrderedDict
 from typing import Final
@@ -35,7 +40,7 @@ class RateLimiter:
 
     def take(self, identity: str) -> None:
         """Take one token, or raise PlacementError OVER_LIMIT. A rejected call takes no token."""
-        seconds_until_available = self.wait(identity, count=1.0)  # takes the token if there is one, and never sleeps
+        seconds_until_available = self.try_take(identity, count=1.0)
         if seconds_until_available > 0:
             raise PlacementError(
                 Reason.OVER_LIMIT,
@@ -43,6 +48,18 @@ class RateLimiter:
                 metadata={"limit": f"{self._rate:g}", "subject": identity},
                 retry_after=seconds_until_available,
             )
+
+    def try_take(self, identity: str, count: float) -> float:
+        """Take `count` tokens and return 0, or take none and return the seconds until they are available.
+
+        `count` must be less than `burst`.
+        """
+        bucket = self._refilled_bucket(identity)
+        if bucket.tokens >= count:
+            bucket.tokens -= count
+            return 0.0
+        seconds_to_refill = (count - bucket.tokens) / self._rate
+        return max(seconds_to_refill, _MIN_WAIT_SECONDS)
 
     def charge(self, identity: str, size: int, paid: float = 1.0) -> None:
         """Take one token for each BYTES_PER_CALL of a request's `size`, minus the `paid` tokens already taken.
@@ -56,18 +73,6 @@ class RateLimiter:
         unpaid_tokens = size / BYTES_PER_CALL - paid
         if unpaid_tokens > 0:
             bucket.tokens -= unpaid_tokens
-
-    def wait(self, identity: str, count: float) -> float:
-        """Take `count` tokens and return 0, or take none and return the seconds until they are available.
-
-        `count` must be less than `burst`.
-        """
-        bucket = self._refilled_bucket(identity)
-        if bucket.tokens >= count:
-            bucket.tokens -= count
-            return 0.0
-        seconds_to_refill = (count - bucket.tokens) / self._rate
-        return max(seconds_to_refill, _MIN_WAIT_SECONDS)
 
     def _refilled_bucket(self, identity: str) -> _Bucket:
         """Return the caller's bucket, with the tokens that it has earned since its last call."""

@@ -1,20 +1,19 @@
 """Redacts results for a caller who may not list candidates.
 
-Such a caller still sees where its own Pod or Run is placed, and how many candidates were rejected for each reason. The
-names of other items, such as the victims of a preemption, depend on another right: the right to list the items of their
-namespace. These functions check no rights themselves; `visible` are the namespaces where the caller has that one.
+Such a caller still sees where its own Pod or Run is placed, and how many candidates were rejected for each reason.
+These functions check no rights themselves. The names of other items, such as the victims of a preemption, depend on
+another right, and `item_redactor` hides them.
 """
 
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 
 from berth_server.api import results
 from berth_server.api.explanation import ExplainResult, PendingCause
 from berth_server.api.group_results import GroupResult, MemberResult, PlanGroupResult
-from berth_server.api.preemption import PreviewResult
 from berth_server.api.simulation import RolloutResult, StepForecast, StepResult
 from berth_server.api.verdict import Verdict
-from berth_server.objects.advice import Cause, Remedy
+from berth_server.objects.advice import Cause
 from berth_server.objects.conditions import SCHEDULER_ERROR
 
 
@@ -53,25 +52,6 @@ def _public_facts(cause: Cause) -> Sequence[str]:
     if cause.private_facts is None:  # the cause does not say which facts are private, so all of them are
         return ()
     return [fact for fact in cause.facts if fact not in cause.private_facts]
-
-
-def redact_awaited(remedies: Sequence[Remedy], visible: Container[str]) -> list[Remedy]:
-    """Return remedies that name terminating items only in the `visible` namespaces. `count` still counts all."""
-    redacted = []
-    for remedy in remedies:
-        visible_items = [item for item in remedy.awaited if item.namespace in visible]
-        redacted.append(replace(remedy, awaited=visible_items))
-    return redacted
-
-
-def redact_mentions(cause: Cause, visible: Container[str]) -> Cause:
-    """Return a cause that names other items only in the `visible` namespaces."""
-    # A fact about another item begins with that item's title, which is replaced.
-    facts = cause.facts
-    for other_item in cause.mentions:
-        if other_item.namespace not in visible:
-            facts = [fact.replace(f"{other_item.title} ", "A Pod that you may not list ") for fact in facts]
-    return replace(cause, facts=facts, mentions=())
 
 
 def redact_pending_cause(pending: PendingCause) -> PendingCause:
@@ -139,23 +119,6 @@ def _redact_verdict(verdict: Verdict) -> Verdict:
     if verdict.reason == SCHEDULER_ERROR:
         return Verdict(verdict.code, verdict.reason, "a plugin fails")
     return verdict
-
-
-def namespaces_of(answer: PreviewResult) -> set[str]:
-    """Return the namespaces of the victims and awaited items. A budget shares the namespace of its victims."""
-    return {victim.namespace for victim in (*answer.evictions.victims, *answer.evictions.awaited)}
-
-
-def redact_evictions(answer: PreviewResult, visible: Container[str]) -> PreviewResult:
-    """Return a preview that names victims and budgets only in the `visible` namespaces, and counts the others."""
-    evictions = answer.evictions
-    shown = replace(
-        evictions,
-        victims=[victim for victim in evictions.victims if victim.namespace in visible],
-        awaited=[victim for victim in evictions.awaited if victim.namespace in visible],
-        budgets=[budget for budget in evictions.budgets if budget.namespace in visible],
-    )
-    return replace(answer, evictions=shown)
 
 
 def _redact_group(answer: GroupResult) -> GroupResult:

@@ -139,7 +139,7 @@ class Handler:
         if not caller:
             return  # a trusted caller has no limit
         while True:
-            seconds_until_token = self._limits.rate.wait(caller, 1.0)  # never blocks; a call costs one token
+            seconds_until_token = self._limits.rate.try_take(caller, count=1.0)
             if seconds_until_token == 0:
                 return  # the limiter has taken a token for this call
             await sleep(self._clock, seconds_until_token)

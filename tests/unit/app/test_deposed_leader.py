@@ -69,7 +69,7 @@ async def elected(caller):
     replica.leader, replica.elects = False, True
     elector = Elector(FakeLease().way(timers.sleep), Election("me"), since_boot, NullLog(), sleep=timers.sleep)
     candidacy = Candidacy(elector, replica, None, since_boot, NullLog())
-    await candidacy.look()
+    await candidacy.read_lease_before_listing()
     election = asyncio.create_task(candidacy.run(h.service, "me:1", rest))
     await timers.run_for(0)
     await rest()

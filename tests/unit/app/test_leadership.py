@@ -55,7 +55,7 @@ class Silent:
         return 0.0
 
     async def newest(self, _kind: str) -> int:
-        """See catch_up.Newest."""
+        """See catch_up.ReadNewestVersion."""
         if self.outages:
             self.outages -= 1
             raise UnavailableError("not now")
@@ -82,7 +82,7 @@ async def candidate(
         led.append(service.reader.replica.leader)
 
     if while_listing is not None:
-        await candidacy.look()
+        await candidacy.read_lease_before_listing()
         while_listing()
     running = asyncio.create_task(candidacy.run(service, "me:1", lead))
     try:

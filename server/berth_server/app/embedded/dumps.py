@@ -2,6 +2,12 @@
 
 The user may pass a configuration of their own, to see how other profiles would have decided. That is `user_config`
 here, which is None if the dump's own configuration applies.
+
+Both uses build an empty service from the dump's header. `restored_parts` then loads the dumped state, and leaves the
+service to answer questions. `replay_file` also rewinds that state to each recorded decision, and decides again.
+
+The user's profiles may name custom plugins that the dumped server did not have. The labels and annotations that those
+read may be missing from the dump, which gives a warning.
 """
 
 import sys
@@ -64,15 +70,14 @@ def restored_parts(
     if config or scheduler_config:
         user_config = read_config(config, note, scheduler_config)
 
-    with _reading(file.name):
+    with _failing_with_start_error(file.name):
         dump = read(file.data, RECORDS)
         header = dump.header
         if user_config is not None and not config:  # the user has passed only kube-scheduler's file
             user_config = _with_dumped_profiles(user_config, header.config.profiles)
         parts = _build_empty_parts(header, user_config, StoppedClock(header.wall, header.monotonic), log)
         prepared_dump = _prepare_for_new_plugins(dump, parts.service.kinds) if user_config else dump
-        # Creating a `Restored` loads the dump's state into the service.
-        Restored(parts.service, prepared_dump)
+        _load_into_service(parts.service, prepared_dump)
 
     if header.redacted:
         parts.service.reader.manifest_caveats = (_REDACTION_CAVEAT,)
@@ -87,8 +92,8 @@ async def replay_file(
 ) -> list[dict[str, Any]]:
     """Replay the decisions of a dump, and return one row for each. Raises StartError."""
     user_config = read_config(config, warn) if config else None
-    with _reading(source):
-        dump = _load_dump(source)
+    with _failing_with_start_error(source):
+        dump = _read_dump_file(source)
         version_note = dump.version_note()
         if version_note:
             warn(version_note)
@@ -101,6 +106,10 @@ async def replay_file(
         prepared_dump = _prepare_for_new_plugins(dump, service.kinds) if user_config else dump
         replayed_decisions = await replay(service, clock, prepared_dump, progress)
         return [_decision_as_data(replayed) for replayed in replayed_decisions]
+
+
+def _load_into_service(service: PlacementService, dump: Dump) -> None:
+    Restored(service, dump)  # the constructor loads the state; only a replay needs the object, to rewind
 
 
 def _prepare_for_new_plugins(dump: Dump, kinds: Kinds) -> Dump:
@@ -181,7 +190,7 @@ def _with_dumped_profiles(user_config: Config, dumped_profiles: Sequence[Profile
     return replace(user_config, profiles=tuple(profiles_by_name.values()))
 
 
-def _load_dump(source: str) -> Dump:
+def _read_dump_file(source: str) -> Dump:
     file = next(files(source, getattr(sys.stdin, "buffer", None)))
     if isinstance(file, Fault):
         raise StartError(str(file))
@@ -191,7 +200,7 @@ def _load_dump(source: str) -> Dump:
 
 
 @contextmanager
-def _reading(source: str) -> Iterator[None]:
+def _failing_with_start_error(source: str) -> Iterator[None]:
     """Turn every failure to read or restore the dump `source` into a StartError that names the dump."""
     name = "stdin" if source == "-" else source
     try:

@@ -4,17 +4,21 @@ A snapshot lacks a resource if the cluster does not serve it, the user may not l
 Nodes, "where does this Pod fit?" has no answer, which is an error. Without ResourceQuotas, the answer is only
 incomplete, which is a warning.
 
+There is one exception. A user who may list only the Pods of one namespace can still ask why they wait, because gates,
+claims, quotas and the scheduler's reports need no Nodes. That user gets a single warning in place of the error.
+
 A "subject" is what the command asks about:
 
 - `Run` or `Pod`: where objects of that kind can be placed.
 - `runs`, `pods` or `groups`: a list of those objects.
 - `members`, or no subject at all: the placement of both Runs and Pods, as far as the cluster serves them.
-- `causes`, beside any of these: why things wait. For that, the Pods of one namespace are enough.
+- `causes`, beside any of these: why things wait. The exception above applies only to this subject.
 """
 
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
+from berth_server.app.embedded.gap_messages import EFFECTS, FIX_FOR_MISSING_RIGHT, PURPOSES, UNKNOWN_CAPACITY_WARNING
 from berth_server.framework.kinds import Kinds
 from berth_server.kube.lister import Listed
 from berth_server.objects.followed import Absence, Followed, Role
@@ -26,47 +30,6 @@ _MEMBERS: Final = "members"
 _CAUSES: Final = "causes"
 _KINDS_BY_LIST_SUBJECT: Final = {"runs": "Run", "pods": _POD, "groups": POD_GROUP}
 """The subjects that only list objects, and the one kind that each of them requires."""
-_PURPOSES: Final = {
-    "Run": "to see where Runs fit, Berth needs the Runs and the Runtime Pods of their namespace",
-    _POD: "to compute the free resources of Nodes, Berth needs all Nodes and the Pods of all namespaces",
-}
-"""By kind of item, the part of an error that says why Berth needs the missing resources."""
-_EFFECTS: Final = {
-    **dict.fromkeys(
-        ("LimitRange", "ResourceQuota", "RuntimeClass", "PriorityClass"), "answers about manifests ignore them"
-    ),
-    "Namespace": "namespace selectors in affinity terms are not evaluated",
-    "Node": "groups of Runs with a topology constraint find no domain",
-    "CSINode": "the volumes of Pods are not evaluated",
-    "PersistentVolume": "the volumes of Pods are not evaluated",
-    "PersistentVolumeClaim": "the volumes of Pods are not evaluated",
-    **dict.fromkeys(
-        ("Service", "ReplicationController", "ReplicaSet", "StatefulSet"), "default topology spreading is incomplete"
-    ),
-    "StorageClass": "unbound claims are not evaluated",
-    **dict.fromkeys(
-        ("CSIDriver", "CSIStorageCapacity", "VolumeAttachment"), "the checks of CSI volumes are incomplete"
-    ),
-    **dict.fromkeys(("DeviceClass", "ResourceSlice", "DeviceTaintRule", "ResourceClaim"), "devices are not evaluated"),
-    "ResourceClaimTemplate": "answers about manifests ignore claims from the cluster's templates",
-    "PodDisruptionBudget": "drains and previews of preemption ignore budgets",
-    "DaemonSet": "simulate --update cannot tell whether a DaemonSet has changed",
-    "Job": "Jobs that are suspended or cannot create their Pods are not reported",
-    "PersistentWorkspace": "Runs that use a workspace appear not to fit",
-    "Pod": "the members of groups are not counted",
-    "Run": "the members of groups are not counted",
-    **dict.fromkeys(FOREIGN_KINDS, "the gangs that name them are not evaluated"),
-    "PodGroup": "members of groups appear to wait for their group",
-    "CompositePodGroup": "members of groups appear to wait for their group",
-}
-"""By kind, the end of a warning: how the answer suffers without that resource."""
-_BLIND_WARNING: Final = (
-    "you may not list {missing}, so this shows only gates, claims, quotas and what the scheduler reports."
-    " With those rights, Berth would name the Node, taint or resource at fault, and what would help"
-)
-"""The warning for a user who may list the Pods of one namespace, but not the Nodes or all other Pods."""
-_FIX_FOR_MISSING_RIGHT: Final = "ask for the right to list them, or call a Berth server with --server"
-"""The end of an error about a missing right."""
 
 
 class GapError(Exception):
@@ -83,14 +46,18 @@ class Gaps:
         subjects: Collection[str],
         relevant_kinds: Collection[str] | None,
     ) -> None:
-        """`listed` has the result of each list, by kind. `relevant_kinds` are those to warn about; None means all."""
+        """`listed` has the result of each list, by kind. `relevant_kinds` are those to warn about; None means all.
+
+        In a result, `absent` is the reason why the kind could not be listed, and `failure` describes a failed request.
+        `namespace` is set if the user may list the kind only there.
+        """
         self._kinds = kinds
-        self._listed = listed
+        self._outcome_by_kind = listed
         self._relevant_kinds = listed.keys() if relevant_kinds is None else relevant_kinds
         self._subjects = [subject for subject in subjects if subject != _CAUSES]
 
         explains_pods = _CAUSES in subjects and listed[_POD].absent is None
-        self.is_blind = explains_pods and bool(self._missing_essentials(_POD))
+        self.explains_without_capacity = explains_pods and bool(self._missing_essentials(_POD))
         """Whether Pods are explained without knowing what is free on the Nodes.
 
         That is the case for a user who may list the Pods of one namespace, but not the Nodes or all other Pods.
@@ -122,28 +89,28 @@ class Gaps:
         return self._error_for_placing(subject)
 
     def _error_for_listing(self, kind: str) -> str | None:
-        listed = self._listed[kind]
+        listed = self._outcome_by_kind[kind]
         if listed.absent is Absence.NOT_SERVED:
             # Pods can declare groups without the API of PodGroups.
             return None if kind == POD_GROUP else self._describe_unserved(kind)
         if listed.failure:
             return listed.failure
         if listed.absent:
-            return f"you may not list {self._resource_name(kind)}: {_FIX_FOR_MISSING_RIGHT}"
+            return f"you may not list {self._resource_name(kind)}: {FIX_FOR_MISSING_RIGHT}"
         return None
 
     def _error_for_placing(self, kind: str) -> str | None:
-        listed = self._listed[kind]
+        listed = self._outcome_by_kind[kind]
         if listed.absent is Absence.NOT_SERVED:
             hint = "; for a Pod, write pod/NAME" if kind == "Run" else ""
             return self._describe_unserved(kind) + hint
         if listed.failure:
             return listed.failure
-        if kind == _POD and self.is_blind:  # such a user gets a warning instead
+        if kind == _POD and self.explains_without_capacity:  # such a user gets a warning instead
             return None
         missing = self._missing_essentials(kind)
         if missing:
-            return f"you may not list {' or '.join(missing)}: {_PURPOSES[kind]}; {_FIX_FOR_MISSING_RIGHT}"
+            return f"you may not list {' or '.join(missing)}: {PURPOSES[kind]}; {FIX_FOR_MISSING_RIGHT}"
         return None
 
     def _describe_unserved(self, kind: str) -> str:
@@ -153,7 +120,7 @@ class Gaps:
         """Return the resources without which the items of a kind cannot be placed, and that are not fully listed."""
         missing = []
         for followed in self._resources_for_placing(item_kind):
-            listed = self._listed[followed.kind]
+            listed = self._outcome_by_kind[followed.kind]
             if followed.role in (Role.ITEM, Role.CANDIDATE) and listed.absent:
                 missing.append(followed.api.resource)
             elif item_kind == _POD and followed.kind == _POD and listed.namespace:
@@ -187,10 +154,10 @@ class Gaps:
         if not placeable_kinds:
             raise GapError(self._error_for_placing(_POD) or "")
 
-        if self.is_blind and _POD in asked_kinds:
+        if self.explains_without_capacity and _POD in asked_kinds:
             # Such a user lacks nearly every right outside the namespace, and one line says what that means.
             missing = " or ".join(self._missing_essentials(_POD))
-            return [_BLIND_WARNING.format(missing=missing), *warnings]
+            return [UNKNOWN_CAPACITY_WARNING.format(missing=missing), *warnings]
 
         resources: list[Followed] = []
         for kind in placeable_kinds:
@@ -200,18 +167,20 @@ class Gaps:
 
     def _asked_item_kinds(self) -> list[str]:
         """Return those of `Run` and `Pod` that the command asks about, and that the cluster serves."""
-        served = [kind.name for kind in self._kinds if self._listed[kind.name].absent is not Absence.NOT_SERVED]
+        served = [
+            kind.name for kind in self._kinds if self._outcome_by_kind[kind.name].absent is not Absence.NOT_SERVED
+        ]
         if not self._subjects or _MEMBERS in self._subjects:
             return served
         return [kind for kind in served if kind in self._subjects]
 
     def _warn_of_incomplete(self, resources: list[Followed], common_effect: str = "") -> Iterator[str]:
-        """Yield a warning for each resource that was not read in full. `common_effect` replaces those of _EFFECTS."""
+        """Yield a warning for each resource that was not read in full. `common_effect` replaces those of EFFECTS."""
         kinds = [resource.kind for resource in resources if resource.kind in self._relevant_kinds]
         forbidden_by_effect: dict[str, list[str]] = {}
         for kind in dict.fromkeys(kinds):
-            effect = common_effect or _EFFECTS.get(kind, "they count as absent")
-            if self._listed[kind].absent is Absence.FORBIDDEN:
+            effect = common_effect or EFFECTS.get(kind, "they count as absent")
+            if self._outcome_by_kind[kind].absent is Absence.FORBIDDEN:
                 forbidden_by_effect.setdefault(effect, []).append(self._resource_name(kind))
             yield from self._warn_of_unreadable(kind, effect)
 
@@ -220,10 +189,10 @@ class Gaps:
             yield f"you may not list {' or '.join(names)}, so {effect}"
 
     def _warn_of_unreadable(self, kind: str, effect: str) -> Iterator[str]:
-        listed = self._listed[kind]
+        listed = self._outcome_by_kind[kind]
         name = self._resource_name(kind)
         if listed.absent is Absence.OTHER_VERSION:
-            yield f"the cluster serves {name} only in a version that Berth cannot read, so {_EFFECTS[kind]}"
+            yield f"the cluster serves {name} only in a version that Berth cannot read, so {EFFECTS[kind]}"
         if listed.failure:
             yield f"{listed.failure}, so {effect}"
         if listed.undecodable:
@@ -233,8 +202,8 @@ class Gaps:
         """Yield a warning about the resources that the user may list only in one namespace."""
         namespaces_by_name = {}
         for resource in resources:
-            if resource.kind in self._relevant_kinds and self._listed[resource.kind].namespace:
-                namespaces_by_name[resource.api.resource] = self._listed[resource.kind].namespace
+            if resource.kind in self._relevant_kinds and self._outcome_by_kind[resource.kind].namespace:
+                namespaces_by_name[resource.api.resource] = self._outcome_by_kind[resource.kind].namespace
 
         names = ", ".join(namespaces_by_name)
         for namespace in set(namespaces_by_name.values()):

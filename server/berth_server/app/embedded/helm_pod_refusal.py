@@ -5,6 +5,14 @@ workload gets one of three results: a refusal (the upgrade will fail), a doubt (
 
 Admission runs in stages, and stops at the first refusal. If that refusal is harmless, the later stages have still not
 seen the Pod. Such a *gap* is reported too.
+
+`RefusedPod.interpret` tells five cases apart:
+
+1. Berth's account may not create Pods, so nothing was checked: a doubt.
+2. A quota is full. The forecast judges quotas, so only a gap remains.
+3. The namespace does not exist yet: a gap, and a doubt if the Pod's ServiceAccount will be missing.
+4. The upgrade lifts the refusal: a note, and a gap.
+5. The refusal lasts. It is only a doubt if the real Pod may fare better, or if the upgrade needs no new Pod.
 """
 
 from dataclasses import replace
@@ -22,7 +30,7 @@ from berth_server.app.embedded.helm_pod_requests import (
     without_resources,
 )
 from berth_server.app.embedded.helm_rules import AdmissionStage
-from berth_server.app.embedded.helm_unchecked import Unchecked
+from berth_server.app.embedded.helm_unchecked import GapReporter
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects.frozen import Frozen
@@ -32,8 +40,7 @@ class RefusedPod(Frozen):
     """A Pod whose dry run was refused, with all that is needed to interpret the refusal."""
 
     client: DryRunClient
-    unchecked: Unchecked
-    """Reports the gaps."""
+    gap_reporter: GapReporter
     release_objects: list[TriedObject]
     release_namespace: str
     changes: list[TriedObject]
@@ -69,7 +76,7 @@ class RefusedPod(Frozen):
     async def _report_full_quota(self) -> TriedObject:
         """Quotas come last in admission, so all else has passed. The forecast knows what the old Pods give back."""
         gap = "what webhooks and policies change in its Pods is unknown while a quota is full"
-        return await self.unchecked.report_gap(self.workload, self.pod, self.changes, gap, [AdmissionStage.MUTATION])
+        return await self.gap_reporter.report_gap(self.workload, self.pod, self.changes, gap, [AdmissionStage.MUTATION])
 
     async def _report_new_namespace(self) -> TriedObject:
         """Report a Pod whose namespace does not exist yet, so that the API server has checked nothing."""
@@ -81,7 +88,7 @@ class RefusedPod(Frozen):
 
         gap = "the namespace is new, so no webhook or policy has seen its Pods"
         stages = [AdmissionStage.MUTATION, AdmissionStage.POLICIES, AdmissionStage.WEBHOOKS]
-        return await self.unchecked.report_gap(workload, self.pod, self.changes, gap, stages)
+        return await self.gap_reporter.report_gap(workload, self.pod, self.changes, gap, stages)
 
     def _new_namespace_has_account(self, account: str) -> bool:
         """A new namespace has only the ServiceAccount `default` and those of the release."""
@@ -91,7 +98,7 @@ class RefusedPod(Frozen):
     async def _find_lifting_object(self, message: str) -> str | None:
         """Return the kind and name of the object whose change may lift the refusal, or None if the refusal lasts."""
         # New labels of the namespace may turn on a rule that repairs the Pod, or turn off the rule that refused it.
-        switched = await self.unchecked.rules_switched_by_labels(self.pod, self.changes)
+        switched = await self.gap_reporter.rules_switched_by_labels(self.pod, self.changes)
         may_be_repaired = any(rule.stage is AdmissionStage.MUTATION for rule in switched.on)
         is_refusing_rule_off = any(rule.mention in message for rule in switched.off)
         if may_be_repaired or is_refusing_rule_off:
@@ -117,7 +124,7 @@ class RefusedPod(Frozen):
         note = f"until the upgrade has changed {lifting_title}, {_describe_refusal(message)}"
         workload = replace(self.workload, note=note)
         gap = "a refusal that the upgrade lifts hides what other webhooks and policies do with its Pods"
-        return await self.unchecked.report_gap(workload, self.pod, self.changes, gap, hidden_stages)
+        return await self.gap_reporter.report_gap(workload, self.pod, self.changes, gap, hidden_stages)
 
     def _has_passed_pod_security(self, response: Response) -> bool:
         if not is_refusal(response):

@@ -7,6 +7,9 @@ So Berth sends one Pod of each workload that gets new Pods. An admitted Pod goes
 webhooks have added, such as a sidecar. Otherwise the workload gets a refusal (the upgrade will fail), a doubt (it may
 fail), or a harmless note.
 
+A `TriedObject` is an object of the release with its results so far. Each check returns a copy with its own results
+added, by `doubting`, `noting` or `replace`.
+
 Throughout, `changes` are the objects that Helm will have created, changed or deleted when the real Pod is created.
 """
 
@@ -30,7 +33,7 @@ from berth_server.app.embedded.helm_pod_requests import (
     titles_of_new_objects,
 )
 from berth_server.app.embedded.helm_rules import AdmissionStage
-from berth_server.app.embedded.helm_unchecked import Unchecked
+from berth_server.app.embedded.helm_unchecked import GapReporter
 from berth_server.kube.client.about import decode_json_response
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects import admitted_pods
@@ -46,7 +49,7 @@ class PodChecks:
         self._client = client
         self._release_objects = list(release_objects)
         self._release_namespace = release_namespace
-        self._unchecked = Unchecked(client)
+        self._gap_reporter = GapReporter(client)
 
     async def run(self) -> list[TriedObject]:
         """Return all objects of the release, each workload with the refusal, doubts and notes about its Pods."""
@@ -66,13 +69,14 @@ class PodChecks:
     async def _check_object(self, tried: TriedObject, changes: list[TriedObject]) -> TriedObject:
         """Check one object of the release and, if the object gets new Pods, one of those Pods."""
         namespace = self._namespace_of(tried)
-        checked_alone = await self._unchecked.report_new_labels(tried, namespace, pod=None, changes=changes)
+        checked_alone = await self._gap_reporter.report_new_labels(tried, namespace, pod=None, changes=changes)
         if not tried.creates_pods:
             return checked_alone
 
         pod = build_first_pod(tried.body, namespace)
         checked_with_pod = await self._check_workload(tried, pod, changes)
 
+        # A DaemonSet that selects no Node creates no Pod. So whatever its Pod has added to the result is only a note.
         pods_have_problem = bool(checked_with_pod.refusal) or checked_with_pod.doubt != checked_alone.doubt
         if pods_have_problem and await self._is_daemon_set_without_nodes(tried, pod):
             problems = "; ".join(problem for problem in (checked_with_pod.refusal, checked_with_pod.doubt) if problem)
@@ -81,7 +85,7 @@ class PodChecks:
 
     async def _check_workload(self, workload: TriedObject, pod: JSON, changes: list[TriedObject]) -> TriedObject:
         """Run all checks of a workload's Pod. Each step adds its findings to the result."""
-        checked = await self._unchecked.report_new_labels(workload, self._namespace_of(workload), pod, changes)
+        checked = await self._gap_reporter.report_new_labels(workload, self._namespace_of(workload), pod, changes)
         checked = await self._report_missing_configuration(checked)
         checked = self._report_stricter_admission(checked, changes)
         if _is_admitted_bare_pod(workload):
@@ -134,7 +138,7 @@ class PodChecks:
             )
         refused_pod = RefusedPod(
             client=self._client,
-            unchecked=self._unchecked,
+            gap_reporter=self._gap_reporter,
             release_objects=self._release_objects,
             release_namespace=self._release_namespace,
             changes=changes,
@@ -151,16 +155,16 @@ class PodChecks:
 
         `pod` is the Pod as its controller would create it. `sent_pod` is that Pod or its stand-in.
         """
-        if await self._unchecked.loses_mutation(pod, changes):
+        if await self._gap_reporter.may_lose_mutating_rule(pod, changes):
             # The Pod may have passed only thanks to that rule, as with a webhook that adds a securityContext.
             gap = "its Pods were checked with a mutating webhook or policy that the release turns off"
-            return await self._unchecked.report_gap(workload, pod, changes, gap, list(AdmissionStage))
+            return await self._gap_reporter.report_gap(workload, pod, changes, gap, list(AdmissionStage))
 
         admitted_pod = without_old_defaults(pod, sent=sent_pod, returned=returned_pod, changes=changes)
         if admitted_pod is None:
             cause = "the release changes their LimitRange or class"
             gap = f"what webhooks and policies change in its Pods is unknown, as {cause}"
-            return await self._unchecked.report_gap(workload, pod, changes, gap, [AdmissionStage.MUTATION])
+            return await self._gap_reporter.report_gap(workload, pod, changes, gap, [AdmissionStage.MUTATION])
 
         return replace(
             workload, body=admitted_pods.annotate_with_admitted_pod(workload.body, sent=pod, returned=admitted_pod)

@@ -2,6 +2,9 @@
 
 Berth never evaluates them. It only has to know whether one exists where a dry run could not ask it: a full quota hides
 what a webhook adds to a Pod, which matters only if a webhook sees that Pod.
+
+A `Rule` is one such webhook or policy. `Rule.applies` compares its selectors and resource rules with a request, and
+errs towards yes. `ClusterRules` lists the rules, and can lay the release's changes over them.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -41,7 +44,7 @@ class AdmissionStage(IntEnum):
 
 
 class Write(Frozen):
-    """A request that admission sees."""
+    """A request that admission sees: the object, and its resource as in an API path, such as `pods`."""
 
     body: JSON
     resource: str
@@ -98,6 +101,17 @@ _RuleObjects = dict[_KindAndName, JSON]
 """Webhook configurations, admission policies and the bindings of those policies."""
 
 
+class KnownRules(NamedTuple):
+    """The rules that Berth could read. More may exist among the `forbidden_kinds`, which the account may not list."""
+
+    rules: list[Rule]
+    forbidden_kinds: Sequence[str]
+
+    def forbidden_resources(self, stages: Collection[AdmissionStage]) -> list[str]:
+        """Return the resources that may have a rule for these stages, but cannot be listed."""
+        return [RESOURCES[kind] for kind in self.forbidden_kinds if _stage_of(kind) in stages]
+
+
 class ClusterRules:
     """The cluster's webhooks and policies. The methods raise KubeError.
 
@@ -110,11 +124,11 @@ class ClusterRules:
         """None until the objects are listed."""
         self._forbidden_kinds: list[str] = []
 
-    async def today(self) -> list[Rule]:
+    async def today(self) -> KnownRules:
         """Return the rules that the cluster has before the upgrade."""
         return await self.after(changes=())
 
-    async def after(self, changes: Sequence[TriedObject]) -> list[Rule]:
+    async def after(self, changes: Sequence[TriedObject]) -> KnownRules:
         """Return the rules that the cluster has once Helm has applied these changes."""
         if self._live_objects is None:
             self._live_objects = await self._list_all_kinds()
@@ -126,11 +140,7 @@ class ClusterRules:
                 objects.pop(key, None)
             elif key.kind in RESOURCES:
                 objects[key] = change.body
-        return list(_rules_of(objects))
-
-    def forbidden_resources(self, stages: Collection[AdmissionStage]) -> list[str]:
-        """Return the resources that may have a rule for these stages, but cannot be listed. Call `after` first."""
-        return [RESOURCES[kind] for kind in self._forbidden_kinds if _stage_of(kind) in stages]
+        return KnownRules(list(_rules_of(objects)), self._forbidden_kinds)
 
     async def _list_all_kinds(self) -> _RuleObjects:
         objects: _RuleObjects = {}

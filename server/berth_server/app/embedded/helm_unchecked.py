@@ -3,6 +3,12 @@
 Such a *gap* arises, for example, if a full quota refuses a Pod: no Pod comes back, so nobody knows whether a webhook
 would add a sidecar. A gap is a warning (a doubt) if the cluster has a *rule*, which is a webhook or an admission
 policy, that could change the result, or if the account may not look for one. Otherwise the gap is only a note.
+
+The release itself causes two more gaps, because a dry run meets the rules of today:
+
+- It relabels a namespace, which turns on a rule that no dry run has met (`report_new_labels`).
+- It deletes a mutating rule, or turns it off by a label, although the Pod may have passed only thanks to that rule
+  (`may_lose_mutating_rule`).
 """
 
 from collections.abc import Sequence
@@ -16,14 +22,14 @@ from berth_server.kube.dry_run import DryRunClient
 _NAME_LABEL: Final = "kubernetes.io/metadata.name"
 
 
-class Switched(NamedTuple):
+class SwitchedRules(NamedTuple):
     """The rules that start to apply, and those that stop."""
 
     on: list[Rule]
     off: list[Rule]
 
 
-class Unchecked:
+class GapReporter:
     """Adds the gaps to the objects of a release. The methods raise KubeError.
 
     Their parameter `changes` has the objects that Helm will have created, changed or deleted by the time of the
@@ -44,12 +50,13 @@ class Unchecked:
     ) -> TriedObject:
         """Add `gap`, which says why the result of these stages of admission is not known for the Pod."""
         labels = await self._namespace_labels(pod["metadata"]["namespace"], changes)
-        concerned_titles = await self._titles_of_checks_for(pod, labels, changes, stages)
+        known = await self._rules.after(changes)
+        concerned_titles = _titles_of_checks_for(pod, labels, known.rules, stages)
         if concerned_titles:
             return workload.doubting(f"{gap}; that concerns {_join_unique(concerned_titles)}")
 
         # No rule is known to apply, but one may be among the resources that the account may not list.
-        forbidden = self._rules.forbidden_resources(stages)
+        forbidden = known.forbidden_resources(stages)
         if AdmissionStage.POD_SECURITY in stages and labels is None:
             forbidden.append("namespaces")
         if forbidden:
@@ -57,19 +64,7 @@ class Unchecked:
 
         return workload.noting(f"{gap}; Berth found none that could change the result")
 
-    async def _titles_of_checks_for(
-        self, pod: JSON, namespace_labels: JSON | None, changes: Sequence[TriedObject], stages: Sequence[AdmissionStage]
-    ) -> list[str]:
-        """Name the rules, and the Pod Security level, that will see the Pod in these stages."""
-        rules_in_stages = [rule for rule in await self._rules.after(changes) if rule.stage in stages]
-        titles = [rule.title for rule in rules_in_stages if rule.applies(_creation_of(pod), namespace_labels)]
-
-        level = text(namespace_labels, POD_SECURITY_LABEL)
-        if AdmissionStage.POD_SECURITY in stages and level not in ("", "privileged"):
-            titles.append(f"the Pod Security level {level}")
-        return titles
-
-    async def loses_mutation(self, pod: JSON, changes: Sequence[TriedObject]) -> bool:
+    async def may_lose_mutating_rule(self, pod: JSON, changes: Sequence[TriedObject]) -> bool:
         """Whether the release may end a rule that mutates the Pod today.
 
         The release can change the namespace's labels so that the rule no longer applies, or delete the rule.
@@ -83,25 +78,26 @@ class Unchecked:
         deletions = [change for change in changes if change.is_dropped and change.body["kind"].startswith("Mutating")]
         if not deletions:
             return False
-        remaining_rules = await self._rules.after(deletions)
-        if self._rules.forbidden_resources([AdmissionStage.MUTATION]):
+        remaining = await self._rules.after(deletions)
+        if remaining.forbidden_resources([AdmissionStage.MUTATION]):
             return True
 
-        deleted_rules = [rule for rule in await self._rules.today() if rule not in remaining_rules]
+        today = await self._rules.today()
+        deleted_rules = [rule for rule in today.rules if rule not in remaining.rules]
         labels = await self._namespace_labels_today(pod["metadata"]["namespace"])
         return any(rule.applies(_creation_of(pod), labels) for rule in deleted_rules)
 
-    async def rules_switched_by_labels(self, pod: JSON, changes: Sequence[TriedObject]) -> Switched:
+    async def rules_switched_by_labels(self, pod: JSON, changes: Sequence[TriedObject]) -> SwitchedRules:
         """Return the rules for the Pod that the release turns on and off with the labels of its namespace."""
         namespace = _find_relabelled_namespace(pod["metadata"]["namespace"], changes)
         if namespace is None or namespace.is_new:
-            return Switched(on=[], off=[])
+            return SwitchedRules(on=[], off=[])
 
         write = _creation_of(pod)
-        rules = await self._rules.after(changes)
-        before = [rule for rule in rules if rule.applies(write, _labels_of(namespace.live))]
-        after = [rule for rule in rules if rule.applies(write, _labels_of(namespace.body))]
-        return Switched(
+        known = await self._rules.after(changes)
+        before = [rule for rule in known.rules if rule.applies(write, _labels_of(namespace.live))]
+        after = [rule for rule in known.rules if rule.applies(write, _labels_of(namespace.body))]
+        return SwitchedRules(
             on=[rule for rule in after if rule not in before],
             off=[rule for rule in before if rule not in after],
         )
@@ -143,9 +139,10 @@ class Unchecked:
         """Compare the rules for these writes under the old and the new labels of the namespace."""
         old_labels = await self._labels_during_dry_run(namespace)
         new_labels = _labels_of(namespace.body)
+        known = await self._rules.after(changes)
         switched_titles = []
-        webhook_titles = []
-        for rule in await self._rules.after(changes):
+        webhook_titles = []  # a webhook may read any label of the namespace, and Berth cannot see which
+        for rule in known.rules:
             seen_writes = [write for write in writes if rule.applies(write, new_labels)]
             if any(rule.is_switched(write, old_labels, new_labels) for write in seen_writes):
                 switched_titles.append(rule.title)
@@ -155,7 +152,7 @@ class Unchecked:
         gap = f"a dry run cannot check it with the new labels of {namespace.title}"
         if switched_titles:
             return tried.doubting(f"{gap}; that concerns {_join_unique(switched_titles)}")
-        forbidden = self._rules.forbidden_resources(list(AdmissionStage))
+        forbidden = known.forbidden_resources(list(AdmissionStage))
         if forbidden:
             return tried.doubting(f"{gap}; {_ask_for_right_to_list(forbidden)}")
         if webhook_titles:
@@ -185,6 +182,19 @@ class Unchecked:
         if found:
             return _labels_of(found[0])
         return {_NAME_LABEL: name, "name": name}  # the labels that Helm's --create-namespace will give it
+
+
+def _titles_of_checks_for(
+    pod: JSON, namespace_labels: JSON | None, rules: Sequence[Rule], stages: Sequence[AdmissionStage]
+) -> list[str]:
+    """Name the rules, and the Pod Security level, that will see the Pod in these stages."""
+    rules_in_stages = [rule for rule in rules if rule.stage in stages]
+    titles = [rule.title for rule in rules_in_stages if rule.applies(_creation_of(pod), namespace_labels)]
+
+    level = text(namespace_labels, POD_SECURITY_LABEL)
+    if AdmissionStage.POD_SECURITY in stages and level not in ("", "privileged"):
+        titles.append(f"the Pod Security level {level}")
+    return titles
 
 
 def _creation_of(pod: JSON) -> Write:

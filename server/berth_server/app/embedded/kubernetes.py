@@ -21,7 +21,7 @@ from berth_server.app.cluster_access import ClusterAccess
 from berth_server.app.components import build_kinds, groups_of
 from berth_server.app.embedded.dumps import read_config
 from berth_server.app.embedded.gaps import GapError, Gaps
-from berth_server.app.embedded.listing import list_all_namespaces, try_namespace_only
+from berth_server.app.embedded.listing import start_on_all_namespaces, try_start_on_namespace
 from berth_server.app.embedded.question import Question
 from berth_server.app.embedded.routing import with_routing
 from berth_server.app.embedded.server import listening
@@ -132,7 +132,7 @@ async def serving(
         warnings += filter_warnings(parts.service.reader.engines)
         if routing_warning and _routing_may_matter(question, config, state):
             warnings.append(routing_warning)
-        if gaps.is_blind:
+        if gaps.explains_without_capacity:
             # The user cannot see what is free on the Nodes. Record that in the state, so that no answer relies on them.
             mark_absence(state, POD, CANDIDATES, Absence.FORBIDDEN)
 
@@ -206,12 +206,12 @@ async def _start_service(
     # A question about particular objects can often be answered from their namespace alone.
     if question.names:
         parts = new_parts()
-        if await try_namespace_only(question, store, parts.service):
+        if await try_start_on_namespace(question, store, parts.service):
             return store, parts
 
     # The whole cluster needs a new service, because a service takes over existing nominations only when it starts.
     parts = new_parts()
-    await list_all_namespaces(question, store, parts.service)
+    await start_on_all_namespaces(question, store, parts.service)
     return store, parts
 
 

@@ -6,6 +6,10 @@ Listing a large cluster is slow, so `berth why` reads as little as it can:
 2. If an item in question has yet to be placed, it reads all namespaces, because the free capacity of Nodes matters.
 3. Even then, a question about single Pods *defers* the resources that are large and that few Pods use, such as volumes
    and devices. They are listed only if the Pods show that they can change the answer.
+
+Every step adds objects to `service.state`, and the next step decides by what is there by then. `store.request` begins
+to list some kinds in the background. `service.start` takes the first lists into the state, where a kind that was not
+requested is empty. `_list_into_service` adds a kind later, or replaces its earlier list.
 """
 
 from collections.abc import Iterator, Sequence
@@ -27,7 +31,7 @@ _MAX_NAMED_NODES: Final = 32
 _DEFERRABLE_KINDS: Final = (*VOLUME_KINDS, *DEVICE_KINDS, *RUN_KINDS, JOBS.kind, DaemonSet.kind)
 
 
-async def try_namespace_only(question: Question, store: SnapshotStore, service: PlacementService) -> bool:
+async def try_start_on_namespace(question: Question, store: SnapshotStore, service: PlacementService) -> bool:
     """Start the service on one namespace. Return False if the question needs the whole cluster after all."""
     # The unbound Pods come first, so that a large namespace is not read twice.
     store.request([POD], ListScope(question.namespace, fields="spec.nodeName="))
@@ -54,7 +58,8 @@ async def _list_relevant_nodes(question: Question, store: SnapshotStore, service
     if suspect_nodes and len(suspect_nodes) <= _MAX_NAMED_NODES:
         await _list_into_service(store, service, [NODE], ListScope(names=suspect_nodes))
 
-    # While the service knows no Node at all, a missing Node would not count as gone.
+    # The service holds no Node if the suspects were too many to read by name, or if all of them are gone. A missing
+    # Node counts as gone only once the service knows some other Node.
     lacks_suspect_nodes = bool(suspect_nodes) and not service.ingest.views[NODE].held
     # The answer about a DaemonSet counts the Nodes that the DaemonSet leaves out.
     if lacks_suspect_nodes or _names_daemon_set(question, service.state):
@@ -69,7 +74,7 @@ def _names_daemon_set(question: Question, state: ClusterState) -> bool:
     return False
 
 
-async def list_all_namespaces(question: Question, store: SnapshotStore, service: PlacementService) -> None:
+async def start_on_all_namespaces(question: Question, store: SnapshotStore, service: PlacementService) -> None:
     """Start the service on all namespaces."""
     deferred_kinds = []
     if _may_name_only_single_pods(question):
@@ -99,8 +104,9 @@ def _needed_deferrable_kinds(question: Question, state: ClusterState) -> set[str
     # A name without a kind may also be a Run's, and a group that is evicted as a whole may have Runs as members.
     if len(state.groups) > 0 or any(asked.kind == ANY for asked in question.names):
         needed.update(RUN_KINDS)
-    # Only a declared gang has a `source`. Jobs say which Pods such a gang has.
-    if any(group.source for group in state.groups):
+    # Jobs say which Pods a gang has that is declared by labels or by another project's PodGroup.
+    has_declared_gang = any(group.source for group in state.groups)
+    if has_declared_gang:
         needed.add(JOBS.kind)
     for pod in _pods_that_may_be_filtered(pods, state):
         needed.update(kinds_claimed_by(pod))

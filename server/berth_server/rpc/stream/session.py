@@ -113,7 +113,7 @@ class StreamSession:
         # Try again after each sleep, because other calls of the same caller may have taken the new tokens.
         while True:
             # `wait` does not block. It takes the tokens and returns 0, or takes none and returns the time to wait.
-            seconds_until_available = rate_limiter.wait(self._identity, tokens)
+            seconds_until_available = rate_limiter.try_take(self._identity, tokens)
             if seconds_until_available <= 0:
                 break
             await asyncio.sleep(seconds_until_available)
