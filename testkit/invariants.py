@@ -156,7 +156,7 @@ def check_nothing_left(harness: Harness) -> None:
         "keys": list(service.queue.rows()),
         "events for attempts in flight": service.queue.inflight_events,
         "writes": list(service.binding.assignment_writer.tasks),
-        "slots of the writer": harness.writer._slots,
+        "slots of the writer": harness.writer._writes_by_uid,
         "messages": [
             *service.writes.reconciler._work,
             *service.status.reporter._writes.wanted,

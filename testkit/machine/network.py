@@ -91,7 +91,7 @@ class Network(GatedStore):
     async def watch(self, kind: str, since: int) -> AsyncIterator[WatchEvent]:
         """See Store."""
         history = self._cluster._history(kind)
-        place = history.place_after(since)
+        place = history.position_after(since)
         self._broken.discard(kind)
         self._repeated.pop(kind, None)
         while True:

@@ -143,7 +143,7 @@ class Replica(Harness):
         await self._gates.enter("lease")
         # Fencing ensures that all of the old leader's writes have timed out before its lease can be acquired.
         self.network.late.clear()
-        elector: Any = SimpleNamespace(is_first=False)
+        elector: Any = SimpleNamespace(lists_have_all_earlier_writes=False)
         candidacy = Candidacy(elector, self.service.reader.replica, self._newest, self.clock, self.log)
         candidacy._lease_acquired.set()
         await candidacy._promote(self.service, self.driver.run)

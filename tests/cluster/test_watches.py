@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from berth_server.kube.cluster import KubernetesStore
-from berth_server.kube.informer.backoff import SHORT_SECONDS
+from berth_server.kube.informer.backoff import SHORT_WATCH_SECONDS
 from testkit.cluster.api import JSON, path_of
 from testkit.cluster.berth import Berth, serving, until
 from testkit.cluster.faults import answering, breaking_objects, passing_broken_objects
@@ -103,7 +103,7 @@ async def test_a_watch_that_is_refused(shared_cluster: Cluster, code: int) -> No
     async with watching(shared_cluster) as (here, berth):
         refusal = answering(code, {"kind": "Status", "code": code, "message": "injected"}, retry_after="1")
         here.proxy.on(lambda request: request.is_watch_of("runs"), refusal, times=3)
-        await asyncio.sleep(SHORT_SECONDS)  # the reset of a younger watch would be the error that is logged
+        await asyncio.sleep(SHORT_WATCH_SECONDS)  # the reset of a younger watch would be the error that is logged
         runs_watch(here.proxy).reset()
         await here.create("c")
         await here.check(berth, 3)

@@ -94,7 +94,7 @@ class Replica:
         return written
 
     def may_write(self, extra: float) -> bool:
-        return self.election.may_write(self.clock.monotonic(), extra)
+        return self.election.admit_write(self.clock.monotonic(), extra)
 
     @property
     def awake(self) -> bool:

@@ -69,7 +69,7 @@ class Candidacy:
         This replica can then lead without waiting for its watches.
         """
         if self._elector.election.candidate:  # false for a reader, which never leads
-            await self._elector.look()
+            await self._elector.read_before_listing()
 
     async def run(self, service: PlacementService, address: str, lead: Lead) -> None:
         """Acquire the Lease, wait for the watches to catch up, and call `lead`. Return when the Lease is lost.
@@ -108,7 +108,7 @@ class Candidacy:
 
         # `is_first`: the Lease was free at `read_lease_before_listing`, and nobody else has held it since.
         optional_catch_ups: list[asyncio.Task[None]] = []
-        if not self._elector.is_first:
+        if not self._elector.lists_have_all_earlier_writes:
             self._log.info("acquired the lease: waiting for the watches to catch up")
             optional_catch_ups = await self._catch_up.run(service)
         if not self._replica.has_lease():

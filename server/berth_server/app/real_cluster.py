@@ -54,7 +54,7 @@ def access_real_cluster(
         `extra_seconds` is the time that the write gets beyond the usual timeout, because webhooks are slow.
         """
         if replica.elects:
-            return election.may_write(election_clock.monotonic(), extra_seconds)
+            return election.admit_write(election_clock.monotonic(), extra_seconds)
         return not is_reader
 
     trace_headers = dict if tracer is None else tracer.headers  # `dict()` gives no headers
@@ -98,6 +98,6 @@ def _build_elector_and_write_timeout(
     def renew_lease() -> None:
         elector.renew_now()  # `elector` is assigned below, before the first call
 
-    write_timeout = WriteTimeout(clock.monotonic, election.covered, grown=renew_lease)
-    elector = Elector(lease, election, election_clock, log, wanted_extra=write_timeout.wanted)
+    write_timeout = WriteTimeout(clock.monotonic, election.covered_extra_seconds, on_growth=renew_lease)
+    elector = Elector(lease, election, election_clock, log, wanted_extra=write_timeout.wanted_extra_seconds)
     return elector, write_timeout

@@ -74,9 +74,9 @@ class Reviews:
         if verdict:
             return verdict
 
-        # Start.RUNNING means that the start is still in progress. A forbidden /readyz is no sign of that here: the API
-        # server has allowed Berth's review, so it has read its roles.
-        if await read_start_state(self._connection) is Start.RUNNING:
+        # A forbidden /readyz is no sign of a start here: the API server has allowed Berth's review, so it has read its
+        # roles.
+        if await read_start_state(self._connection) is Start.IN_PROGRESS:
             raise UnavailableError("the API server is still starting")
         return await review()  # the API server may have finished starting only after the denial
 

@@ -1,7 +1,12 @@
 """Sends one write of the `KubernetesStore`, and turns a failure into the KubeError that says what may have happened.
 
-Each outcome also affects later writes. After a 429, similar writes pause. And `WriteTimeout` learns how long the write
-took, so that later writes get more time while an admission webhook is slow.
+- No response, or a 5xx: the outcome is unknown. The error has the write's timeout, until which it may still land.
+- A 429: similar writes pause for as long as the API server asks.
+- A 403 from an API server that is starting and has not read Berth's roles: reported as throttling, with such a pause.
+- Another known code, such as 404, 409 or 422: nothing was written. `api_errors` has the list.
+
+Each write also affects later ones. `WriteTimeout` learns how long it took, so that later writes get more time while an
+admission webhook is slow. And it counts towards `is_busy`, which delays Kubernetes Events.
 """
 
 import asyncio
@@ -124,7 +129,7 @@ class WriteSender:
             # The 5xx may come from a proxy, while the API server still works on the write until the timeout.
             failure.timeout = timeout_seconds
             if retry_gets_more_time:
-                # A `status` would tell the caller that more time cannot help.
+                # `status` is set only for an answer that more time would not have changed.
                 failure.status = ""
         return failure
 

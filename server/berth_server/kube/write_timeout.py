@@ -3,9 +3,12 @@
 The Lease must outlast every write, so a long timeout delays the next failover. Writes therefore get extra time only
 after the API server has run out of time, and only as much as the Lease already covers.
 
-For example, a webhook makes a bind time out after 5 s. From then on, `wanted` returns 29 extra seconds. The elector
-writes a longer duration into the Lease, and once that renewal is confirmed, `seconds` returns 34. Two minutes after the
-last slow write, the timeout is 5 s again.
+*Extra* seconds are those beyond the short timeout of 5 s. For example:
+
+1. A webhook makes a bind time out after 5 s. From then on, `wanted_extra_seconds` returns 29.
+2. `on_growth` wakes the elector, which writes a longer duration into the Lease. Meanwhile `seconds` still returns 5.
+3. That renewal is confirmed, so `covered_extra_seconds` returns 29, and `seconds` returns 34.
+4. Two minutes after the last slow write, the timeout is 5 s again.
 """
 
 from collections.abc import Callable
@@ -27,18 +30,18 @@ class WriteTimeout:
     def __init__(
         self,
         monotonic: Callable[[], float],
-        covered: Callable[[], float] = lambda: inf,
-        grown: Callable[[], None] = lambda: None,
+        covered_extra_seconds: Callable[[], float] = lambda: inf,
+        on_growth: Callable[[], None] = lambda: None,
     ) -> None:
         self._monotonic = monotonic
         self._wanted_until: dict[int, float] = {}
         """Until when each number of extra seconds is wanted."""
-        self._covered_seconds = covered
+        self._covered_extra_seconds = covered_extra_seconds
         """Returns the extra seconds that the Lease covers now."""
-        self._on_growth = grown
+        self._on_growth = on_growth
         """Called when more time is wanted than before."""
 
-    def wanted(self) -> int:
+    def wanted_extra_seconds(self) -> int:
         """Return the seconds beyond SHORT_SECONDS that recent writes have needed."""
         if not self._wanted_until:
             return 0
@@ -48,10 +51,10 @@ class WriteTimeout:
 
     def seconds(self) -> int:
         """Return the timeout for a write that is sent now."""
-        wanted = self.wanted()
+        wanted = self.wanted_extra_seconds()
         if wanted == 0:
             return SHORT_SECONDS
-        extra = min(wanted, self._covered_seconds())
+        extra = min(wanted, self._covered_extra_seconds())
         return SHORT_SECONDS + int(extra)
 
     def record_write(self, timeout: int, took: float, *, failed: bool) -> bool:
@@ -77,7 +80,7 @@ class WriteTimeout:
     def _raise_timeout_to(self, timeout: int) -> None:
         """Ask for a timeout of at least `timeout` seconds during the next MEMORY_SECONDS."""
         extra = timeout - SHORT_SECONDS
-        is_more = extra > self.wanted()
+        is_more = extra > self.wanted_extra_seconds()
         self._wanted_until[extra] = self._monotonic() + MEMORY_SECONDS
         if is_more:
             self._on_growth()

@@ -4,7 +4,14 @@ Because an item's writes are serialized, each write carries the resource version
 if the watch has not shown that version yet.
 
 A *status message* is a patch that only says why an item is pending; `note` sends it. Every other write, such as an
-assignment, is a *decision*. A status message that waits for its turn is dropped when a decision arrives for the item.
+assignment, is a *decision*. A status message must not undo a decision, so it is dropped in two cases: a decision
+arrives while the message waits for its turn, or the message was made for a version from before the last decision.
+
+For example, a Pod is at version 7, and a status message is in flight. A bind, decided on version 7 too, waits for
+the response, and then carries its version 8. The writer forgets the Pod once no write is active and the watch shows 8.
+
+After a write of unknown outcome, `invalidate` patches the item at the version that this write carried. Only one of the
+two can be applied, so if the patch succeeds, the earlier write will never land.
 """
 
 import asyncio
@@ -25,14 +32,11 @@ from berth_server.objects.timestamps import format_time
 from berth_server.objects.writes import NOW, Binding, DeleteObject, Deletion, StatusPatch, Write
 
 
-class _Slot(Mutable):
-    """Serializes the writes of one item, and remembers the last write until the watch shows it.
-
-    It is unrelated to the slots of a lane, which limit the writes in flight across all items.
-    """
+class _ItemWrites(Mutable):
+    """Serializes the writes of one item, and remembers the last write until the watch shows it."""
 
     lock: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
-    active_writes: int = 0
+    active_count: int = 0
     """The number of writes that are in flight or waiting."""
 
     written_version: int = 0
@@ -67,8 +71,8 @@ class _Slot(Mutable):
         self.decided_version = 0
 
     def is_idle(self) -> bool:
-        """Whether no write uses the slot, and the watch has caught up with the last write."""
-        return self.active_writes == 0 and self.watched_version >= self.written_version
+        """Whether no write is in flight or waiting, and the watch has caught up with the last write."""
+        return self.active_count == 0 and self.watched_version >= self.written_version
 
 
 class StatusWriter(Writer):
@@ -77,22 +81,22 @@ class StatusWriter(Writer):
     def __init__(self, store: Store, now: Callable[[], datetime]) -> None:
         self._store = store
         self._now = now
-        self._slots: dict[str, _Slot] = {}
+        self._writes_by_uid: dict[str, _ItemWrites] = {}
         """The items with a write that is waiting, in flight, or not yet shown by the watch, by UID."""
 
     @override
     async def write(self, item: Outgoing, what: Write) -> int:
         """Bind, delete or patch the item after its earlier writes, and return its new version."""
-        slot = self._announce_decision(item)
-        async with self._exclusive_access(item, slot):
+        writes = self._announce_decision(item)
+        async with self._exclusive_access(item, writes):
             match what:
                 case Binding():
-                    slot.decided_version = await self._bind(item, slot, what)
+                    writes.decided_version = await self._bind(item, writes, what)
                 case Deletion():
-                    slot.decided_version = await self._delete(item, slot)
+                    writes.decided_version = await self._delete(item, writes)
                 case StatusPatch():
-                    slot.decided_version = await self._patch(item, slot, what)
-            return slot.decided_version
+                    writes.decided_version = await self._patch(item, writes, what)
+            return writes.decided_version
 
     @override
     async def invalidate(self, item: Outgoing, sent: int, what: StatusPatch) -> int:
@@ -100,101 +104,101 @@ class StatusWriter(Writer):
 
         Raises OutcomeUnknownError if the patch changes nothing, because the version then stays at `sent`.
         """
-        slot = self._announce_decision(item)
-        async with self._exclusive_access(item, slot):
-            changed = self._status_body(item, slot, what)
+        writes = self._announce_decision(item)
+        async with self._exclusive_access(item, writes):
+            changed = self._status_body(item, writes, what)
             written = await self._store.patch_status(item.ref, changed, version=sent)
-            version = slot.remember_response(written)
+            version = writes.remember_response(written)
         if version <= sent:
-            # "The fence" is this patch here, and not the check for leadership.
+            # The message calls the invalidating patch a fence.
             raise OutcomeUnknownError("the fence changed nothing", version=sent)
         return version
 
     @override
     async def note(self, item: Outgoing, what: StatusPatch) -> int | None:
         """Send a status message, and return the item's new version. Return None if another write has outdated it."""
-        slot = self._slot_of(item)
-        decision_count_at_arrival = slot.decision_count
-        async with self._exclusive_access(item, slot):
-            if slot.decision_count != decision_count_at_arrival:
+        writes = self._writes_of(item)
+        decision_count_at_arrival = writes.decision_count
+        async with self._exclusive_access(item, writes):
+            if writes.decision_count != decision_count_at_arrival:
                 return None
-            if item.version < slot.decided_version:
+            if item.version < writes.decided_version:
                 return None
-            return await self._patch(item, slot, what)
+            return await self._patch(item, writes, what)
 
     @override
     def seen(self, uid: str, version: int) -> None:
         """Record that the watch has shown this version of the item."""
-        slot = self._slots.get(uid)
-        if slot is not None:
-            slot.watched_version = max(slot.watched_version, version)
-            self._drop_if_idle(uid, slot)
+        writes = self._writes_by_uid.get(uid)
+        if writes is not None:
+            writes.watched_version = max(writes.watched_version, version)
+            self._drop_if_idle(uid, writes)
 
     @override
     def rewound(self) -> None:
         """Forget all versions, because the cluster's versions have gone back, as after a restore of etcd.
 
-        Only the slots in use stay. A write in flight records its version when its response arrives.
+        Only the items with an active write stay. A write in flight records its version when its response arrives.
         """
-        self._slots = {uid: slot for uid, slot in self._slots.items() if slot.active_writes}
-        for slot in self._slots.values():
-            slot.forget_versions()
+        self._writes_by_uid = {uid: writes for uid, writes in self._writes_by_uid.items() if writes.active_count}
+        for writes in self._writes_by_uid.values():
+            writes.forget_versions()
 
-    def _slot_of(self, item: Outgoing) -> _Slot:
-        return self._slots.setdefault(item.ref.uid, _Slot())
+    def _writes_of(self, item: Outgoing) -> _ItemWrites:
+        return self._writes_by_uid.setdefault(item.ref.uid, _ItemWrites())
 
-    def _announce_decision(self, item: Outgoing) -> _Slot:
-        """Return the item's slot, and make the status messages that wait in the slot give up."""
-        slot = self._slot_of(item)
-        slot.decision_count += 1
-        return slot
+    def _announce_decision(self, item: Outgoing) -> _ItemWrites:
+        """Return the item's writes, and make the status messages that wait among them give up."""
+        writes = self._writes_of(item)
+        writes.decision_count += 1
+        return writes
 
     @asynccontextmanager
-    async def _exclusive_access(self, item: Outgoing, slot: _Slot) -> AsyncIterator[None]:
-        """Wait for the item's earlier writes, and keep the slot alive while this write uses it."""
-        slot.active_writes += 1
+    async def _exclusive_access(self, item: Outgoing, writes: _ItemWrites) -> AsyncIterator[None]:
+        """Wait for the item's earlier writes, and keep the item in `_writes_by_uid` until this write ends."""
+        writes.active_count += 1
         try:
-            async with slot.lock:
+            async with writes.lock:
                 yield
         finally:
-            slot.active_writes -= 1
-            self._drop_if_idle(item.ref.uid, slot)
+            writes.active_count -= 1
+            self._drop_if_idle(item.ref.uid, writes)
 
-    def _drop_if_idle(self, uid: str, slot: _Slot) -> None:
+    def _drop_if_idle(self, uid: str, writes: _ItemWrites) -> None:
         # This runs after each watch event and after each write, because either may come last. The watch may show a
         # write before its response arrives, and it never shows a deleted item again.
-        if slot.is_idle():
-            self._slots.pop(uid, None)
+        if writes.is_idle():
+            self._writes_by_uid.pop(uid, None)
 
-    async def _patch(self, item: Outgoing, slot: _Slot, what: StatusPatch) -> int:
-        changed = self._status_body(item, slot, what)
-        version = slot.newest_version(item)
+    async def _patch(self, item: Outgoing, writes: _ItemWrites, what: StatusPatch) -> int:
+        changed = self._status_body(item, writes, what)
+        version = writes.newest_version(item)
         with _attaching_version(version):
             written = await self._store.patch_status(item.ref, changed, version=version)
-        return slot.remember_response(written)
+        return writes.remember_response(written)
 
-    async def _bind(self, item: Outgoing, slot: _Slot, what: Binding) -> int:
-        version = slot.newest_version(item)
+    async def _bind(self, item: Outgoing, writes: _ItemWrites, what: Binding) -> int:
+        version = writes.newest_version(item)
         with _attaching_version(version):
             await self._store.bind(item.ref, what.candidate.name, version=version)
         # A binding returns no version, so return the lowest that it can have got.
         return version + 1
 
-    async def _delete(self, item: Outgoing, slot: _Slot) -> int:
+    async def _delete(self, item: Outgoing, writes: _ItemWrites) -> int:
         ref = item.ref
-        version = slot.newest_version(item)
+        version = writes.newest_version(item)
         with _attaching_version(version):
             # With version 0, the only precondition is the UID.
             await self._store.apply(DeleteObject(ref.kind, ref.namespace, ref.name, ref.uid, version=0))
         # As for a binding, the new version is unknown, so return the lowest that it can be.
         return version + 1
 
-    def _status_body(self, item: Outgoing, slot: _Slot, what: StatusPatch) -> dict[str, Any]:
+    def _status_body(self, item: Outgoing, writes: _ItemWrites, what: StatusPatch) -> dict[str, Any]:
         """Return the `status` of the patch, with the current time filled in and the conditions merged."""
         now = self._now()
         changed = {key: format_time(now) if value is NOW else value for key, value in what.status.items()}
         if what.conditions:
-            newest = slot.newest_conditions(item)
+            newest = writes.newest_conditions(item)
             # `with_own_conditions` sets Berth's conditions, and keeps those of other components.
             changed["conditions"] = with_own_conditions(newest, what.conditions, now, item.generation)
         return changed

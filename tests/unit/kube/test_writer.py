@@ -194,7 +194,7 @@ async def test_bug_before_anything_was_sent() -> None:
     with pytest.raises(AttributeError):
         await desk.writer.write(Outgoing(REF, 1, b"[1]"), ASSIGNMENT)
     assert desk.store.written == 0
-    assert not desk.writer._slots
+    assert not desk.writer._writes_by_uid
 
 
 class TestNothingIsKept:
@@ -211,9 +211,9 @@ class TestNothingIsKept:
         await desk.answer()
         await task
         if not early:
-            assert desk.writer._slots
+            assert desk.writer._writes_by_uid
             desk.writer.seen("ns/a", seen)
-        assert not desk.writer._slots
+        assert not desk.writer._writes_by_uid
 
     async def test_after_a_refusal(self) -> None:
         """Nothing was written, so nothing is kept."""
@@ -221,7 +221,7 @@ class TestNothingIsKept:
         desk.store.failures = [ConflictError("changed")]
         with pytest.raises(ConflictError):
             await desk.writer.write(desk.item, ASSIGNMENT)
-        assert not desk.writer._slots
+        assert not desk.writer._writes_by_uid
 
     async def test_between_writes(self) -> None:
         """The view catches up with the first write while the second is queued. A third still queues behind both."""

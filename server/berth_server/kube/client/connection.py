@@ -5,6 +5,13 @@ write that may have been applied, and leaves the meaning of status codes to the 
 
 A *session* is a set of connection pools with the credentials that they use. A `SessionKeeper` replaces the session when
 the credentials change or the API server stops answering.
+
+Three things can interrupt a request:
+
+- The credentials are outdated. After a 401 or a TLS error nothing was applied, so the request is sent once more.
+- This process no longer leads. The *fence* checks that before each write, and raises FencedError.
+- The request times out. The other connections may be dead too, so new requests get new pools, and watches that have
+  been silent for half of that timeout are aborted.
 """
 
 import asyncio
@@ -68,7 +75,7 @@ class _PreparedRequest(Frozen):
     """Raises FencedError if this process may not send the request now."""
 
 
-class _Stream(Mutable, eq=False):
+class _OpenWatch(Mutable, eq=False):
     """An open watch. `age` returns the seconds since it last received data, and `abort` makes it fail."""
 
     age: Callable[[], float]
@@ -100,7 +107,7 @@ class Connection:
         self._user_agent = user_agent
         self._trace_headers = trace_headers
         self._may_write = may_write
-        self._streams: set[_Stream] = set()
+        self._open_watches: set[_OpenWatch] = set()
         self.accepts_gzip = False
         """Whether large responses may be compressed. Compression makes a list cost the API server 50% more."""
 
@@ -163,7 +170,7 @@ class Connection:
         return await self._send(request, seconds)
 
     async def _send(self, request: _PreparedRequest, seconds: float) -> Response:
-        """Send the request and log its outcome. If it uses up its timeout of `seconds`, also reconnect."""
+        """Send the request and log its outcome. If it uses up its `seconds`, abandon the silent connections."""
         send_once = self._read if request.method == "GET" else self._write
         loop = asyncio.get_running_loop()
         session = self._sessions.current
@@ -175,7 +182,7 @@ class Connection:
             IO_LOG.debug("%s %s: %s", request.method, request.target, type(error).__name__)
             has_timed_out = loop.time() - began >= seconds * _TIMED_OUT_SHARE
             if has_timed_out:
-                self._reconnect(session, silent_seconds=seconds / 2)
+                self._abandon_silent_connections(session, silent_seconds=seconds / 2)
             if isinstance(error, asyncio.CancelledError):
                 raise
             raise self._to_kube_error(error) from None
@@ -216,7 +223,7 @@ class Connection:
         if not self._may_write(extra_seconds):
             raise FencedError("this process is not the leader, or its lease is about to expire: nothing was written")
 
-    def _reconnect(self, session: HttpSession, *, silent_seconds: float) -> None:
+    def _abandon_silent_connections(self, session: HttpSession, *, silent_seconds: float) -> None:
         """After a request in `session` has timed out, stop relying on the other connections that show no sign of life.
 
         A load balancer that has lost its API server still answers keepalive probes. So new requests get new pools, and
@@ -227,9 +234,9 @@ class Connection:
             return  # many requests time out together, and the first one has done this
         self._sessions.replace_pools()
 
-        silent_streams = [stream for stream in self._streams if stream.age() >= silent_seconds]
-        for stream in silent_streams:
-            self._streams.remove(stream)
+        silent_watches = [stream for stream in self._open_watches if stream.age() >= silent_seconds]
+        for stream in silent_watches:
+            self._open_watches.remove(stream)
             stream.abort()
 
     # --- watches ------------------------------------------------------------------------------------------------------
@@ -267,21 +274,21 @@ class Connection:
         age: Callable[[], float],
         cleanup: AsyncExitStack,
     ) -> aiohttp.ClientResponse:
-        """Send the GET of a watch. Until `cleanup` closes the watch, it is in `_streams` and so can be aborted."""
+        """Send the GET of a watch. Until `cleanup` closes it, it is in `_open_watches` and can be aborted."""
 
         def send_once() -> Awaitable[aiohttp.ClientResponse]:
             return cleanup.enter_async_context(get())
 
         # Until the response arrives there is no connection to abort, so an abort makes this timeout expire instead.
         async with asyncio.timeout(None) as opening:
-            stream = _Stream(age, abort=partial(opening.reschedule, _PAST_DEADLINE))
-            self._streams.add(stream)
-            cleanup.callback(self._streams.discard, stream)
+            stream = _OpenWatch(age, abort=partial(opening.reschedule, _PAST_DEADLINE))
+            self._open_watches.add(stream)
+            cleanup.callback(self._open_watches.discard, stream)
             try:
                 response = await self._send_authenticated(send_once, code_of=lambda sent: sent.status)
             except BaseException:
                 # `cleanup` would discard the stream too late: an abort fails once the timeout's block has ended.
-                self._streams.discard(stream)
+                self._open_watches.discard(stream)
                 raise
 
         stream.abort = lambda: abort(response.connection)

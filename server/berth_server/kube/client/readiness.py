@@ -19,8 +19,7 @@ class Start(Enum):
     """What /readyz says about the start of the API server."""
 
     FINISHED = auto()
-    RUNNING = auto()
-    """The API server is still starting."""
+    IN_PROGRESS = auto()
     FORBIDDEN = auto()
     """/readyz was denied, which the default roles never do. So the roles are not read yet, or they were removed."""
 
@@ -30,4 +29,4 @@ async def read_start_state(connection: Connection) -> Start:
     answer = await connection.request("GET", "/readyz", accept="*/*", seconds=_SECONDS)
     if answer.code == HTTPStatus.FORBIDDEN:
         return Start.FORBIDDEN
-    return Start.RUNNING if any(check in answer.body for check in _CHECKS_OF_A_START) else Start.FINISHED
+    return Start.IN_PROGRESS if any(check in answer.body for check in _CHECKS_OF_A_START) else Start.FINISHED

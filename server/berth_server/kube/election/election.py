@@ -12,8 +12,15 @@ For example, with the default times a leader renews every 2 s, and the Lease sta
 1 s is kept as a margin. So writes may start until 5 s after the last confirmed renewal was sent. The leader gives up
 after 10 s, and another replica takes over after 15 s at the earliest.
 
-`elector` reports the events (`sends`, `sees` and `passes`). A *proposal* is a Lease that this replica wants to write,
-to acquire the Lease or to renew it.
+A *proposal* is a Lease that this replica wants to write, to acquire the Lease or to renew it. Any other *write* is one
+of the scheduler, such as a bind. Its *extra* seconds are what it gets beyond the usual 9 s while a webhook is slow.
+
+In each step, `elector` asks for a `proposal`, calls `record_proposal` before it sends that, and `record_lease` with
+every Lease that the API server returns. The connection calls `admit_write` before each write. The state changes so:
+
+- WAITING to LEADING: a returned Lease confirms a proposal of this replica, before that proposal's renew deadline.
+- LEADING to LOST: a returned Lease has another holder or none, or the renew deadline passes.
+- To LOST from either: `elector` releases the Lease.
 """
 
 from dataclasses import replace
@@ -76,51 +83,52 @@ class Election:
         self.state = LeaderState.WAITING
         self.record: LeaseRecord | None = None
         """The last Lease that was seen. It is kept if the Lease is deleted, because its holder may still be leading."""
-        self.absent = True
+        self.is_lease_missing = True
         """Whether the last read found no Lease."""
-        self.foreign: LeaseRecord | None = None
+        self.last_foreign_lease: LeaseRecord | None = None
         """The last Lease that was seen and that another replica wrote."""
-        self._seen_at = 0.0
+        self._record_seen_at = 0.0
         """When this replica first saw `record`."""
 
         self._renewed_at = -inf
         """When the newest renewal that is confirmed was sent."""
         self._renewal_seconds = 0.0
         """How long the last renewal took to be confirmed."""
-        self._sent: dict[str, _SentRenewal] = {}
+        self._sent_by_renew_time: dict[str, _SentRenewal] = {}
         """The recent proposals, by their renewTime."""
-        self._writes_end = -inf
-        """When the last write can no longer be applied."""
+        self._writes_end_at = -inf
+        """When the last admitted write can no longer be applied."""
 
     # --- events ---------------------------------------------------------------------------------------------------
 
-    def sends(self, proposal: LeaseRecord, now: float) -> None:
+    def record_proposal(self, proposal: LeaseRecord, now: float) -> None:
         """Record that a proposal is about to be sent. It may succeed even if its response is lost."""
         # Nobody leads on a renewal that is older than the renew deadline.
         oldest = now - self.timing.renew
-        self._sent = {stamp: sent for stamp, sent in self._sent.items() if sent.sent_at >= oldest}
-        self._sent[proposal.renewed] = _SentRenewal(now, proposal.duration)
+        proposals = self._sent_by_renew_time.items()
+        self._sent_by_renew_time = {stamp: sent for stamp, sent in proposals if sent.sent_at >= oldest}
+        self._sent_by_renew_time[proposal.renewed] = _SentRenewal(now, proposal.duration)
 
-    def sees(self, record: LeaseRecord | None, now: float) -> None:
+    def record_lease(self, record: LeaseRecord | None, now: float) -> None:
         """Record the current Lease, or None if there is none. `now` is the time of the response, not of the request."""
-        self.absent = record is None
+        self.is_lease_missing = record is None
         if record is None:
             return
         if record != self.record:
             self.record = record
-            self._seen_at = now
+            self._record_seen_at = now
 
         if self.state is LeaderState.LOST:
             return
         if record.holder == self.identity:
-            self._see_own_lease(record, now)
+            self._record_own_lease(record, now)
         else:
-            self._see_foreign_lease(record)
+            self._record_foreign_lease(record)
 
-    def _see_own_lease(self, record: LeaseRecord, now: float) -> None:
+    def _record_own_lease(self, record: LeaseRecord, now: float) -> None:
         # The Lease confirms one of this replica's proposals, perhaps one whose response was lost. The renewal counts
         # from when that proposal was sent. A proposal that is too old to be remembered counts for nothing.
-        renewal = self._sent.get(record.renewed)
+        renewal = self._sent_by_renew_time.get(record.renewed)
         if renewal is not None and renewal.sent_at > self._renewed_at:
             self._renewed_at = renewal.sent_at
             self._renewal_seconds = now - renewal.sent_at
@@ -128,13 +136,13 @@ class Election:
         if self.state is LeaderState.WAITING and now < self._gives_up_at:
             self.state = LeaderState.LEADING
 
-    def _see_foreign_lease(self, record: LeaseRecord) -> None:
-        self.foreign = record
+    def _record_foreign_lease(self, record: LeaseRecord) -> None:
+        self.last_foreign_lease = record
         if self.state is LeaderState.LEADING:
             self.state = LeaderState.LOST
 
-    def passes(self, now: float) -> None:
-        """Advance the time. A leader that has missed its renew deadline loses leadership."""
+    def check_renew_deadline(self, now: float) -> None:
+        """Give up the leadership if the renew deadline has passed."""
         if self.state is LeaderState.LEADING and now >= self._gives_up_at:
             self.state = LeaderState.LOST
 
@@ -168,27 +176,27 @@ class Election:
     def _duration_to_propose(self, now: float, extra: float) -> int:
         """Return a lease duration that is long enough for future writes, and outlasts the writes in flight."""
         for_future_writes = self._wanted_duration() + extra
-        for_writes_in_flight = self._writes_end + self.timing.margin - now
+        for_writes_in_flight = self._writes_end_at + self.timing.margin - now
         return ceil(max(for_future_writes, for_writes_in_flight))
 
-    def may_write(self, now: float, extra: float = 0.0) -> bool:
-        """Whether a write that is sent now, with `extra` seconds, will finish before another replica can lead.
+    def admit_write(self, now: float, extra: float = 0.0) -> bool:
+        """Admit a write with `extra` seconds if it will end before another replica can lead. Else return False.
 
-        If so, the end of that write is recorded, and all later proposals state a duration that outlasts the write.
+        All later proposals state a duration that outlasts the admitted write.
         """
         if self.state is not LeaderState.LEADING or now >= self._gives_up_at:
             return False
         write_ends = now + self.timing.write + extra
-        lease_ends = self._renewed_at + self.timing.lease + self.covered()
+        lease_ends = self._renewed_at + self.timing.lease + self.covered_extra_seconds()
         if write_ends > lease_ends - self.timing.margin:
             return False
-        self._writes_end = max(self._writes_end, write_ends)
+        self._writes_end_at = max(self._writes_end_at, write_ends)
         return True
 
-    def covered(self) -> float:
+    def covered_extra_seconds(self) -> float:
         """Return the extra seconds for a write that the Lease covers, even if an unanswered renewal is applied."""
         confirmed = 0.0 if self.record is None else self.record.duration
-        unanswered = [sent.duration for sent in self._sent.values() if sent.sent_at >= self._renewed_at]
+        unanswered = [sent.duration for sent in self._sent_by_renew_time.values() if sent.sent_at >= self._renewed_at]
         # The Lease may end up with any of these durations, so only the shortest is certain.
         shortest = min([confirmed, *unanswered])
         return max(0.0, shortest - self.timing.lease)
@@ -200,7 +208,7 @@ class Election:
             return None
         return known
 
-    def wait(self, now: float) -> float:
+    def seconds_to_next_step(self, now: float) -> float:
         """Return the seconds until the next read or renewal, after a successful step."""
         timing = self.timing
         if self.state is LeaderState.LEADING:
@@ -212,7 +220,7 @@ class Election:
             return timing.poll
         return min(timing.poll, self._free_at(known) - now)
 
-    def left(self, now: float) -> float:
+    def request_timeout(self, now: float) -> float:
         """Return the timeout for a request in seconds. A leader's timeout never extends past its renew deadline."""
         if self.state is not LeaderState.LEADING:
             return self.timing.request
@@ -247,4 +255,4 @@ class Election:
 
     def _free_at(self, known: LeaseRecord) -> float:
         # Honour a longer duration in the Lease, but never wait less than our own lease duration.
-        return self._seen_at + max(known.duration, self.timing.lease)
+        return self._record_seen_at + max(known.duration, self.timing.lease)

@@ -2,6 +2,16 @@
 
 Every request has a timeout, so that a hanging request cannot stop a leader from giving up. The state machine in the
 `election` module interprets the results.
+
+A replica uses its `Elector` in this order:
+
+1. `read_before_listing`, so that it can tell later whether another leader may have written after the lists.
+2. `run`, which repeats a *step* and a pause. In a step, a standby reads the Lease, and acquires it if it is free. A
+   leader renews the Lease, and reads it first only after a failure or a conflict.
+3. `release`, so that the next leader need not wait for the Lease to expire.
+
+A conflict means that the Lease has changed unseen, so the next step follows at once. A second conflict before a step
+succeeds counts as a failure, which is logged and retried after a delay.
 """
 
 import asyncio
@@ -89,7 +99,9 @@ class Elector:
         wanted_extra: Callable[[], float] = lambda: 0.0,
     ) -> None:
         self.election = election
-        self.address = self.extender = self.tls_name = ""
+        self.address = ""
+        self.extender = ""
+        self.tls_name = ""
         """What this replica publishes in the Lease while it leads. `LeaseRecord` describes the three fields."""
         self._wanted_extra = wanted_extra
         """Returns the extra seconds that writes should get."""
@@ -101,39 +113,37 @@ class Elector:
         self._sleep = sleep
         self._has_current_lease = False
         """False after a failure, so that even a leader reads the Lease before its next renewal."""
-        self._had_conflict = False
+        self._has_unresolved_conflict = False
         """Whether a step has ended with a conflict or a missing Lease since the last successful step."""
         self._last_stamp = datetime.min.replace(tzinfo=UTC)
-        self._was_free = False
-        """Whether `look` found the Lease missing or released."""
-        self._lease_at_look: LeaseRecord | None = None
-        """The Lease as `look` found it, or None if it found none."""
+        self._was_free_before_listing = False
+        """Whether `read_before_listing` found the Lease missing or released."""
+        self._lease_before_listing: LeaseRecord | None = None
+        """The Lease as `read_before_listing` found it, or None if it found none."""
 
-    async def look(self) -> None:
-        """Read the Lease before the cluster is listed, for `is_first`. A failure is left to `run` to report."""
+    async def read_before_listing(self) -> None:
+        """Remember the Lease as it is before the cluster is listed. A failure is left to `run` to report."""
         with suppress(KubeError):
             record = await self._read()
-            self._lease_at_look = record
-            self._was_free = record is None or not record.holder
+            self._lease_before_listing = record
+            self._was_free_before_listing = record is None or not record.holder
 
     @property
-    def is_first(self) -> bool:
-        """For the leader: whether the Lease was missing or released at `look`, and nobody else has held it since.
+    def lists_have_all_earlier_writes(self) -> bool:
+        """For the leader: whether the Lease was missing or released before the lists, and nobody else has held it.
 
-        If so, the lists that followed `look` have all writes of earlier leaders, so the new leader need not wait for
-        its watches to show them.
+        If so, no earlier leader has written since the lists, so the new leader need not wait for its watches.
         """
-        # `foreign` is the last Lease that `run` has seen from another replica. If nobody else has led since `look`,
-        # that is still the released Lease which `look` found. If the Lease was missing, both are None.
-        return self._was_free and self.election.foreign == self._lease_at_look
+        # If nobody else has led since, the last foreign Lease is still the released one from before the lists. If the
+        # Lease was missing then, both are None.
+        return self._was_free_before_listing and self.election.last_foreign_lease == self._lease_before_listing
 
     async def run(self, changed: Callable[[], None] = lambda: None) -> None:
         """Call `changed` after each step, until leadership is lost. On a standby replica, this never returns."""
         election = self.election
         while True:
             delay = await self._step()
-            # `passes` tells the state machine the time, so that a leader gives up at its renew deadline.
-            election.passes(self._clock.monotonic())
+            election.check_renew_deadline(self._clock.monotonic())
             self._log.record_leader(election.leader(self._clock.monotonic()), election.state)
             changed()
             if election.state is LeaderState.LOST:
@@ -153,7 +163,7 @@ class Elector:
 
         If the replica has missed its renew deadline, this call also wakes `run`, which then returns.
         """
-        self.election.passes(self._clock.monotonic())
+        self.election.check_renew_deadline(self._clock.monotonic())
         if self.election.state is LeaderState.LOST:
             self.renew_now()
         return self.election.state is LeaderState.LEADING
@@ -206,41 +216,41 @@ class Elector:
         except KubeError as error:
             return self._handle_failure(error)
 
-        self._had_conflict = False
+        self._has_unresolved_conflict = False
         self._log.record_success()
-        return self.election.wait(self._clock.monotonic())
+        return self.election.seconds_to_next_step(self._clock.monotonic())
 
     async def _read_if_needed(self) -> None:
         """A standby reads the Lease in every step. A leader knows the Lease from its own last renewal."""
         if self.election.state is LeaderState.WAITING or not self._has_current_lease:
             record = await self._read()
-            self.election.sees(record, self._clock.monotonic())
+            self.election.record_lease(record, self._clock.monotonic())
             self._has_current_lease = True
 
     async def _acquire_or_renew(self) -> None:
         """Write the Lease, if the state machine allows that now."""
         election = self.election
-        election.passes(self._clock.monotonic())
+        election.check_renew_deadline(self._clock.monotonic())
         renew_time = self._next_renew_time()
         proposal = election.proposal(self._clock.monotonic(), renew_time, self.address, self._wanted_extra())
         if proposal is None:
             return
 
         # Without a version, the write creates the Lease.
-        version = "" if election.absent or election.record is None else election.record.version
-        election.sends(proposal, self._clock.monotonic())
+        version = "" if election.is_lease_missing or election.record is None else election.record.version
+        election.record_proposal(proposal, self._clock.monotonic())
         published = replace(proposal, extender=self.extender, tls_name=self.tls_name)
         stored = await self._write(published, version)
-        election.sees(stored, self._clock.monotonic())
+        election.record_lease(stored, self._clock.monotonic())
 
     def _handle_conflict(self, error: KubeError) -> float:
         """Return the delay after a step that found the Lease changed or missing."""
-        if self._had_conflict:
+        if self._has_unresolved_conflict:
             # The cause of a repeated conflict may be permanent, such as a missing namespace or a webhook.
             return self._handle_failure(error)
 
         # Another replica changed the Lease, or one of our renewals was applied late. So read the Lease again.
-        self._had_conflict = True
+        self._has_unresolved_conflict = True
         self._has_current_lease = False
         return _AT_ONCE
 
@@ -249,7 +259,7 @@ class Elector:
         self._has_current_lease = False
         self._log.record_error(error)
         retry_delay = self.election.timing.again
-        seconds_left = self.election.left(self._clock.monotonic())
+        seconds_left = self.election.request_timeout(self._clock.monotonic())
         return min(retry_delay, seconds_left)
 
     async def _read(self) -> LeaseRecord | None:
@@ -260,7 +270,7 @@ class Elector:
 
     async def _with_timeout(self, request: Callable[[float], Awaitable[T]]) -> T:
         """Run a request with an outer timeout. Its own timeout does not cover a hang before the request is sent."""
-        seconds = self.election.left(self._clock.monotonic())
+        seconds = self.election.request_timeout(self._clock.monotonic())
         try:
             async with asyncio.timeout(seconds):
                 return await request(seconds)

@@ -8,18 +8,18 @@ CAP_SECONDS: Final = 10.0
 """The backoff after failures starts at BASE_SECONDS, and doubles up to this limit."""
 HEALTHY_SECONDS: Final = 10.0
 """A watch that lasted this long resets the backoff, even if it ended with an error."""
-SHORT_SECONDS: Final = 1.0
+SHORT_WATCH_SECONDS: Final = 1.0
 """A watch that closes sooner counts as a failure, because reopening it at once would be a hot loop."""
 _MAX_DOUBLINGS: Final = 16
 """Limits the exponent of the backoff, so that it cannot overflow."""
 
 
 def random_chance() -> float:
-    """Return a random number from 0 to 1, for the argument `chance` of `Reconnect`."""
+    """Return a random number from 0 to 1, for the argument `chance` of `RequestBackoff`."""
     return random.random()  # noqa: S311 -- spreads retries
 
 
-class Reconnect:
+class RequestBackoff:
     """The backoff of one kind. Times are monotonic seconds, and `chance` is a random number from 0 to 1 for jitter.
 
     Consecutive failures back off exponentially, and Retry-After is honoured. A watch that the server closes normally is
@@ -29,10 +29,10 @@ class Reconnect:
     def __init__(self) -> None:
         self.failures = 0
         self._not_before = 0.0
-        self._has_expired = False
+        self._has_seen_expired_version = False
         """Whether an expired version is among the consecutive failures."""
 
-    def failed(self, now: float, *, chance: float, lived: float = 0.0, retry_after: float = 0.0) -> None:
+    def record_failure(self, now: float, *, chance: float, lived: float = 0.0, retry_after: float = 0.0) -> None:
         """Record that a request failed, or that a watch ended with an error after `lived` seconds."""
         if lived >= HEALTHY_SECONDS:
             self._reset()
@@ -44,32 +44,32 @@ class Reconnect:
         jittered_delay = full_delay * (0.5 + chance / 2)
         self._not_before = now + max(jittered_delay, retry_after)
 
-    def expired(self, now: float, *, chance: float, lived: float) -> None:
+    def record_expired_version(self, now: float, *, chance: float, lived: float) -> None:
         """Record that a watch ended after `lived` seconds because the server no longer has its resource version.
 
         A server that has restarted says so at once. The outage is then over, so its failures must not delay the next
         list. Only versions that expire again and again back off.
         """
-        if not self._has_expired:
+        if not self._has_seen_expired_version:
             self._reset()
-        self.failed(now, chance=chance, lived=lived)
-        self._has_expired = True
+        self.record_failure(now, chance=chance, lived=lived)
+        self._has_seen_expired_version = True
 
-    def closed(self, now: float, *, chance: float, lived: float) -> None:
+    def record_closed_watch(self, now: float, *, chance: float, lived: float) -> None:
         """Record that the server closed a watch normally after `lived` seconds."""
-        if lived < SHORT_SECONDS:
-            self.failed(now, chance=chance)
+        if lived < SHORT_WATCH_SECONDS:
+            self.record_failure(now, chance=chance)
         else:
             self._reset()
 
-    def listed(self) -> None:
+    def record_list(self) -> None:
         """Record a successful list. The failure count stays, so a watch that fails after each list still backs off."""
         self._not_before = 0.0
 
-    def wait(self, now: float) -> float:
+    def seconds_left(self, now: float) -> float:
         """Return the seconds until the next request may be sent."""
         return max(self._not_before - now, 0.0)
 
     def _reset(self) -> None:
         self.failures = 0
-        self._has_expired = False
+        self._has_seen_expired_version = False

@@ -3,6 +3,16 @@
 When the API server goes down, every watch fails again and again. An API server that starts also answers 403 and 404 for
 a moment. To keep the log readable, the outage is reported to the `OutageLog`, which all watches share. A *quiet time*
 follows, in which the failures of this resource are not logged.
+
+| a request fails with | what happens |
+|---|---|
+| no answer, or "try later" | it is reported as an outage, and the quiet time begins or is extended |
+| the same, for an optional resource of a reachable API server | it is no outage; one quiet time, then it is logged |
+| another error, while others report an outage | one quiet time, then it is logged |
+| another error otherwise | it is logged, and again when its text changes or a minute has passed |
+
+A success ends the quiet time. Apart from failures, one line is logged whenever the resource becomes *absent*, which
+means that it counts as empty, or stops being absent.
 """
 
 from typing import Final
@@ -58,7 +68,7 @@ class ResourceHealth:
     def record_failure(self, error: KubeError, now: float) -> None:
         """Log a failed request, unless the failure is part of an outage."""
         if is_outage(error):
-            self._report_outage(error, now)
+            self._report_outage_and_begin_quiet_time(error, now)
         elif self._log.in_outage and self._quiet_until is None:
             # Another watch or the election has noticed an outage, so this failure is probably a part of it.
             self._quiet_until = now + _QUIET_SECONDS
@@ -90,7 +100,7 @@ class ResourceHealth:
         """Log that the resource is read in an older API version than Berth declares."""
         self._log.info(f"reading {api.resource} as {api.version}", kind=self._kind)
 
-    def _report_outage(self, error: KubeError, now: float) -> None:
+    def _report_outage_and_begin_quiet_time(self, error: KubeError, now: float) -> None:
         """Report an outage to the `OutageLog`, if the failure shows one, and begin the quiet time.
 
         An optional resource may fail alone, as when its conversion webhook is down. Unless the API server is

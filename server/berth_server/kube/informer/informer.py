@@ -5,7 +5,15 @@ GoneError, such as for an expired resource version; the caller then lists again.
 interpret objects.
 
 A resource is "absent", and counts as empty, if it is an add-on API that the cluster does not serve in a version that
-Berth can read, or if it is optional and Berth is forbidden to list it.
+Berth can read, or if it is optional and Berth is forbidden to list it. `watch` then only polls, and raises
+GoneError when that changes.
+
+A restore of etcd from a backup takes the versions back. A watch that resumed at version 900 of a cluster which is now
+at 700 would miss the next changes. So before it resumes, the informer compares its version with the API server's,
+unless the last watch has advanced and has run until its timeout.
+
+The last section serves code that waits for the watch to catch up, such as a new leader. It finds the version that the
+watch must reach, with requests of its own that do not disturb the watch.
 """
 
 import asyncio
@@ -18,7 +26,7 @@ from typing import Final
 from berth_server.api.ports import EventType, GoneError, KubeError, Listing, NotFoundError, WatchEvent
 from berth_server.kube.client.api_errors import DisconnectedError, UnavailableError
 from berth_server.kube.client.connection import Connection
-from berth_server.kube.informer.backoff import SHORT_SECONDS, Reconnect, random_chance
+from berth_server.kube.informer.backoff import SHORT_WATCH_SECONDS, RequestBackoff, random_chance
 from berth_server.kube.informer.endpoint import ResourceEndpoint
 from berth_server.kube.informer.health import ResourceHealth
 from berth_server.kube.informer.pages import listings_of, newest_in, pages_of
@@ -63,7 +71,7 @@ class Informer:
         self._decoder = decoder
         self._metrics = metrics
         self._monotonic = clock.monotonic
-        self._backoff = Reconnect()
+        self._backoff = RequestBackoff()
         self._health = ResourceHealth(followed, log, clock)
         self._endpoint = ResourceEndpoint(followed, decoder, connection, self._health, clock, silence)
         metrics.watch_last_event_age[followed.kind].set_function(self.age)
@@ -81,7 +89,7 @@ class Informer:
         """
         while True:
             await self._wait_out(self._backoff)
-            absent = None
+            absent: Absence | None = None
             try:
                 await self._endpoint.discover()
                 if self._endpoint.is_unreadable:
@@ -100,7 +108,7 @@ class Informer:
                 self._record_absence(absent)  # before the page takes effect, because the caller may pause after it
                 yield Listing(self._kind, _NO_VERSION, resources=(), absent=absent)
 
-            self._backoff.listed()
+            self._backoff.record_list()
             self._health.record_success()
             self._record_absence(absent)
             return
@@ -135,14 +143,14 @@ class Informer:
             raise GoneError(f"{self._followed.api.resource} can be listed again")
 
         version = since
-        may_be_restored = False  # whether etcd may have been restored from a backup since `version` was seen
+        must_check_for_restore = False
         while True:
             await self._wait_out(self._backoff)
             opened_at = self._monotonic()
             try:
-                if may_be_restored:
+                if must_check_for_restore:
                     await self._check_can_resume(version)
-                may_be_restored = True  # a restore may be what ends the next watch
+                must_check_for_restore = True  # a restore may be what ends the next watch
 
                 version_at_open = version
                 async for event in self._endpoint.stream(version, _jittered_watch_seconds()):
@@ -151,7 +159,7 @@ class Informer:
 
                 # A watch that has advanced and has run until its timeout proves that etcd was not restored.
                 if version > version_at_open and self._monotonic() - opened_at >= _FULL_WATCH_SECONDS:
-                    may_be_restored = False
+                    must_check_for_restore = False
             except NotFoundError as error:
                 # The list that follows logs why the resource is missing.
                 self._record_watch_end("gone", None, opened_at)
@@ -166,10 +174,10 @@ class Informer:
 
     async def _poll_while_absent(self) -> None:
         """Poll until the resource is available, or absent for another reason. The interval grows to ten seconds."""
-        poll_backoff = Reconnect()
+        poll_backoff = RequestBackoff()
         while True:
             # Counting each poll as a failure doubles the interval.
-            poll_backoff.failed(self._monotonic(), chance=random_chance())
+            poll_backoff.record_failure(self._monotonic(), chance=random_chance())
             await self._wait_out(poll_backoff)
             try:
                 if await self._has_absence_changed():
@@ -206,13 +214,13 @@ class Informer:
 
         now = self._monotonic()
         lived = now - opened_at
-        has_worked = self._health.last_data_at >= opened_at and lived >= SHORT_SECONDS
+        has_worked = self._health.last_data_at >= opened_at and lived >= SHORT_WATCH_SECONDS
         # A load balancer cuts a watch that is idle for its timeout. If more is wrong, the next request shows that.
         was_cut_while_idle = has_worked and isinstance(error, DisconnectedError)
         if error is None or was_cut_while_idle:
-            self._backoff.closed(now, chance=random_chance(), lived=lived)
+            self._backoff.record_closed_watch(now, chance=random_chance(), lived=lived)
         elif isinstance(error, GoneError):
-            self._backoff.expired(now, chance=random_chance(), lived=lived)  # this is normal, so it is not logged
+            self._backoff.record_expired_version(now, chance=random_chance(), lived=lived)  # normal, so not logged
         else:
             self._record_failure(error, lived=lived)
 
@@ -269,14 +277,14 @@ class Informer:
 
     # --- backoff --------------------------------------------------------------------------------------------------
 
-    async def _wait_out(self, backoff: Reconnect) -> None:
-        await asyncio.sleep(backoff.wait(self._monotonic()))
+    async def _wait_out(self, backoff: RequestBackoff) -> None:
+        await asyncio.sleep(backoff.seconds_left(self._monotonic()))
 
     def _record_failure(self, error: KubeError, *, lived: float = 0.0) -> None:
         """Back off after a failed request, and log the failure unless it is part of an outage."""
         now = self._monotonic()
         retry_after = error.retry_after if isinstance(error, UnavailableError) else 0.0
-        self._backoff.failed(now, chance=random_chance(), lived=lived, retry_after=retry_after)
+        self._backoff.record_failure(now, chance=random_chance(), lived=lived, retry_after=retry_after)
         self._health.record_failure(error, now)
 
 

@@ -19,8 +19,11 @@ _UIDS: Final = uuid.uuid5(uuid.NAMESPACE_DNS, "berth.dev")
 _WITH_PRIORITY: Final = ("Pod", POD_GROUP, COMPOSITE_POD_GROUP)
 
 
-def with_uid_and_creation_time(manifest: ManifestObject, default_time: str) -> JSON | Verbatim:
-    """Return the object for the store, with a UID and a creation time."""
+def complete_for_store(manifest: ManifestObject, default_time: str) -> JSON | Verbatim:
+    """Return the object for the store, with a UID and a creation time.
+
+    Decoded JSON is copied. A `Verbatim`, which is still the bytes of its file, is completed in place.
+    """
     raw = manifest.raw
     if manifest.uid and manifest.created:
         return raw
@@ -59,10 +62,13 @@ def with_priorities(objects: list[ManifestObject], note: Callable[[str], None]) 
     classes = PriorityClasses(class_manifests)
     missing_classes: dict[str, str] = {}  # by the name of the class, the title of the first object that needs it
     for manifest in objects:
-        if _may_need_class(manifest, classes):
-            yield _with_priority(manifest, classes, missing_classes)
-        else:
+        if not _may_need_class(manifest, classes):
             yield manifest
+            continue
+        completed, missing_class = _with_priority(manifest, classes)
+        if missing_class is not None:
+            missing_classes.setdefault(missing_class, manifest.title)
+        yield completed
 
     for name, title in missing_classes.items():
         note(f"{title} gets priority 0: it has no spec.priority, and the files have no valid PriorityClass {name}")
@@ -79,22 +85,19 @@ def _may_need_class(manifest: ManifestObject, classes: PriorityClasses) -> bool:
     return b"priorityClassName" in bytes(manifest.raw.source)
 
 
-def _with_priority(
-    manifest: ManifestObject, classes: PriorityClasses, missing_classes: dict[str, str]
-) -> ManifestObject:
-    """Return the object with the fields of its class. If that class does not exist, add it to `missing_classes`."""
+def _with_priority(manifest: ManifestObject, classes: PriorityClasses) -> tuple[ManifestObject, str | None]:
+    """Return the object with the fields of its class, and the name of that class if it is missing, or else None."""
     raw = manifest.whole()
     spec = raw.get("spec")
     if not isinstance(spec, dict):
-        return manifest
+        return manifest, None
     class_name = classes.needed_by(spec)
     if class_name is None:
-        return manifest
+        return manifest, None
 
     fields = classes.fields(class_name)
     if fields is None:
-        missing_classes.setdefault(class_name, manifest.title)
-        return manifest
+        return manifest, class_name
     if fields.get("preemptionPolicy") != "Never":
         fields.pop("preemptionPolicy", None)  # only a class that never preempts overrides the object's policy
-    return structs.replace(manifest, raw=raw | {"spec": spec | fields})
+    return structs.replace(manifest, raw=raw | {"spec": spec | fields}), None

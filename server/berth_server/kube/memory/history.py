@@ -58,7 +58,7 @@ class History:
                 waiter.set_result(None)
         self._waiting.clear()
 
-    def place_after(self, version: int) -> int:
+    def position_after(self, version: int) -> int:
         """Return the position of the first change after `version`. Raises GoneError if that change was dropped."""
         if version < self._oldest_watchable_version:
             raise GoneError(f"version {version} is too old: changes are kept from {self._oldest_watchable_version} on")

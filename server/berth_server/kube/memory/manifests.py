@@ -22,7 +22,7 @@ from berth.manifests.faults import FileWarning, shown
 from berth.manifests.quantities import RESOURCE_LISTS, doubtful_quantities
 from berth_server.kube.memory.bundles import BundleReader, LoadReporter
 from berth_server.kube.memory.cluster_time import infer_time, parse_as_of
-from berth_server.kube.memory.completion import check_unique_uids, with_priorities, with_uid_and_creation_time
+from berth_server.kube.memory.completion import check_unique_uids, complete_for_store, with_priorities
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifest_object import JSON, ManifestObject
 from berth_server.kube.memory.merging import merge_files
@@ -93,7 +93,7 @@ def load_cluster(
 
     default_creation_time = format_time(cluster_time.instant)
     prioritized = with_priorities(manifests, reporter.note)
-    objects = [with_uid_and_creation_time(manifest, default_creation_time) for manifest in prioritized]
+    objects = [complete_for_store(manifest, default_creation_time) for manifest in prioritized]
     check_unique_uids(manifest for manifest in manifests if manifest.kind in scheme.followed)
 
     _warn_of_first_doubtful_quantity(manifests, reporter)

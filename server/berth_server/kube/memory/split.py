@@ -3,6 +3,15 @@
 This fast path takes a fraction of the time and memory of a full parse. It knows only the layouts that programs such as
 kubectl write. For any other file `split` returns None, and `bundles` calls `berth.manifests.documents`, which parses
 the file or reports the error.
+
+The layouts are:
+
+- One JSON object, or several that each start a line.
+- YAML documents between `---` lines. Each is converted to JSON by itself.
+- Among those, a list as kubectl prints it: a line `items:`, and then items that start with an unindented `- `. The text
+  is cut at these lines and each item is converted by itself, so the whole list is never in memory as Python objects.
+
+The *head* of a document is its `apiVersion`, its `kind` and its still undecoded `items`.
 """
 
 import codecs
@@ -32,7 +41,7 @@ _BEFORE_JSON_OBJECT: Final = re.compile(rb"\n(?=\{)")
 """The line break between two top-level JSON objects."""
 
 
-class _Head(msgspec.Struct, rename="camel", gc=False):
+class _TypeAndItems(msgspec.Struct, rename="camel", gc=False):
     """The type of a document, and its raw `items` if it has that field."""
 
     api_version: str | None = None
@@ -47,10 +56,10 @@ class _Head(msgspec.Struct, rename="camel", gc=False):
 class _Document(msgspec.Struct, gc=False):
     """One document of a file. `source` is its JSON. That of a YAML list is empty, because `head` has the items."""
 
-    head: _Head
+    head: _TypeAndItems
     source: msgspec.Raw
 
-    def as_result(self) -> dict[str, Any] | msgspec.Raw:
+    def for_unpacker(self) -> dict[str, Any] | msgspec.Raw:
         """Return a list of objects, such as a PodList, as a mapping, and any other document as raw JSON."""
         head = self.head
         if head.items is msgspec.UNSET or not head.has_list_kind:
@@ -58,7 +67,7 @@ class _Document(msgspec.Struct, gc=False):
         return {"apiVersion": head.api_version, "kind": head.kind, "items": head.items}
 
 
-_heads: Final = msgspec.json.Decoder(_Head)
+_types_and_items: Final = msgspec.json.Decoder(_TypeAndItems)
 
 
 def split(file: File, aliases: Aliases, progress: Callable[[str], None]) -> list[Any] | None:
@@ -79,7 +88,7 @@ def split(file: File, aliases: Aliases, progress: Callable[[str], None]) -> list
         return None
     if file.is_member and any(document.head.items is msgspec.UNSET for document in documents):
         return None  # in a folder or an archive, a document that is not a list may be no Kubernetes object
-    return [document.as_result() for document in documents]
+    return [document.for_unpacker() for document in documents]
 
 
 def _is_utf8(data: bytes) -> bool:
@@ -99,7 +108,7 @@ def _split_json(data: bytes) -> list[_Document] | None:
     bom_length = len(codecs.BOM_UTF8) if data.startswith(codecs.BOM_UTF8) else 0
     view = memoryview(data)[bom_length:]
     try:
-        return [_Document(_heads.decode(view), msgspec.Raw(view))]
+        return [_Document(_types_and_items.decode(view), msgspec.Raw(view))]
     except msgspec.DecodeError as error:
         has_several_objects = "trailing characters" in str(error)
         return _split_json_sequence(view) if has_several_objects else None
@@ -112,7 +121,7 @@ def _split_json_sequence(view: memoryview) -> list[_Document] | None:
     line_breaks = [match.start() for match in _BEFORE_JSON_OBJECT.finditer(view)]
     parts = (view[start:end] for start, end in pairwise([0, *line_breaks, len(view)]))
     try:
-        return [_Document(_heads.decode(part), msgspec.Raw(part)) for part in parts]
+        return [_Document(_types_and_items.decode(part), msgspec.Raw(part)) for part in parts]
     except (msgspec.DecodeError, RecursionError):
         return None
 
@@ -155,7 +164,7 @@ class _YamlSplitter:
         if items_line := _ITEMS_LINE.search(self._data, start, end):
             return self._convert_list(start, end, items_line)
         source = msgspec.Raw(msgspec.json.encode(self._parse(start, end)))
-        return _Document(_heads.decode(source), source)
+        return _Document(_types_and_items.decode(source), source)
 
     def _convert_list(self, start: int, end: int, items_line: re.Match[bytes]) -> _Document | None:
         """Parse a list without its items first, and then each item alone. Return None if it is no list of objects."""
@@ -163,7 +172,7 @@ class _YamlSplitter:
         before_items = self._data[start : items_line.start()]
         after_items = self._data[item_bounds[-1] : end]
         text_without_items = (before_items + b"items: []\n" + after_items).decode()
-        head = _heads.decode(msgspec.json.encode(_parse_yaml(text_without_items, self._aliases)))
+        head = _types_and_items.decode(msgspec.json.encode(_parse_yaml(text_without_items, self._aliases)))
         if not head.has_list_kind or head.items != []:
             return None
 

@@ -3,6 +3,15 @@
 Versions, conflicts, the status subresource, merge patches and watches behave as in Kubernetes. The same contract tests
 run against this store and a real API server. Objects are stored as JSON bytes, so unknown fields survive and callers
 cannot mutate the objects.
+
+All kinds share one counter of resource versions. A write has two steps, with no `await` between them:
+
+1. `_successor` or `_encode_new_object` encodes the object with the next version. Nothing is stored yet, so the write
+   may still fail.
+2. `_commit` stores the object, advances the counter, and appends the change to the kind's `History` for the watches.
+
+`load` may also get a `Verbatim`: an object that is still the bytes of its file. It is stored as it is and without an
+event, and stays so until its first write.
 """
 
 import asyncio
@@ -194,7 +203,7 @@ class EmbeddedStore(Store):
         """
         for raw in objects:
             if isinstance(raw, Verbatim):
-                self._add_verbatim(raw)
+                self._take_over_verbatim(raw)
             else:
                 ref, stored = self._encode_new_object(raw, raw["metadata"])
                 self._record(ref, EventType.ADDED, stored)
@@ -255,7 +264,7 @@ class EmbeddedStore(Store):
 
     # --- helpers -----------------------------------------------------------------------------------------------
 
-    def _add_verbatim(self, new: Verbatim) -> None:
+    def _take_over_verbatim(self, new: Verbatim) -> None:
         """Take over an object that has its UID and creation time, and set its `version` in place.
 
         Watches get no event for the object, so they must list again.

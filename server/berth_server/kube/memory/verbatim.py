@@ -1,7 +1,13 @@
 """An object from a file that is known to decode, kept as a view of the file's bytes to save time and memory.
 
-The loader decodes each object to validate it. That struct is kept until the store's first list takes it, so that most
-objects are decoded only once.
+Four steps change or use a `Verbatim`, in this order:
+
+1. `unpack` decodes the object to validate it, and keeps that struct in `decoded`.
+2. `completion` fills in a missing `uid` and `created`.
+3. One store takes the object over, and sets `version`.
+4. `resource` hands out the struct, usually to the store's first list. So most objects are decoded only once.
+
+The first write to the object replaces the `Verbatim` in the store with encoded JSON.
 """
 
 from typing import Any
@@ -50,7 +56,7 @@ class Verbatim(msgspec.Struct, gc=False):
         return {**raw, **self.type_meta, "metadata": raw["metadata"] | known_overrides}
 
     def resource(self, decoder: Decoder) -> Resource:
-        """Return the object as a struct that no other caller has."""
+        """Return the object as a struct that no other caller has: `decoded` the first time, and then a new one."""
         resource = self.decoded or decoder.decode(self.kind, self.source)
         self.decoded = None
         metadata = resource.metadata

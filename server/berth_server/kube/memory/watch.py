@@ -64,7 +64,7 @@ class Watch(AsyncIterator[WatchEvent]):
     def _first_position(self) -> int:
         if self._since > self._store_version_at_start:
             raise GoneError(f"version {self._since} is newer than the latest version of this store")
-        return self._history.place_after(self._since)
+        return self._history.position_after(self._since)
 
     def _decode_event(self, change: StoredChange) -> WatchEvent:
         kind = self._kind

@@ -24,8 +24,8 @@ def won(election: Election, stamp: str, at: float, *, answered: float = 0.1) -> 
     """Simulate a successful Lease write that is sent at `at` and answered `answered` seconds later."""
     proposal = election.proposal(at, stamp, "me:1")
     assert proposal is not None
-    election.sends(proposal, at)
-    election.sees(proposal, at + answered)
+    election.record_proposal(proposal, at)
+    election.record_lease(proposal, at + answered)
 
 
 def standing_of(election: Election) -> LeaderState:
@@ -34,7 +34,7 @@ def standing_of(election: Election) -> LeaderState:
 
 def test_a_lease_that_is_not_there_is_taken_at_once() -> None:
     election = Election(ME)
-    election.sees(None, 0.0)
+    election.record_lease(None, 0.0)
     assert election.proposal(0.0, "t", "me:1") == LeaseRecord(ME, 15.0, "t", "t", 0, "me:1")
 
 
@@ -54,9 +54,9 @@ def test_a_lease_that_is_not_there_is_taken_at_once() -> None:
 def test_when_it_is_free(record: LeaseRecord, seen_again: tuple[LeaseRecord | None, ...], want_free_at: float) -> None:
     """The Lease is free once its duration (at least 15 s) has passed since the last observed change."""
     election = Election(ME)
-    election.sees(record, 0.0)
+    election.record_lease(record, 0.0)
     for each in seen_again:
-        election.sees(each, 5.0)
+        election.record_lease(each, 5.0)
     just_before = election.proposal(want_free_at - 0.001, "t", "")
     assert (just_before is None) == (want_free_at > 0)
     taken = election.proposal(want_free_at, "t", "")
@@ -68,8 +68,8 @@ def test_a_renewal_counts_from_when_it_was_sent() -> None:
     """A response that takes 3 s does not extend the lease, because other replicas may have seen the write earlier."""
     election = leading(at=100.0)
     won(election, "u", 102.0, answered=3.0)
-    assert election.may_write(102.0 + 5.0)
-    assert not election.may_write(102.0 + 5.001)
+    assert election.admit_write(102.0 + 5.0)
+    assert not election.admit_write(102.0 + 5.001)
 
 
 def test_an_unanswered_shorter_renewal_ends_the_extra_time() -> None:
@@ -77,26 +77,26 @@ def test_an_unanswered_shorter_renewal_ends_the_extra_time() -> None:
     election = leading(at=100.0)
     longer = election.proposal(102.0, "u", "", 29.0)
     assert longer is not None
-    election.sends(longer, 102.0)
-    assert election.covered() == 0
-    election.sees(longer, 102.1)
-    assert election.covered() == 29
+    election.record_proposal(longer, 102.0)
+    assert election.covered_extra_seconds() == 0
+    election.record_lease(longer, 102.1)
+    assert election.covered_extra_seconds() == 29
     shorter = election.proposal(104.0, "v", "")
     assert shorter is not None
-    election.sends(shorter, 104.0)
-    assert (election.may_write(104.0, 29.0), election.may_write(104.0)) == (False, True)
+    election.record_proposal(shorter, 104.0)
+    assert (election.admit_write(104.0, 29.0), election.admit_write(104.0)) == (False, True)
 
 
 def test_who_can_not_renew_gives_up() -> None:
     """The leader gives up for good after 10 s, before another replica can take over."""
     election = leading(at=100.0)
-    election.passes(109.999)
+    election.check_renew_deadline(109.999)
     assert standing_of(election) is LeaderState.LEADING
-    election.passes(110.0)
+    election.check_renew_deadline(110.0)
     assert standing_of(election) is LeaderState.LOST
     assert election.proposal(110.0, "u", "") is None
-    election.sees(LeaseRecord(ME, 15.0, "t", "t", 0, "", "1"), 111.0)
-    assert not election.may_write(111.0)
+    election.record_lease(LeaseRecord(ME, 15.0, "t", "t", 0, "", "1"), 111.0)
+    assert not election.admit_write(111.0)
 
 
 @pytest.mark.parametrize(
@@ -106,9 +106,9 @@ def test_who_can_not_renew_gives_up() -> None:
 def test_who_sees_another_holder_has_lost(seen: LeaseRecord) -> None:
     """Leadership is lost at once, even if the lease had time left."""
     election = leading()
-    election.sees(seen, 101.0)
+    election.record_lease(seen, 101.0)
     assert standing_of(election) is LeaderState.LOST
-    assert not election.may_write(101.0)
+    assert not election.admit_write(101.0)
 
 
 def test_an_own_renewal_whose_answer_was_lost_is_recognised() -> None:
@@ -116,22 +116,22 @@ def test_an_own_renewal_whose_answer_was_lost_is_recognised() -> None:
     election = leading(at=100.0)
     proposal = election.proposal(104.0, "u", "me:1")
     assert proposal is not None
-    election.sends(proposal, 104.0)
-    election.sees(proposal, 108.0)
-    election.passes(110.5)
+    election.record_proposal(proposal, 104.0)
+    election.record_lease(proposal, 108.0)
+    election.check_renew_deadline(110.5)
     assert standing_of(election) is LeaderState.LEADING
-    assert election.may_write(109.0)
-    assert not election.may_write(109.001)
+    assert election.admit_write(109.0)
+    assert not election.admit_write(109.001)
 
 
 def test_an_own_first_proposal_that_lands_too_late_is_renewed_first() -> None:
     """A proposal sent 10 s ago is too old to lead on, but the replica can renew its own Lease without waiting."""
     election = Election(ME)
-    election.sees(None, 0.0)
+    election.record_lease(None, 0.0)
     proposal = election.proposal(0.0, "t", "")
     assert proposal is not None
-    election.sends(proposal, 0.0)
-    election.sees(proposal, 10.0)
+    election.record_proposal(proposal, 0.0)
+    election.record_lease(proposal, 10.0)
     assert standing_of(election) is LeaderState.WAITING
     won(election, "u", 10.0)
     assert standing_of(election) is LeaderState.LEADING
@@ -140,7 +140,7 @@ def test_an_own_first_proposal_that_lands_too_late_is_renewed_first() -> None:
 def test_a_name_that_is_found_in_the_lease_is_nothing_to_lead_by() -> None:
     """This also holds just after boot, when the monotonic clock is still below the renew deadline."""
     election = Election(ME)
-    election.sees(LeaseRecord(ME, 15.0, "of another process", version="1"), 3.0)
+    election.record_lease(LeaseRecord(ME, 15.0, "of another process", version="1"), 3.0)
     assert standing_of(election) is LeaderState.WAITING
 
 
@@ -148,26 +148,26 @@ def test_a_renewal_is_sent_two_seconds_after_the_last_one_was() -> None:
     """The interval ignores response latency, so a slow API server does not keep the leader from writing."""
     election = leading(at=100.0)
     won(election, "u", 102.0, answered=1.5)
-    assert election.wait(103.5) == 0.5
+    assert election.seconds_to_next_step(103.5) == 0.5
     won(election, "v", 104.0, answered=2.5)
-    assert election.wait(106.5) == 0.0
+    assert election.seconds_to_next_step(106.5) == 0.0
 
 
 def test_a_leader_whose_lease_is_deleted_makes_it_again() -> None:
     """Other replicas still wait for the full lease duration, so none of them leads in the meantime."""
     election = leading()
-    election.sees(None, 101.0)
+    election.record_lease(None, 101.0)
     assert standing_of(election) is LeaderState.LEADING
-    assert election.absent
+    assert election.is_lease_missing
     assert election.proposal(101.0, "u", "me:1") == LeaseRecord(ME, 15.0, "u", "t", 0, "me:1")
 
 
 def test_who_is_no_candidate_never_proposes() -> None:
     """A reader only observes which replica leads."""
     election = Election(ME, candidate=False)
-    election.sees(None, 0.0)
+    election.record_lease(None, 0.0)
     assert election.proposal(0.0, "t", "") is None
-    election.sees(THEIRS, 0.0)
+    election.record_lease(THEIRS, 0.0)
     assert election.proposal(100.0, "t", "") is None
     assert election.leader(14.0) == THEIRS
     assert election.leader(15.0) is None
@@ -184,4 +184,4 @@ def test_a_stuck_leader_writes_nothing_after_its_renew_deadline():
     """The Lease would still cover the write, and the election loop has not run since."""
     election = Election(ME, Timing(137, 107, 26))
     won(election, "t", 0.0)
-    assert (election.may_write(106.9), election.may_write(107.0)) == (True, False)
+    assert (election.admit_write(106.9), election.admit_write(107.0)) == (True, False)

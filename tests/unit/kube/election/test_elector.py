@@ -70,10 +70,10 @@ async def test_the_lease_outlasts_a_long_write(crash_after: float, want_led_afte
     await clock.run_for(1)
     second = Replica("b", lease, clock)
     first.extra = 29
-    assert not first.election.may_write(clock.monotonic(), 29)
+    assert not first.election.admit_write(clock.monotonic(), 29)
     first.elector.renew_now()
     await clock.run_for(0)
-    assert first.election.may_write(clock.monotonic(), 29)
+    assert first.election.admit_write(clock.monotonic(), 29)
     first.extra = 0
     await clock.run_for(crash_after)
     await first.kill()
@@ -93,7 +93,7 @@ async def test_a_lease_that_is_released_is_taken_at_once() -> None:
     await clock.run_for(10)
     await first.kill()
     await first.elector.release()
-    assert not first.election.may_write(clock.monotonic())
+    assert not first.election.admit_write(clock.monotonic())
     await clock.run_for(1)
     assert second.leads
     await first.elector.release()
@@ -227,7 +227,7 @@ async def test_a_leader_keeps_writing_while_every_answer_is_slow(timing, latency
     await clock.run_for(2 * timing.renew)
     for _ in range(100):
         await clock.run_for(timing.renew / 37)
-        assert leader.election.may_write(clock.monotonic())
+        assert leader.election.admit_write(clock.monotonic())
     assert lease.record.duration == want_duration
     leader.way.there = 0.0
     await clock.run_for(2 * timing.renew)

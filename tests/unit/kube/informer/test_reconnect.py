@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth_server.kube.informer.backoff import CAP_SECONDS, HEALTHY_SECONDS, Reconnect
+from berth_server.kube.informer.backoff import CAP_SECONDS, HEALTHY_SECONDS, RequestBackoff
 
 NOW = 500.0
 
@@ -21,66 +21,66 @@ NOW = 500.0
 )
 def test_failures_in_a_row(failures: int, chance: float, want: float) -> None:
     """The delay doubles up to 10 s, and jitter picks a value between half and all of it."""
-    reconnect = Reconnect()
+    reconnect = RequestBackoff()
     for _ in range(failures):
-        reconnect.failed(NOW, chance=chance)
-    assert reconnect.wait(NOW) == pytest.approx(want)
+        reconnect.record_failure(NOW, chance=chance)
+    assert reconnect.seconds_left(NOW) == pytest.approx(want)
 
 
 def test_the_wait_passes() -> None:
     """The delay is measured from the time of the failure."""
-    reconnect = Reconnect()
-    reconnect.failed(NOW, chance=1.0)
-    assert reconnect.wait(NOW + 0.15) == pytest.approx(0.05)
-    assert reconnect.wait(NOW + 1) == 0
+    reconnect = RequestBackoff()
+    reconnect.record_failure(NOW, chance=1.0)
+    assert reconnect.seconds_left(NOW + 0.15) == pytest.approx(0.05)
+    assert reconnect.seconds_left(NOW + 1) == 0
 
 
 def test_the_server_is_given_the_time_that_it_asks_for() -> None:
     """Retry-After is a lower bound."""
-    reconnect = Reconnect()
-    reconnect.failed(NOW, chance=0.0, retry_after=7.0)
-    assert reconnect.wait(NOW) == 7.0
+    reconnect = RequestBackoff()
+    reconnect.record_failure(NOW, chance=0.0, retry_after=7.0)
+    assert reconnect.seconds_left(NOW) == 7.0
 
 
 def test_a_watch_that_lived_ends_the_row() -> None:
     """A watch that stayed healthy resets the backoff."""
-    reconnect = Reconnect()
+    reconnect = RequestBackoff()
     for _ in range(6):
-        reconnect.failed(NOW, chance=1.0)
-    reconnect.failed(NOW, chance=1.0, lived=HEALTHY_SECONDS)
-    assert reconnect.wait(NOW) == pytest.approx(0.2)
+        reconnect.record_failure(NOW, chance=1.0)
+    reconnect.record_failure(NOW, chance=1.0, lived=HEALTHY_SECONDS)
+    assert reconnect.seconds_left(NOW) == pytest.approx(0.2)
 
 
 def test_an_orderly_end_waits_for_nothing() -> None:
     """The API server routinely closes watches, so a clean close resets the backoff."""
-    reconnect = Reconnect()
-    reconnect.failed(NOW, chance=1.0)
-    reconnect.closed(NOW + 30, chance=1.0, lived=30.0)
-    assert reconnect.wait(NOW + 30) == 0
+    reconnect = RequestBackoff()
+    reconnect.record_failure(NOW, chance=1.0)
+    reconnect.record_closed_watch(NOW + 30, chance=1.0, lived=30.0)
+    assert reconnect.seconds_left(NOW + 30) == 0
     assert reconnect.failures == 0
 
 
 def test_watches_that_end_at_once_do_not_spin() -> None:
     """A clean close right after the start counts as a failure."""
-    reconnect = Reconnect()
+    reconnect = RequestBackoff()
     for _ in range(3):
-        reconnect.closed(NOW, chance=1.0, lived=0.1)
-    assert reconnect.wait(NOW) == pytest.approx(0.8)
+        reconnect.record_closed_watch(NOW, chance=1.0, lived=0.1)
+    assert reconnect.seconds_left(NOW) == pytest.approx(0.8)
 
 
 def test_a_list_between_failing_watches_does_not_make_them_spin() -> None:
     """If lists succeed but every watch fails, the backoff still grows."""
-    reconnect, waits = Reconnect(), []
+    reconnect, waits = RequestBackoff(), []
     for _ in range(3):
-        reconnect.failed(NOW, chance=1.0)
-        waits.append(reconnect.wait(NOW))
-        reconnect.listed()
-        assert reconnect.wait(NOW) == 0
+        reconnect.record_failure(NOW, chance=1.0)
+        waits.append(reconnect.seconds_left(NOW))
+        reconnect.record_list()
+        assert reconnect.seconds_left(NOW) == 0
     assert waits == pytest.approx([0.2, 0.4, 0.8])
 
 
-OUTAGE = [("failed", 0.0)] * 8
-EXPIRY = [("expired", 0.0)]
+OUTAGE = [("record_failure", 0.0)] * 8
+EXPIRY = [("record_expired_version", 0.0)]
 
 
 @pytest.mark.parametrize(
@@ -88,14 +88,16 @@ EXPIRY = [("expired", 0.0)]
     [
         pytest.param(OUTAGE + EXPIRY, 0.2, id="a restart"),
         pytest.param(EXPIRY * 3, 0.8, id="every watch expires"),
-        pytest.param([*EXPIRY, ("failed", 0.0), *EXPIRY], 0.8, id="errors and expiries in turn"),
-        pytest.param([*EXPIRY, ("failed", 30.0), *OUTAGE, *EXPIRY], 0.2, id="a second restart"),
-        pytest.param([*EXPIRY, ("closed", 30.0), *OUTAGE, *EXPIRY], 0.2, id="a restart after an orderly end"),
-        pytest.param([*EXPIRY * 3, ("expired", 30.0)], 0.2, id="a healthy watch expires"),
+        pytest.param([*EXPIRY, ("record_failure", 0.0), *EXPIRY], 0.8, id="errors and expiries in turn"),
+        pytest.param([*EXPIRY, ("record_failure", 30.0), *OUTAGE, *EXPIRY], 0.2, id="a second restart"),
+        pytest.param(
+            [*EXPIRY, ("record_closed_watch", 30.0), *OUTAGE, *EXPIRY], 0.2, id="a restart after an orderly end"
+        ),
+        pytest.param([*EXPIRY * 3, ("record_expired_version", 30.0)], 0.2, id="a healthy watch expires"),
     ],
 )
 def test_the_list_after_an_expired_version_does_not_pay_for_an_outage_that_is_over(history, want):
-    reconnect = Reconnect()
+    reconnect = RequestBackoff()
     for ending, lived in history:
         getattr(reconnect, ending)(NOW, chance=1.0, lived=lived)
-    assert reconnect.wait(NOW) == pytest.approx(want)
+    assert reconnect.seconds_left(NOW) == pytest.approx(want)
