@@ -73,7 +73,7 @@ async def _predicted(harness, manifest):
     request = await simulate_request(pb.SimulateRequest(steps=[whatif.step(manifest)]), no_pause(), deadline=None)
     (result,) = encoded(SimulateResponse, await harness.inspector.simulate(request)).results
     creator = Creator(harness.service.reader, SimulationLimits(harness.clock, no_pause(), inf), lambda _: False)
-    made = [(await creator.item(request.steps[0].what, "step")).admitted for _ in range(result.requested)]
+    made = [(await creator.create_next(request.steps[0].what, "step")).admitted for _ in range(result.requested)]
     assert not any(each.refusal or each.caveats for each in made)
     return [json.loads(each.manifest) for each in made]
 

@@ -47,7 +47,7 @@ async def rehearse_proposal(
     template is applied here. Raises OutOfEffortError and LimitReachedError.
     """
     survey.never_preempts = True
-    await survey.take(rollout.key.namespace)
+    await survey.collect_facts(rollout.key.namespace)
     reset_fork = survey.checkpoint()
 
     outcomes = []
@@ -113,7 +113,7 @@ def _apply_proposal(owner: Participant, rollout: CurrentRollout, proposal: Propo
         return
 
     # A model's `target` is the revision that it rolls out. The edited template becomes a further revision, named NEW.
-    owner.factory.derive(NEW, model.target, proposal.edit)
+    owner.factory.derive_revision(NEW, model.target, proposal.edit)
     policy = model.policy
     is_policy_known = rollout.is_stateful_set or rollout.stated_policy is not None
     if not is_policy_known:
@@ -177,14 +177,14 @@ async def _delete_outdated_pods(rehearsal: Rehearsal, owner: Participant) -> lis
     # Only a Pod of the real cluster has a UID, and a name that the user can delete.
     real_pods = [pod for pod in model.active if pod.item.uid]
     stuck_pods = [pod for pod in real_pods if not pod.node and model.must_be_deleted(pod)]
-    await rehearsal.remove(stuck_pods)
+    await rehearsal.force_delete(stuck_pods)
     await rehearsal.settle()
     return [pod.item.name for pod in stuck_pods]
 
 
 async def _set_policy(rehearsal: Rehearsal, owner: Participant, policy: UpdatePolicy) -> None:
     owner.model.apply(policy, owner.model.wanted, owner.model.target)
-    rehearsal.wake(owner)
+    rehearsal.queue_sync(owner)
     await rehearsal.settle()
 
 
@@ -199,6 +199,6 @@ def _helps_although_unfinished(rehearsal: Rehearsal, proposal: Proposal, outcome
     if stops_more_pods or only_waits:
         return False
     are_all_placed = bool(outcome.nodes) and all(outcome.nodes)
-    # An unattached Pod waits for a volume that another Node has. On a dead Node, no Pod starts.
-    can_all_start = not rehearsal.unattached and rehearsal.dead.isdisjoint(outcome.nodes)
+    # No Pod starts while another Node has its volume, or on a dead Node.
+    can_all_start = not rehearsal.pods_awaiting_volume and rehearsal.dead_nodes.isdisjoint(outcome.nodes)
     return are_all_placed and can_all_start

@@ -2,6 +2,12 @@
 
 `step` makes one `NamespaceReports` for each namespace of an answer. Most reports are only quoted beside Berth's own
 cause, such as a FailedMount Event for a Pod in ContainerCreating. A few replace the cause, which `causes` does.
+
+Who else is asked depends on what the answer is about:
+
+- A Pod with Kueue's scheduling gate: Kueue's Workload says why it is not admitted.
+- Any other waiting Pod: another scheduler may have refused it in an Event, or an autoscaler may be adding a Node.
+- A workload that lacks Pods: Kueue may hold it, or its controller's Events say why it cannot create them.
 """
 
 from collections.abc import Iterable, Sequence
@@ -41,9 +47,11 @@ class NamespaceReports:
         self._clock_time = now
         self._is_stopped = is_stopped
 
-    @property
-    def _now(self) -> int:
-        # The time of files is a guess, and an Event may have been repeated since. Then the newest Event gives the time.
+    def _judging_time(self) -> int:
+        """Return the time at which the age of Events is judged. Call it after reading them, which may advance it.
+
+        The time of files is a guess, and an Event may have been repeated since. Then the newest Event gives the time.
+        """
         if self._is_stopped:
             return max(self._clock_time, self._reading.newest_event_time)
         return self._clock_time
@@ -58,12 +66,12 @@ class NamespaceReports:
             return answer
 
         pod_subjects = subjects.pod_with_claims_and_owners(self._state, pod)
-        events_of_each = await self._reading.events(pod_subjects)
+        events_of_each = await self._reading.read_events(pod_subjects)
         reports = self._quote_events(pod, answer, zip(pod_subjects, events_of_each, strict=True))
         answer = _without_needless_advice(answer, reports)
         if answer.cause and answer.cause.reason == events.CREATING:
             # Only Events say why a Pod stays in ContainerCreating, so say so if there are none to read.
-            self._reading.call.note_if_without_events()
+            self._reading.shared.note_if_without_events()
 
         if answer.cause and kueue.ADMISSION_GATE in pod.gates:
             if unadmitted := await kueue.find_why_unadmitted(self._reading, pod_subjects, pod.labels):
@@ -81,21 +89,23 @@ class NamespaceReports:
         """Quote the current Events of the Pod and its objects, except those that add nothing to the answer."""
         reports = []
         for subject, events_of_subject in listed:
-            for event in events.current_warnings(events_of_subject, self._now):
+            for event in events.current_warnings(events_of_subject, self._judging_time()):
                 if autoscalers.is_of_autoscaler(event) or events.is_outdated(event, subject, pod):
                     continue
                 if not _repeats_answer(event, answer, pod):
-                    reports.append(events.report_of(event, self._now))
+                    reports.append(events.report_of(event, self._judging_time()))
         return reports
 
     async def _autoscaler_decisions(self, pod: Item, own_events: Sequence[Event]) -> Sequence[Report]:
         """Return what the autoscalers have decided for a Pod or, if it has one, for its group."""
-        other_members = self._reading.affordable_subjects(self._other_waiting_members(pod), _MAX_MEMBERS)
-        events_of_others = await self._reading.events(other_members)
+        other_members = self._reading.limit_subjects(self._other_waiting_members(pod), _MAX_MEMBERS)
+        events_of_others = await self._reading.read_events(other_members)
 
         nodes = autoscalers.NodeArrivals(self._state.view(pod), pod)
-        events_of_each = self._reading.call.pause.each([own_events, *events_of_others])
-        decisions_of_each = [autoscalers.last_decisions(listed, self._now, nodes) async for listed in events_of_each]
+        events_of_each = self._reading.shared.pause.each([own_events, *events_of_others])
+        decisions_of_each = [
+            autoscalers.last_decisions(listed, self._judging_time(), nodes) async for listed in events_of_each
+        ]
         return autoscalers.decisions_for_group(decisions_of_each)
 
     def _other_waiting_members(self, pod: Item) -> list[subjects.ReportSubject]:
@@ -123,9 +133,9 @@ class NamespaceReports:
             cause = Cause(SUSPENDED, unadmitted.message, unadmitted.facts)
             reports += unadmitted.reports
 
-        for events_of_owner in await self._reading.events(owners):
-            warnings = events.current_warnings(events_of_owner, self._now)
-            reports += [events.report_of(event, self._now) for event in warnings]
+        for events_of_owner in await self._reading.read_events(owners):
+            warnings = events.current_warnings(events_of_owner, self._judging_time())
+            reports += [events.report_of(event, self._judging_time()) for event in warnings]
 
         refusals = [report for report in reports if report.reason == REFUSED]
         if refusals and cause.reason in (NOT_CREATED, REFUSED):
@@ -150,7 +160,7 @@ class NamespaceReports:
 
     def _within_limit(self, reports: Sequence[Report]) -> Sequence[Report]:
         if len(reports) > MAX_REPORTS:
-            self._reading.call.note_limit(CORE_EVENTS)
+            self._reading.shared.note_limit(CORE_EVENTS)
         return tuple(reports[:MAX_REPORTS])
 
 
@@ -171,7 +181,7 @@ def _updated_summary(pending: PendingCause, new_cause: Cause | None) -> str:
     example_name = pending.items[0].name
     is_single_pod = pending.count == 1
 
-    if new_cause.reason == autoscalers.NODE_COMING:
+    if new_cause.reason == causes.NODE_COMING:
         whom = "" if is_single_pod else f" for pod/{example_name}"
         return f"a Node is coming{whom} ({pending.summary})"
     if old_cause and new_cause.message != old_cause.message:

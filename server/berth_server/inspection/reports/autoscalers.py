@@ -3,6 +3,14 @@
 After a TriggeredScaleUp Event, the best answer for a Pending Pod is "a Node is coming", not "add a Node". But no Event
 withdraws that promise. So each is compared with its age and with the Nodes that exist, and gets a `ReportMeaning`: the
 Node is coming, has arrived, is overdue, or was refused.
+
+An Event also depends on the earlier ones. For example, a cloud has run out of GPUs:
+
+1. The autoscaler asks for a Node, which is *coming*.
+2. After `STARTS_WITHIN`, that request is *overdue*.
+3. The autoscaler asks again. That promises nothing, so it is quoted as mere *progress*, beside the overdue request.
+
+Autoscalers decide for each Pod alone. For a group, `decisions_for_group` picks the member whose Events say most.
 """
 
 import re
@@ -11,25 +19,21 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Final, NamedTuple
 
-from berth_server.api.explanation import ExplainResult, Report, ReportMeaning
+from berth_server.api.explanation import Report, ReportMeaning
 from berth_server.inspection.reports.events import FAILED_SCHEDULING, is_recent, report_of
 from berth_server.kinds.pod.model.neighbours import is_being_set_up, node_group_of
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.reports import STARTS_WITHIN
-from berth_server.objects.advice import Cause, RemedyKind
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.objects.reports import Event
 from berth_server.state.view import View
 
-NODE_COMING: Final = "NodeComing"
 _TRIGGERED: Final = "TriggeredScaleUp"
 _FAILED: Final = "FailedScaleUp"
 _NOMINATED: Final = "Nominated"
 _NAMED_NODE: Final = re.compile(r" node/([^\s,]+)")
 """The Node that an Event of Karpenter names."""
-_NEEDLESS_REMEDIES: Final = (RemedyKind.REQUESTS, RemedyKind.SELECTOR, RemedyKind.TOLERATION, RemedyKind.ADD)
-"""The remedies that are not shown while a Node is coming."""
 _GROWTH: Final = re.compile(r" ([0-9]{1,6})->([0-9]{1,6})")
 """The old and the new size of a node group, as in `[{general 0->4 (max: 12)}]`."""
 _RELEVANCE_OF_PROBLEM: Final = 3
@@ -174,19 +178,3 @@ def _relevance(decisions: Sequence[Report]) -> int:
     if problems:
         return _RELEVANCE_OF_PROBLEM
     return _RELEVANCE_OF_EXISTING_NODE if meanings else _RELEVANCE_OF_NO_DECISION
-
-
-def led_by_coming_node(answer: ExplainResult, cause: Cause, whom: str) -> ExplainResult:
-    """Make the coming Node the cause, and drop the remedies that it makes needless. `whom` is "it" or "its group"."""
-    clause = f"a Node is coming for {whom}"
-    # `public` is the message for callers who may not list Nodes. None means that nothing needs hiding.
-    public = None if cause.public is None else f"{clause}; for now, {cause.public}"
-    remedies = [remedy for remedy in answer.remedies if remedy.kind not in _NEEDLESS_REMEDIES]
-    return replace(
-        answer,
-        cause=replace(cause, reason=NODE_COMING, message=clause, facts=cause.as_facts("For now"), public=public),
-        remedies=remedies,
-        would_fit_if=[remedy.phrase for remedy in remedies],
-        remedies_incomplete=False,
-        expected_start=None,
-    )

@@ -13,16 +13,20 @@ from typing import Final
 from berth_server.api.explanation import ExplainResult, Report, ReportMeaning
 from berth_server.api.results import Unschedulable
 from berth_server.api.verdict import VerdictCode
-from berth_server.inspection.reports import autoscalers, events, kueue
+from berth_server.inspection.reports import events, kueue
 from berth_server.kinds.pod.advice import stalls, volumes
 from berth_server.kinds.pod.model.controllers import NOT_CREATED
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.volume_objects import PersistentVolumeClaim
-from berth_server.objects.advice import REFUSED, Cause
+from berth_server.objects.advice import REFUSED, Cause, RemedyKind
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 
+NODE_COMING: Final = "NodeComing"
+"""The reason of the cause "a Node is coming"."""
+_NEEDLESS_REMEDIES: Final = (RemedyKind.REQUESTS, RemedyKind.SELECTOR, RemedyKind.TOLERATION, RemedyKind.ADD)
+"""The remedies that are not shown while a Node is coming."""
 _DELETED_CLAIM: Final = re.compile(r"pvc ([a-z0-9][a-z0-9.-]{0,252}) is being deleted")
 """Only a valid name matches, because it goes into a command and anybody can write an Event."""
 
@@ -44,8 +48,24 @@ def with_coming_node(answer: ExplainResult, pod: Item, reports: list[Report]) ->
     is_node_coming = any(report.meaning is ReportMeaning.NODE_COMING for report in reports)
     if answer.cause and is_node_coming:
         whom = "its group" if pod.group else "it"
-        return autoscalers.led_by_coming_node(answer, answer.cause, whom), reports
+        return _led_by_coming_node(answer, answer.cause, whom), reports
     return answer, reports
+
+
+def _led_by_coming_node(answer: ExplainResult, cause: Cause, whom: str) -> ExplainResult:
+    """Make the coming Node the cause, and drop the remedies that it makes needless. `whom` is "it" or "its group"."""
+    clause = f"a Node is coming for {whom}"
+    # `public` is the message for callers who may not list Nodes. None means that nothing needs hiding.
+    public = None if cause.public is None else f"{clause}; for now, {cause.public}"
+    remedies = [remedy for remedy in answer.remedies if remedy.kind not in _NEEDLESS_REMEDIES]
+    return replace(
+        answer,
+        cause=replace(cause, reason=NODE_COMING, message=clause, facts=cause.as_facts("For now"), public=public),
+        remedies=remedies,
+        would_fit_if=[remedy.phrase for remedy in remedies],
+        remedies_incomplete=False,
+        expected_start=None,
+    )
 
 
 def _needs_new_node(answer: ExplainResult, pod: Item) -> bool:

@@ -33,7 +33,7 @@ async def find_why_unadmitted(
 
     `owners` are the object and the others that may own its Workload, and `labels` are the object's own.
     """
-    workloads = await reading.workloads(owners, _selector(owners, labels))
+    workloads = await reading.read_workloads(owners, _selector(owners, labels))
     if not workloads:
         return _explain_without_workload(reading.namespace, labels)
     newest = max(workloads, key=lambda workload: workload.metadata.creation_timestamp or "")

@@ -2,6 +2,14 @@
 
 Users ask why a Pod waits during outages too. So a list that fails, times out or is forbidden never fails the call. It
 gives an empty page, and a note for the answer, such as "The API server did not list events in time, so ...".
+
+One `Reading` serves the whole call, and collects the notes, at most one for each resource. To read:
+
+1. `first_page` finds a version of the resource that is served, checks the caller's right to list it, and lists.
+2. If that page is truncated, `page` can list again with a selector. It does not check the right again.
+3. At the end, the caller adds `notes` to its answer.
+
+So an empty page does not show that nothing exists. Only `ListedPage.is_whole` does.
 """
 
 import asyncio
@@ -55,6 +63,7 @@ class Reading:
         self._served: dict[Api, bool] = {}
         """Whether the API server serves each resource that was asked for."""
         self.pause = pause
+        """Lets other tasks run during the long loops of this call."""
 
     @property
     def notes(self) -> list[str]:
@@ -100,7 +109,7 @@ class Reading:
             except (ValueError, msgspec.DecodeError, RecursionError) as error:
                 self._notes.setdefault(api.name, f"Some {api.resource} of namespace {namespace} are invalid: {error}.")
                 continue
-            for name in _referred_names(decoded):
+            for name in _names_to_index_by(decoded):
                 page.by_name[name].append(decoded)
 
         has_had_problem = api.name in self._notes
@@ -152,7 +161,7 @@ class Reading:
         self._notes.setdefault(api.name, f"{problem}, so {LIMITATIONS[api.name]}.")
 
 
-def _referred_names(decoded: Event | Conditioned) -> set[str]:
+def _names_to_index_by(decoded: Event | Conditioned) -> set[str]:
     """Return the names under which `ListedPage.by_name` lists an object."""
     if isinstance(decoded, Event):
         return {decoded.about.name}

@@ -4,8 +4,14 @@
 or removes a candidate, an item or a group. Each `Kind` (the adapter for Pods or Runs) defines how to copy, cordon and
 resize its candidates.
 
-What needs scheduling is only noted here, and `runner` does it: to start the DaemonSet Pods of an added Node, and to
-move the Pods of a drained one.
+What needs scheduling is only noted in the fields of `Editor`, and `runner` does it afterwards. For example, a request
+replaces Node n1:
+
+1. Add: `n1-new-1` joins the fork, still empty. The DaemonSet Pods that it needs go into `daemons_to_place`.
+2. Drain: n1 is cordoned. Its other Pods go into `items_to_evict`, and stay on n1 for now.
+3. Without: n1 goes into `remove_after_drain`. A Node that is not drained would be deleted at once.
+
+The candidate that is copied is the *model*. If an Add names none, a typical one is chosen.
 """
 
 from collections import Counter
@@ -37,15 +43,16 @@ class Editor:
     ) -> None:
         """`pools` are the pools that the simulation's steps use, and `changes` are all that will be applied."""
         self.added: list[Added] = []
-        self.evicted: list[Item] = []
+        """What each Add has done, for the simulation's result."""
+        self.items_to_evict: list[Item] = []
         """The items that are to leave the drained candidates. They are still in the fork."""
-        self.drained: set[str] = set()
+        self.drained_names: set[str] = set()
         """The names of the drained candidates."""
         self.remove_after_drain: list[str] = []
         """The UIDs of the candidates to delete once they are drained."""
-        self.daemons: list[tuple[Item, list[str]]] = []
+        self.daemons_to_place: list[tuple[Item, list[str]]] = []
         """Each DaemonSet item of a copied candidate, with the UIDs of the copies that still need it."""
-        self._leaving = {change.what for change in changes if isinstance(change, Cordon | Drain | Without)}
+        self._taken_away = {change.what for change in changes if isinstance(change, Cordon | Drain | Without)}
         """What the request cordons, drains or removes. Such a candidate is a poor model for new ones."""
         self._kinds = kinds
         self._fork = fork
@@ -55,7 +62,7 @@ class Editor:
         """The bytes of the related objects of all added candidates."""
 
     async def apply(self, change: Change, target: CandidateKey | Item | Group) -> None:
-        """Apply one change; `target` is the object that it names."""
+        """Apply one change. Only Without needs `target`, which is the candidate, item or group that it removes."""
         await self._pause()
         match change:
             case Add():
@@ -75,7 +82,7 @@ class Editor:
         daemons = [item for item in self._items_on(model) if item.is_daemon and not item.terminating]
         self.added.append(Added(model.name, change.count, len(daemons)))
         new_uids = await self._add_copies(model, change)
-        self.daemons += [(daemon, new_uids) for daemon in daemons]
+        self.daemons_to_place += [(daemon, new_uids) for daemon in daemons]
 
     def _model_for(self, change: Add) -> Candidate:
         """Return the candidate to copy, with the capacity that the change asks for."""
@@ -133,7 +140,7 @@ class Editor:
                 await self._remove_tree(target)
 
     def _remove_candidate(self, candidate: Candidate) -> None:
-        if candidate.name in self.drained:  # its items must still move
+        if candidate.name in self.drained_names:  # its items must still move
             self.remove_after_drain.append(candidate.uid)
         else:
             self._fork.delete(candidate.uid)
@@ -154,8 +161,8 @@ class Editor:
 
     def _drain(self, candidate: Candidate) -> None:
         self._cordon(candidate)
-        self.drained.add(candidate.name)
-        self.evicted += [item for item in self._items_on(candidate) if not item.is_daemon]
+        self.drained_names.add(candidate.name)
+        self.items_to_evict += [item for item in self._items_on(candidate) if not item.is_daemon]
 
     def _items_on(self, candidate: Candidate) -> list[Item]:
         items = (self._fork.items.get(uid) for uid in self._fork.occupancy.ledger.items_on(candidate.uid))
@@ -221,5 +228,5 @@ class Editor:
     def _rank_as_model(self, key: CandidateKey, candidate: Candidate) -> int:
         """Return 0 for the best models, such as healthy workers. One that the request takes away ranks at least 1."""
         rank = self._kinds[key.kind].simulation.replica_rank(candidate)
-        is_leaving = replace(key, name=candidate.name) in self._leaving
-        return max(rank, 1) if is_leaving else rank
+        is_taken_away = replace(key, name=candidate.name) in self._taken_away
+        return max(rank, 1) if is_taken_away else rank

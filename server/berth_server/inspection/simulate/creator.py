@@ -4,7 +4,10 @@ Most copies of a manifest are equal, so one item serves for all. Numbered copies
 `db` is `db-1`, and needs its own claim `data-db-1`, which is then created on the fork (the simulation's copy of the
 state). The bytes of what is created count against the simulation's limit.
 
-The argument `field` is the path of a manifest in the request, for error messages.
+Only claims are put on the fork here. An item is just returned, and gets onto the fork when the caller places it.
+
+The argument `what` is a manifest, and `field` is its path in the request, for error messages. If the copies are
+numbered, `what.numbered(n)` returns the manifest of copy n, followed by those of its claims. Otherwise it is None.
 """
 
 from collections import Counter
@@ -53,18 +56,20 @@ class Creator:
 
         return reset
 
-    async def item(self, what: HypotheticalItem, field: str, *, is_copy: bool = False) -> Item:
-        """Create the next copy of a manifest. Copies differ only if `what.numbered` is set."""
+    async def create_next(self, what: HypotheticalItem, field: str, *, is_copy: bool = False) -> Item:
+        """Create the next copy of a manifest. A numbered one gets its claims, and a name that no running Pod has."""
         if what.numbered is None:
             # An item without a UID is not in the cluster.
             return replace(self._reader.hypothetical(what, field, is_copy=is_copy), uid="")
-        return self.copy(await self._next_replica(what, field), field)
+        manifest = await self._create_claims_of_next(what, field)
+        return self.create_without_claims(manifest, field)
 
-    async def replica(self, what: HypotheticalItem, field: str, index: int) -> Item:
+    async def create_numbered(self, what: HypotheticalItem, field: str, index: int) -> Item:
         """Create copy number `index` with its claims, even if an item of that name runs."""
-        return self.copy(await self._create_claims(what, field, index), field)
+        manifest = await self._create_claims(what, field, index)
+        return self.create_without_claims(manifest, field)
 
-    def copy(self, what: HypotheticalItem, field: str) -> Item:
+    def create_without_claims(self, what: HypotheticalItem, field: str) -> Item:
         """Create an item without its claims. Its size counts against the limit, with what admission has added."""
         item = self._reader.hypothetical(what, field, is_copy=True)
         assert item.admitted is not None  # every item from a manifest has the result of its admission
@@ -72,7 +77,7 @@ class Creator:
         self._limits.created += max(item.admitted.size, size_of_label_index)
         return item
 
-    async def tree(self, inline: InlineGroup) -> InlineGroup:
+    async def create_claims_of_tree(self, inline: InlineGroup) -> InlineGroup:
         """Create the claims for the next copy of a tree. Raises LimitReachedError.
 
         In the tree that is returned, each Pod with claims has a manifest of its own, which names them.
@@ -80,24 +85,24 @@ class Creator:
         objects: list[InlineObject] = []
         for given in inline.objects:
             if given.what.has_claims:
-                objects += await self._replicas_with_claims(given)
+                objects += await self._create_claims_of_member(given)
             else:
                 objects.append(given)
         return replace(inline, objects=tuple(objects))
 
-    async def _replicas_with_claims(self, given: InlineObject) -> list[InlineObject]:
+    async def _create_claims_of_member(self, given: InlineObject) -> list[InlineObject]:
         """Create the claims for each copy of a member of a tree, and return a manifest for each copy."""
         count = 1 if given.copies is None else given.copies
         check_replicas(given.what, count, given.field)
-        replicas = []
+        manifests = []
         for _ in range(count):
             await self._limits.check()
-            replica = await self._next_replica(given.what, given.field)
-            self._limits.created += size_of(replica.manifest)
-            replicas.append(InlineObject(given.field, replica))
-        return replicas
+            of_copy = await self._create_claims_of_next(given.what, given.field)
+            self._limits.created += size_of(of_copy.manifest)
+            manifests.append(InlineObject(given.field, of_copy))
+        return manifests
 
-    async def _next_replica(self, what: HypotheticalItem, field: str) -> HypotheticalItem:
+    async def _create_claims_of_next(self, what: HypotheticalItem, field: str) -> HypotheticalItem:
         """Create the claims of the next ordinal, and return its Pod. Skip running Pods, whose claims are taken."""
         while True:
             manifest = await self._create_claims(what, field, self._ordinals[field])

@@ -49,7 +49,15 @@ class _Workload(Mutable):
 
 
 class ExistingPods:
-    """Serves one simulation. Raises PlacementError INVALID_FIELD."""
+    """Serves one simulation. Raises PlacementError INVALID_FIELD.
+
+    Two calls fill the tables that the other methods read:
+
+    1. `register_workloads` notes the workloads of the request. From then on, `owns` can answer.
+    2. `collect_pods` finds their Pods on the fork, and makes an item from each manifest to compare the Pods with.
+
+    For repeated steps the first call is left out. Then there are no workloads, and no Pods are found.
+    """
 
     def __init__(self, reader: Reader, fork: Fork, creator: Creator, limits: SimulationLimits) -> None:
         self._reader = reader
@@ -61,8 +69,8 @@ class ExistingPods:
         self._by_owner: dict[_Owner, _Workload] = {}
         """By each owner that the workload's Pods may name."""
 
-    async def name_workloads(self, steps: Sequence[Step]) -> None:
-        """Note which object each step comes from. Call this before the other methods."""
+    async def register_workloads(self, steps: Sequence[Step]) -> None:
+        """Note which workload each step comes from."""
         async for step in self._limits.pause.each(steps):
             for what, path in self._manifests(step):
                 self._add_manifest(step, what, path)
@@ -85,8 +93,8 @@ class ExistingPods:
         """Whether the item belongs to one of the workloads."""
         return self._workload_of(item) is not None
 
-    async def find_existing(self, *, updates: bool) -> None:
-        """Collect the items of each workload, before any step is placed. `updates` is True for an update."""
+    async def collect_pods(self, *, updates: bool) -> None:
+        """Collect the items of each workload, as the fork has them now. `updates` is True for an update."""
         if not self._by_owner:
             return
         async for item in self._limits.pause.each(list(self._fork.items.values())):
@@ -101,10 +109,10 @@ class ExistingPods:
 
     async def _create_templates(self, workload: _Workload) -> None:
         async for what, path in self._limits.pause.each(workload.manifests):
-            workload.templates.append(self._creator.copy(what, path))
+            workload.templates.append(self._creator.create_without_claims(what, path))
             check_created(self._limits.created, path)
 
-    def with_existing(self, result: StepResult) -> StepResult:
+    def with_running_count(self, result: StepResult) -> StepResult:
         """For a step that is no update, add to the result how many Pods of its workload were running already."""
         workload = self._workloads.get(result.step.field)
         is_already_placed = result.last.code is VerdictCode.PLACED  # the step names a running Pod, and adds none
@@ -123,7 +131,7 @@ class ExistingPods:
         template = self._workloads[step.field].templates[0]
         return not template.group
 
-    async def remove(self, step: Step) -> None:
+    async def remove_old_pods(self, step: Step) -> None:
         """Remove from the fork, and from the quotas, the existing items of an updated step that has no rollout."""
         workload = self._workloads.get(step.field)
         if workload is None:
@@ -132,8 +140,8 @@ class ExistingPods:
             self._creator.admission.release(item, workload.templates)
             self._fork.delete(item.uid)
 
-    def as_replacement(self, result: StepResult) -> StepResult:
-        """After `remove`, add to the step's result how many running Pods it has replaced, and the caveats."""
+    def with_replaced_count(self, result: StepResult) -> StepResult:
+        """After `remove_old_pods`, add to the step's result how many running Pods it has replaced, and the caveats."""
         workload = self._workloads.get(result.step.field)
         if result.step.may_lack_deployments and not result.fits:
             result = replace(result, caveats=[*result.caveats, _UNREAD_DEPLOYMENTS])

@@ -2,10 +2,13 @@
 
 A chart may bring a StorageClass and a claim along with the Deployment that uses them. Without these objects, the
 simulated Pods would wait for a missing claim. An object that placement does not read, such as a Service, is ignored.
-Bad input raises PlacementError INVALID_FIELD.
+
+`runner` calls `apply_objects` once, for the objects of the request. `creator` calls `create_missing` for the claims
+that a controller would create along with a Pod, such as `data-db-1`. Bad input raises PlacementError INVALID_FIELD.
 """
 
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -22,19 +25,25 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.admission import Admission
 
 
-async def apply_objects(
-    reader: Reader,
-    objects: Sequence[HypotheticalItem],
-    admission: Admission,
-    pause: ShortSteps,
-    earlier: dict[RelatedKey, Related | None],
-) -> list[StepResult]:
-    """Apply a request's objects, as `kubectl apply` would. Return a result for each object that would be refused.
+class AppliedObjects(NamedTuple):
+    """What has become of the related objects of a request."""
 
-    This also fills `earlier` with what each object has replaced, or None for a new object. Helm's pre-upgrade hooks run
-    in that earlier state. An object that is such a hook itself gets no entry, so the other hooks see it.
+    refused: list[StepResult]
+    """A result for each object that the API server would refuse."""
+    before_request: dict[RelatedKey, Related | None]
+    """What each applied object has replaced, or None for a new object.
+
+    Helm's pre-upgrade hooks run in that earlier state. An object that is such a hook itself has no entry, so the other
+    hooks see it.
     """
+
+
+async def apply_objects(
+    reader: Reader, objects: Sequence[HypotheticalItem], admission: Admission, pause: ShortSteps
+) -> AppliedObjects:
+    """Apply a request's objects to the fork that `reader` reads, as `kubectl apply` would."""
     refused = []
+    before_request: dict[RelatedKey, Related | None] = {}
     async for field, what in pause.each(_in_order_of_admission(reader, objects)):
         for admitted, new in _admit(reader, what, field):
             if refusal := admission.refusal(items=(), others=[admitted]):
@@ -44,10 +53,10 @@ async def apply_objects(
             admission.charge((), [admitted])  # counts the object, and no item, against the quotas
             before = reader.state.related.get(new.key)
             if not _is_pre_upgrade_hook(what):
-                earlier.setdefault(new.key, before)
+                before_request.setdefault(new.key, before)
             reader.state.put_related(new if before is None else applied_over(new, before))
     reader.state.take_events()  # drops the events, because a fork has no queue to wake
-    return refused
+    return AppliedObjects(refused, before_request)
 
 
 def _in_order_of_admission(reader: Reader, objects: Sequence[HypotheticalItem]) -> list[tuple[str, HypotheticalItem]]:
@@ -83,7 +92,7 @@ async def create_missing(
             if new.key not in state.related:
                 state.put_related(new)
                 created.append(admitted.of_part(f"{new.kind} {new.name}"))
-    state.take_events()
+    state.take_events()  # drops the events, as above
     return tuple(created)
 
 

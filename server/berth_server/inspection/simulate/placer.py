@@ -82,7 +82,7 @@ class Placer:
     async def _first_item(self, step: Step, subject: Item) -> Item:
         """Return the first item to place: one made from a manifest, the subject itself, or a pending copy of it."""
         if isinstance(step.what, HypotheticalItem):
-            return await self._creator.item(step.what, step.manifest_field, is_copy=step.copies)
+            return await self._creator.create_next(step.what, step.manifest_field, is_copy=step.copies)
         is_in_fork = subject.uid in self._fork.items  # False if a change has removed it
         if is_in_fork and not step.copies:
             return self._fork.items[subject.uid]
@@ -144,12 +144,12 @@ class Placer:
         await self._limits.pause()
         if self._preemptor is None:
             return None
-        return await self._preemptor.for_item(result, item)
+        return await self._preemptor.evict_for_item(result, item)
 
     async def _next_copy(self, step: Step, item: Item) -> Item:
         """Return the copy that follows `item`. Only numbered copies differ, such as the Pods of a StatefulSet."""
         if isinstance(step.what, HypotheticalItem) and step.what.numbered is not None:
-            return await self._creator.item(step.what, step.manifest_field)
+            return await self._creator.create_next(step.what, step.manifest_field)
         return item
 
     def _record_placement(self, placed: Placed, replaced: Item | None = None) -> None:

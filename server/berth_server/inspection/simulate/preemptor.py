@@ -6,6 +6,15 @@ The scheduler's own planner chooses the victims. They are deleted from the fork 
 The copies that a step places are never victims, so a later step never undoes an earlier one. Victims stay gone, except
 in a forecast, where their controllers replace them.
 
+There are three ways to evict:
+
+- `evict_for_item` chooses victims for one item, and deletes them.
+- A forecast does that in two calls, `plan` and `carry_out`, so that it can choose among equally good plans in between.
+- `evict_for_tree` deletes its victims only after an evaluation without them has placed more members.
+
+None of them puts the preemptor on the fork, which is left to the caller. All note what they did, and at the end of the
+simulation `with_preemptions` adds those notes to each step's result.
+
 The argument `result` is the result so far of the step that preempts. The victims are reported under that step.
 """
 
@@ -60,35 +69,36 @@ class Preemptor:
         """The priority with which each step preempts, by `result_key`."""
 
         real_preemptions = planner.in_flight()
-        self._spent = Counter(real_preemptions.spent)
+        self._budget_evictions = Counter(real_preemptions.spent)
         """The real and simulated evictions that count against each budget, by (its UID, its version)."""
-        # The planner must use the simulation's engines, so it gets a reader of its own.
+        # The planner must use the simulation's engines, so it gets a reader of its own. Its `in_flight` tells it of
+        # the preemptions under way, and here counts the simulated evictions against the budgets too.
         self._reader = copy(reader)
         self._reader.default_engines = engines
         self._planner = replace(
-            planner, reader=self._reader, in_flight=lambda: replace(real_preemptions, spent=self._spent)
+            planner, reader=self._reader, in_flight=lambda: replace(real_preemptions, spent=self._budget_evictions)
         )
 
     def checkpoint(self) -> Callable[[], None]:
         """Return a function that forgets all simulated evictions. Call `checkpoint` before the first eviction."""
-        spent = self._spent.copy()
+        spent = self._budget_evictions.copy()
 
         def reset() -> None:
-            self._spent = spent.copy()
+            self._budget_evictions = spent.copy()
             self._summaries = {}
 
         return reset
 
-    async def for_item(self, result: StepResult, item: Item) -> Placed | None:
+    async def evict_for_item(self, result: StepResult, item: Item) -> Placed | None:
         """Evict for an item that does not fit. Return its placement, or None if nothing was evicted."""
         return await self.carry_out(result, item, await self.plan(item))
 
     async def plan(
-        self, item: Item, spared: Container[str] = (), *, by_defaults: bool = False
+        self, item: Item, spared: Container[str] = (), *, with_default_config: bool = False
     ) -> Preemption | NoPreemption:
         """Choose victims whose UIDs are not in `spared`. Nothing is evicted yet.
 
-        `by_defaults` ignores Berth's preemption settings, for a Pod that another scheduler places.
+        `with_default_config` ignores Berth's preemption settings, for a Pod that another scheduler places.
         """
         in_flight = self._planner.in_flight()
 
@@ -96,7 +106,7 @@ class Preemptor:
             return victim.uid in spared or in_flight.protects(victim)
 
         with_spared = replace(in_flight, protects=is_protected)
-        config = PreemptionConfig() if by_defaults else self._planner.config
+        config = PreemptionConfig() if with_default_config else self._planner.config
         planner = replace(self._planner, config=config, in_flight=lambda: with_spared)
         # The planner identifies the preemptor by its UID, which a copy lacks.
         preemptor = replace(item, uid=item.uid or "simulation:preemptor")
@@ -115,7 +125,7 @@ class Preemptor:
         await self._evict(result, plan)
         return placed
 
-    async def for_tree(self, result: StepResult, ready: ReadyTree, before: Outcome, explain: Explain) -> Outcome:
+    async def evict_for_tree(self, result: StepResult, ready: ReadyTree, before: Outcome, explain: Explain) -> Outcome:
         """Evict for the members that `before` does not place. Return the outcome of the whole tree afterwards."""
         if not _evictions_may_help(ready.tree, before):
             return before
@@ -182,7 +192,7 @@ class Preemptor:
     async def _evict(self, result: StepResult, plan: Preemption) -> None:
         """Delete the victims and the terminating items that the plan awaits. Charge the victims' budgets."""
         await self._summaries[result_key(result)].add(self._fork, plan, self._limits.pause)
-        self._spent.update({(use.budget.uid, use.budget.version): use.evictions for use in plan.budgets})
+        self._budget_evictions.update({(use.budget.uid, use.budget.version): use.evictions for use in plan.budgets})
         async for item in self._limits.pause.each([*plan.items, *plan.awaited]):
             self._fork.delete(item.uid)
 

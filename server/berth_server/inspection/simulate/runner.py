@@ -6,7 +6,10 @@ The order is that of a real cluster, whatever the order in the request:
 2. The items that a drain evicts. `forecast/` plays that.
 3. The other steps, in the order of the request. With `copies` or `fill`, they are repeated in rounds.
 
-In an update, `forecast/` also plays all steps, including the DaemonSets among them.
+An update is different: `forecast/` plays all its steps after the drain, including the DaemonSets among them. It rolls
+out those whose controller it has a model of. For the others, such as gangs, each rehearsal calls back into this module.
+
+Before all that, added Nodes get a Pod of each of the cluster's DaemonSets that the request does not update.
 """
 
 from collections.abc import Sequence
@@ -89,22 +92,22 @@ class Runner:
         self._snapshot = snapshot
         self._limits = limits
 
-    async def apply(self, objects: Sequence[HypotheticalItem]) -> None:
+    async def apply_related_objects(self, objects: Sequence[HypotheticalItem]) -> None:
         """Apply the related objects of the request. Call it before the changes and `run`."""
-        self._refused = await apply_objects(
-            self._reader, objects, self._admission, self._limits.pause, self.survey.objects_before_request
-        )
+        applied = await apply_objects(self._reader, objects, self._admission, self._limits.pause)
+        self._refused = applied.refused
+        self.survey.objects_before_request = applied.before_request
 
     async def run(self, request: SimulateRequest, steps: _Steps, editor: Editor) -> SimulateResult:
         """Place everything. With `request.copies` or `fill`, repeat the steps that are not DaemonSets."""
         if not request.repeats:  # repeated steps place new copies, which have no Pods in the cluster
-            await self._existing.name_workloads([step for step, _ in steps])
+            await self._existing.register_workloads([step for step, _ in steps])
         await self._place_daemons_on_added_nodes(request, editor)
         daemon_results = {} if request.update else await self._place_daemon_steps(steps)
-        await self._existing.find_existing(updates=request.update)
+        await self._existing.collect_pods(updates=request.update)
 
         forecasts = []
-        if request.update or editor.evicted:
+        if request.update or editor.items_to_evict:
             forecasts = await self._forecast(request, steps, editor)
         for uid in editor.remove_after_drain:
             self.survey.fork.delete(uid)
@@ -118,7 +121,7 @@ class Runner:
         return await self._summarize(request, placed, drain_results)
 
     async def _place_daemons_on_added_nodes(self, request: SimulateRequest, editor: Editor) -> None:
-        for daemon, candidate_uids in editor.daemons:
+        for daemon, candidate_uids in editor.daemons_to_place:
             # A DaemonSet that the request updates gets its Pods on the new Nodes in the forecast.
             is_updated = request.update and self._existing.owns(daemon)
             if not is_updated:
@@ -140,11 +143,12 @@ class Runner:
         # Berth has no model of the controllers of the other steps, so it replaces all their Pods at once.
         others = [(step, subject) for step, subject in updated_steps if not existing.has_rollout(step)]
         for step, _ in others:
-            await existing.remove(step)
+            await existing.remove_old_pods(step)
 
         async def place_others() -> list[StepResult]:
-            self._tree_placer.forget_results()
-            return [existing.as_replacement(await self._place_step(step, subject)) for step, subject in others]
+            """Place the steps without a model. Each rehearsal calls this anew, on the fork that it has rolled back."""
+            self._tree_placer.reset_detail_limits()
+            return [existing.with_replaced_count(await self._place_step(step, subject)) for step, subject in others]
 
         self.survey.placed_by_steps = {subject.uid for _, subject in steps if isinstance(subject, Item)}
         return await Forecaster(self.survey, editor, rollouts, place_others).forecast()
@@ -163,14 +167,14 @@ class Runner:
 
         by_path = daemon_results | _by_path(rounds.last_results)
         each_step = self._limits.pause.each(steps)
-        results = [self._existing.with_existing(by_path[step.field]) async for step, _ in each_step]
+        results = [self._existing.with_running_count(by_path[step.field]) async for step, _ in each_step]
         return _PlacedSteps(results, daemons_fit and others_fit, rounds.fitting_count)
 
     async def _place_in_rounds(self, request: SimulateRequest, steps: _Steps) -> _Rounds:
         """Place the steps as often as the request asks, or until a round does not fit."""
         fitting_count = 0
         while True:
-            self._tree_placer.forget_results()
+            self._tree_placer.reset_detail_limits()
             results = [await self._place_step(step, subject) for step, subject in steps]
             if not all(result.fits for result in results):
                 return _Rounds(results, fitting_count)

@@ -112,7 +112,7 @@ class Simulator:
 
                 subjects = [subject for _, subject in steps]
                 await self._copy_state(fork, [*subjects, *targets], only, pause)
-                await runner.apply(request.objects)
+                await runner.apply_related_objects(request.objects)
 
                 pools = {pool async for pool in pause.each(self._pools_of(subjects))}
                 editor = Editor(reader.kinds, fork, pause, pools, request.changes)

@@ -79,8 +79,8 @@ class TreePlacer:
         self._described_members = 0
         self._described_domains = 0
 
-    def forget_results(self) -> None:
-        """Allow detailed results again, because the caller has dropped the earlier ones.
+    def reset_detail_limits(self) -> None:
+        """Allow detailed results again. Call it when the earlier results are dropped, as at the start of a new round.
 
         To bound the size of a response, results become brief once many members or domains have been described.
         """
@@ -109,7 +109,7 @@ class TreePlacer:
     ) -> tuple[ReadyTree | IncompleteTree | InvalidTree, Draft]:
         """Collect the groups and members of a tree. For manifests, also create the claims of one copy."""
         if isinstance(subject, InlineGroup):
-            with_claims = await self._creator.tree(subject)
+            with_claims = await self._creator.create_claims_of_tree(subject)
             return await self._trees.resolved(with_claims, self._read, self._limits.pause)
         tree = await self._trees.assembled_in_steps(subject, self._limits.pause)
         return tree, Draft(self._fork, subject)
@@ -187,7 +187,7 @@ class TreePlacer:
         outcome = await evaluate(context, ready.tree, self._planner.explain)
         if self._preemptor is None:
             return outcome
-        return await self._preemptor.for_tree(result, ready, outcome, self._planner.explain)
+        return await self._preemptor.evict_for_tree(result, ready, outcome, self._planner.explain)
 
     async def _apply_to_fork(self, ready: ReadyTree, outcome: Outcome, *, as_copy: bool) -> None:
         """Apply a decision to the fork. Unless `as_copy` is set, add the groups too, so later steps can join them."""

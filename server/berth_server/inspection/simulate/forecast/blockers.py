@@ -75,7 +75,7 @@ def _is_stuck_by_pause(owner: Participant, awaited_pod: OwnedPod | None) -> bool
 
 def _can_be_deleted(rehearsal: Rehearsal, pod: OwnedPod) -> bool:
     """Whether a user could get rid of the Pod. One on a dead Node stays, and a terminating one is deleted already."""
-    return exists_in_cluster(pod) and pod.node not in rehearsal.dead and not pod.is_terminating
+    return exists_in_cluster(pod) and pod.node not in rehearsal.dead_nodes and not pod.is_terminating
 
 
 def _of_outdated_pod(pod: OwnedPod) -> StepForecast:
@@ -87,13 +87,13 @@ def _of_outdated_pod(pod: OwnedPod) -> StepForecast:
 def of_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
     """Explain why a Pod is not available."""
     title = _title(pod)
-    if pod.node in rehearsal.dead:
+    if pod.node in rehearsal.dead_nodes:
         verb = "stop" if pod.is_terminating else "run"
         message = f"{title} cannot {verb}, because its Node does not respond"
         return _stuck("NodeUnreachable", message, "bring that Node back, or delete it once it is shut down")
     if pod.is_terminating:
         return _stuck("PodNotReady", f"{title} is stuck terminating", "check its finalizers and its kubelet")
-    if use := rehearsal.unattached.get(pod):  # the claim or the inline disk that it cannot attach
+    if use := rehearsal.pods_awaiting_volume.get(pod):  # the claim or the inline disk that it cannot attach
         volume = f"the ReadWriteOnce volume of claim {use.name}" if isinstance(use, ClaimUse) else "its disk"
         message = f"{title} cannot attach {volume}, which is in use on another Node"
         return _stuck("VolumeInUse", message, "use a ReadWriteMany volume, or a StatefulSet with a claim for each Pod")

@@ -79,7 +79,7 @@ class DrainRehearsal:
 
     def _leaves_by_itself(self, item: Item) -> bool:
         """Whether the item terminates, and is not stuck: its Node is alive, and the item is not overdue."""
-        is_stuck = item.assigned_name in self._rehearsal.dead or item.uid in self._survey.stuck_terminating
+        is_stuck = item.assigned_name in self._rehearsal.dead_nodes or item.uid in self._survey.stuck_terminating
         return item.terminating and not is_stuck
 
     async def _join_workload(self, key: OwnerKey, leaving_uids: set[str]) -> _DrainedWorkload:
@@ -93,7 +93,7 @@ class DrainRehearsal:
         owner.evicted = [pod.item for pod in leaving_pods]
 
         bound_pods = [pod for pod in owner.model.active if pod.node]
-        bound_before = {pod for pod in bound_pods if pod.node not in self._rehearsal.dead or pod in leaving_pods}
+        bound_before = {pod for pod in bound_pods if pod.node not in self._rehearsal.dead_nodes or pod in leaving_pods}
         available_before = _count_available(bound_before)
         fails_job = self._fails_job(example, evictions=len(leaving_pods))
         return _DrainedWorkload(owner, leaving_pods, bound_before, available_before, fails_job)
@@ -134,7 +134,7 @@ class DrainRehearsal:
         budget = self._survey.fork.related[key]
         selector = budget.value.selector
         controllers = []
-        async for census in self._survey.limits.pause.each(self._survey.by_namespace[budget.namespace]):
+        async for census in self._survey.limits.pause.each(self._survey.workloads_by_namespace[budget.namespace]):
             if any(item.kind == item_kind and selector.matches(item.labels) for item in census.live):
                 owner = await self._rehearsal.join(census.key)
                 controllers.append(owner.model)
@@ -148,7 +148,7 @@ class DrainRehearsal:
             return
         rehearsal = self._rehearsal
         leaving_pods = self._budgets_of.keys()
-        rehearsal.evict(leaving_pods, lambda pod: may_evict(pod, self._budgets_of[pod]))
+        rehearsal.queue_evictions(leaving_pods, lambda pod: may_evict(pod, self._budgets_of[pod]))
         await rehearsal.settle()
         async for workload in self._survey.limits.pause.each(self._workloads):
             workload.forecast = self._forecast(workload)
@@ -156,7 +156,7 @@ class DrainRehearsal:
 
         # Delete the remaining Pods by force, to find out whether they would fit elsewhere. That tells a drain which
         # only a budget blocks from one that also lacks capacity.
-        await rehearsal.remove(leaving_pods)
+        await rehearsal.force_delete(leaving_pods)
         await rehearsal.settle()
 
     def _unblock_stateful_set(self, workload: _DrainedWorkload) -> None:
@@ -164,7 +164,7 @@ class DrainRehearsal:
         owner = workload.owner
         if workload.forecast is not blockers.COMPLETES and owner.census.key.kind == "StatefulSet":
             owner.model.lift_limits()
-            self._rehearsal.wake(owner)
+            self._rehearsal.queue_sync(owner)
 
     def _forecast(self, workload: _DrainedWorkload) -> StepForecast:
         """Return what blocks the drain for one workload, or COMPLETES. The rehearsal must have come to rest."""
@@ -193,7 +193,7 @@ class DrainRehearsal:
         return max(must_be_bound - len(self._pods_on_usable_nodes(workload)), 0)
 
     def _pods_on_usable_nodes(self, workload: _DrainedWorkload) -> list[OwnedPod]:
-        unusable_nodes = self._nodes | self._rehearsal.dead
+        unusable_nodes = self._nodes | self._rehearsal.dead_nodes
         return [pod for pod in workload.owner.model.active if pod.node and pod.node not in unusable_nodes]
 
     # --- after the drain ------------------------------------------------------------------------------------------

@@ -68,8 +68,8 @@ class Forecaster:
         """
         self._survey = survey
         # Another change of the request may have removed an item already.
-        self._evicted = [item for item in editor.evicted if item.uid in survey.fork.items]
-        self._drained = frozenset(editor.drained)
+        self._evicted = [item for item in editor.items_to_evict if item.uid in survey.fork.items]
+        self._drained = frozenset(editor.drained_names)
         self._steps = steps
         self._place_others = place_others
         self._reset = survey.checkpoint()
@@ -83,7 +83,7 @@ class Forecaster:
 
         In a step's result, `step.field` is the step's path in the request. For evicted items that path is empty.
         """
-        await self._survey.take()  # collects the workloads and the unhealthy Nodes
+        await self._survey.collect_facts()
         endings = await self._rehearse_several_times()
         failures = first_failures(endings)
         fixes = await self._find_better_strategies(failures)

@@ -13,6 +13,10 @@ For example, a Deployment with one Pod of 2 cpu gets a new template, with maxSur
 with 4 cpu, sync creates the new Pod, schedule binds it, start makes it ready, sync deletes the old Pod, and stop
 removes it. On a Node with 3 cpu, schedule finds no place. Then all lists are empty, and the rollout is stuck.
 
+Only the workloads that have joined take part, and the other Pods just use capacity. Some join in the middle, such as
+the workload of a preemption's victim. Work that cannot be done now, such as a Pod that fits nowhere, is parked on the
+`Agenda`. `RehearsedPods` applies each change of a Pod, and puts the parked work that it may help back on its list.
+
 `Chance` decides what the state leaves open, so one rehearsal shows only one of the possible ends. For a fact that Berth
 cannot know, `chance.assumes(question)` is True if the matter ends well for the user, however the question is worded.
 """
@@ -59,14 +63,15 @@ class Rehearsal:
         self.survey = survey
         self.chance = chance
         self.scheduler = RehearsedScheduler(survey, chance)
-        self.dead = {name for name, node in survey.maybe_dead.items() if kubelet.is_dead(node, chance)}
+        self.dead_nodes = {name for name, node in survey.maybe_dead_nodes.items() if kubelet.is_dead(node, chance)}
         """The names of the Nodes on which no Pod starts or stops."""
         self.cycles = 0
         """The work done so far, in scheduling cycles. It bounds the number of further rehearsals."""
         self._participants: dict[OwnerKey, Participant] = {}
         self._agenda = Agenda()
-        self._pods = RehearsedPods(survey, chance, self._agenda, self.dead)
+        self._pods = RehearsedPods(survey, chance, self._agenda, self.dead_nodes)
         self._may_evict: Callable[[OwnedPod], bool] = lambda _: True
+        """Stands in for the Eviction API's check of the budgets. `queue_evictions` sets it."""
 
     @property
     def was_tight(self) -> bool:
@@ -74,7 +79,7 @@ class Rehearsal:
         return any(owner.has_lacked_capacity for owner in self._participants.values())
 
     @property
-    def unattached(self) -> Mapping[OwnedPod, kubelet.VolumeUse]:
+    def pods_awaiting_volume(self) -> Mapping[OwnedPod, kubelet.VolumeUse]:
         """The bound Pods that cannot start, each with its volume that is attached to another Node."""
         return self._pods.volumes.waiting_pods
 
@@ -91,7 +96,7 @@ class Rehearsal:
         owner = self._new_participant(key)
         self._participants[key] = owner
         if _can_make_pods(owner.census):
-            self.wake(owner)
+            self.queue_sync(owner)
         async for pod in self.survey.limits.pause.each(owner.model.pods):
             self._adopt(owner, pod)
         return owner
@@ -107,7 +112,7 @@ class Rehearsal:
     def _adopt(self, owner: Participant, pod: OwnedPod) -> None:
         """Take over a Pod of the real cluster, and put it on the list of the actor that it waits for, if any."""
         self._pods.add_existing(pod, owner)
-        if pod.node in self.dead:
+        if pod.node in self.dead_nodes:
             pod.is_ready = False
             owner.model.observe(pod)
         elif pod.is_terminating:
@@ -144,16 +149,16 @@ class Rehearsal:
 
     # --- changes from outside -------------------------------------------------------------------------------------
 
-    def wake(self, owner: Participant) -> None:
+    def queue_sync(self, owner: Participant) -> None:
         """Have a controller look at its Pods again."""
         self._agenda.to_sync[owner] = None
 
-    def evict(self, pods: Iterable[OwnedPod], may_evict: Callable[[OwnedPod], bool]) -> None:
+    def queue_evictions(self, pods: Iterable[OwnedPod], may_evict: Callable[[OwnedPod], bool]) -> None:
         """Queue the eviction of Pods. An eviction that `may_evict` refuses is tried again whenever a Pod starts."""
         self._may_evict = may_evict
         self._agenda.queue_evictions(pods, self.chance)
 
-    async def remove(self, pods: Iterable[OwnedPod]) -> None:
+    async def force_delete(self, pods: Iterable[OwnedPod]) -> None:
         """Delete Pods by force: they are gone at once, without a terminating phase."""
         async for pod in self.survey.limits.pause.each(list(pods)):
             if not pod.is_gone:
@@ -164,7 +169,7 @@ class Rehearsal:
     async def settle(self) -> None:
         """Let the actors work until nothing changes any more."""
         await self._take_turns()
-        if self.dead:
+        if self.dead_nodes:
             # Kubernetes deletes most Pods of a dead Node after some minutes, so here that happens after all else.
             await self._delete_pods_of_dead_nodes()
             await self._take_turns()
@@ -201,7 +206,7 @@ class Rehearsal:
     async def _delete_pods_of_dead_nodes(self) -> None:
         async for pod in self.survey.limits.pause.each(list(self._pods.owners)):
             stored_revision = self.owner_of(pod).census.stored.get(pod.revision)
-            if pod.node in self.dead and kubelet.leaves_dead_node(pod.item, stored_revision):
+            if pod.node in self.dead_nodes and kubelet.leaves_dead_node(pod.item, stored_revision):
                 await self._pods.delete(pod)
 
     async def _evict(self, pod: OwnedPod) -> None:
@@ -219,7 +224,7 @@ class Rehearsal:
         async for pod in self.survey.limits.pause.each(step.delete):
             await self._pods.delete(pod)
         if step.goes_on:  # the next sync may do more, even if no Pod changes
-            self.wake(owner)
+            self.queue_sync(owner)
 
     async def _create_pods(self, owner: Participant, new_pods: Iterable[NewPod]) -> None:
         """Create Pods for a controller. After a refusal, skip the other Pods of that revision."""
@@ -307,7 +312,9 @@ class Rehearsal:
         for victim in preemption.removed_items:
             if victim.uid not in pods_by_uid and victim.owners:
                 await self.join(OwnerKey.of_item(victim))
-        await self.remove(pods_by_uid[victim.uid] for victim in preemption.removed_items if victim.uid in pods_by_uid)
+        await self.force_delete(
+            pods_by_uid[victim.uid] for victim in preemption.removed_items if victim.uid in pods_by_uid
+        )
         return preemption.placed
 
 

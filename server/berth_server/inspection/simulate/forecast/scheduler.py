@@ -109,9 +109,9 @@ class RehearsedScheduler:
         preemptor = item if daemon_row is None else self._tied_to_row(item, daemon_row)
         # Berth's own settings for preemption do not apply to a Pod that another scheduler places.
         uses_berth_settings = survey.always_preempts or self._is_scheduled_by_berth(preemptor)
-        by_defaults = not uses_berth_settings
+        with_default_config = not uses_berth_settings
 
-        plan = await survey.preemptor.plan(preemptor, by_defaults=by_defaults)
+        plan = await survey.preemptor.plan(preemptor, with_default_config=with_default_config)
         if not isinstance(plan, Preemption):
             if survey.always_preempts:
                 await survey.preemptor.carry_out(result, preemptor, plan)  # only records why there is no plan
@@ -119,7 +119,7 @@ class RehearsedScheduler:
         if not plan.victims:
             return None  # it waits for Pods that terminate already
 
-        chosen_plan = await self._equally_good_plan(preemptor, plan, by_defaults=by_defaults)
+        chosen_plan = await self._equally_good_plan(preemptor, plan, with_default_config=with_default_config)
         placed = await survey.preemptor.carry_out(result, preemptor, chosen_plan)
         if placed is None:
             return None
@@ -130,12 +130,12 @@ class RehearsedScheduler:
         allowed_nodes = [] if daemon_row == UNKNOWN_ROW else node_names[daemon_row : daemon_row + 1]
         return _tied_to_nodes(pod, allowed_nodes)
 
-    async def _equally_good_plan(self, item: Item, plan: Preemption, *, by_defaults: bool) -> Preemption:
+    async def _equally_good_plan(self, item: Item, plan: Preemption, *, with_default_config: bool) -> Preemption:
         """Break the tie between sets of victims: spare a random victim, and plan again while the cost is the same."""
         spared: set[str] = set()
         while self._tries_other_victims():
             spared.add(self._chance.one_of(plan.items).uid)
-            alternative = await self._survey.preemptor.plan(item, spared, by_defaults=by_defaults)
+            alternative = await self._survey.preemptor.plan(item, spared, with_default_config=with_default_config)
             if not isinstance(alternative, Preemption) or alternative.cost != plan.cost:
                 break
             plan = alternative

@@ -44,7 +44,7 @@ class ExclusiveVolumes:
 
     def _users_of(self, volume: kubelet.VolumeUse) -> set[str]:
         if volume not in self._users:
-            users_in_cluster = self._survey.mounted.get(volume, ())
+            users_in_cluster = self._survey.volume_users.get(volume, ())
             self._users[volume] = set(users_in_cluster)
         return self._users[volume]
 

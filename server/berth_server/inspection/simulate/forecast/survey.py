@@ -2,6 +2,12 @@
 
 A forecast plays up to 100 rehearsals from the same start. So the workloads, the unhealthy Nodes and the volumes in use
 are collected once, and `checkpoint` restores the fork (the simulation's copy of the state) between rehearsals.
+
+A `Survey` is filled in this order, and its fields are grouped that way:
+
+1. `runner` creates it with the tools, and the caller sets what depends on the request.
+2. `collect_facts` reads the fork once.
+3. The rehearsals fill two caches, which a rollback leaves as they are.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
@@ -26,7 +32,7 @@ from berth_server.state.fork import Fork
 
 @dataclass
 class Survey:
-    """Call `take` before the first rehearsal. `reader` must read the fork."""
+    """Call `collect_facts` before the first rehearsal. `reader` must read the fork."""
 
     reader: Reader
     fork: Fork
@@ -37,7 +43,7 @@ class Survey:
     always_preempts: bool
     """Whether the request asks for preemption. Otherwise a Pod preempts only if its own scheduler would."""
 
-    # Set by the caller, before `take`.
+    # Set by the caller, before `collect_facts`.
     placed_by_steps: Collection[str] = ()
     """The UIDs of the items that steps of the request place. A rehearsal does not schedule them as well."""
     never_preempts: bool = False
@@ -45,30 +51,31 @@ class Survey:
     objects_before_request: dict[RelatedKey, Related | None] = field(default_factory=dict)
     """Each claim, class or quota of the request as it was before the request. None if the cluster lacks the object."""
 
-    # The facts that `take` collects.
+    # The facts that `collect_facts` collects.
     workloads: dict[OwnerKey, Census] = field(default_factory=dict)
-    by_namespace: dict[str, list[Census]] = field(default_factory=dict)
+    """The census of each workload: its Pods and stored templates before any rehearsal."""
+    workloads_by_namespace: dict[str, list[Census]] = field(default_factory=dict)
     changing_workloads: dict[OwnerKey, None] = field(default_factory=dict)
     """The workloads that may take or free capacity unasked, such as those with Pending Pods. They join a forecast."""
-    maybe_dead: dict[str, Candidate] = field(default_factory=dict)
+    maybe_dead_nodes: dict[str, Candidate] = field(default_factory=dict)
     """The Nodes that may be dead, by name."""
     stuck_terminating: set[str] = field(default_factory=set)
     """The UIDs of the terminating Pods that should have gone long ago."""
-    mounted: dict[VolumeUse, set[str]] = field(default_factory=dict)
+    volume_users: dict[VolumeUse, set[str]] = field(default_factory=dict)
     """The UIDs of the started Pods that use each volume."""
-    schedulers: set[str] = field(default_factory=lambda: {DEFAULT_SCHEDULER})
+    running_schedulers: set[str] = field(default_factory=lambda: {DEFAULT_SCHEDULER})
     """The names of the schedulers that are known to run."""
 
     # Caches, which the rehearsals fill.
-    admitted: dict[tuple[bytes, str, int], Item] = field(default_factory=dict)
+    admitted_pods: dict[tuple[bytes, str, int], Item] = field(default_factory=dict)
     """A cache of new Pods, by (manifest, its path in the request, number of the replica or -1 for any)."""
     helpful_zones: dict[tuple[OwnerKey, str], set[str]] = field(default_factory=dict)
     """A cache of the zones in which a new Node would take a Pod, by (its workload, the reason why it waits)."""
 
-    async def take(self, namespace: str = "") -> None:
+    async def collect_facts(self, namespace: str = "") -> None:
         """Collect the facts from the fork. With a `namespace`, collect only the workloads of that namespace."""
         await self._run_in_steps(take_census(self.fork, self.workloads, namespace))  # fills `workloads`
-        self.maybe_dead = await self._find_maybe_dead_nodes()
+        self.maybe_dead_nodes = await self._find_maybe_dead_nodes()
         async for census in self.limits.pause.each(self.workloads.values()):
             await self._note_workload(census)
 
@@ -78,7 +85,7 @@ class Survey:
         return {node.name: node async for node in nodes if is_dead(node, worst_case)}
 
     async def _note_workload(self, census: Census) -> None:
-        self.by_namespace.setdefault(census.key.namespace, []).append(census)
+        self.workloads_by_namespace.setdefault(census.key.namespace, []).append(census)
         if any(controller.missing_replicas for controller in census.controllers):
             self.changing_workloads[census.key] = None
         async for item in self.limits.pause.each(census.items):
@@ -87,16 +94,16 @@ class Survey:
 
     def _note_pod(self, pod: Item, key: OwnerKey) -> None:
         """Record what one Pod of the workload `key` shows about the cluster."""
-        may_have_to_move = pod.assigned_name in self.maybe_dead and not pod.is_daemon
+        may_have_to_move = pod.assigned_name in self.maybe_dead_nodes and not pod.is_daemon
         if not pod.assigned or pod.terminating or may_have_to_move:
             self.changing_workloads[key] = None
         if self.preemptor.is_overdue(pod):
             self.stuck_terminating.add(pod.uid)
         if pod.assigned and pod.phase != "Pending":
-            self.schedulers.add(pod.scheduler)  # a started Pod shows that its scheduler runs
+            self.running_schedulers.add(pod.scheduler)  # a started Pod shows that its scheduler runs
             uses: tuple[VolumeUse, ...] = (*needs_of(pod).claims, *needs_of(pod).disks)
             for use in uses:
-                self.mounted.setdefault(use, set()).add(pod.uid)
+                self.volume_users.setdefault(use, set()).add(pod.uid)
 
     def checkpoint(self) -> Callable[[], Awaitable[None]]:
         """Return a function that undoes all that rehearsals do from now on."""
@@ -121,13 +128,13 @@ class Survey:
         """Undo the release's claims, classes and quotas during the block. Helm runs pre-upgrade hooks before those."""
         applied = {key: self.fork.related.get(key) for key in self.objects_before_request}
         # The cached Pods were admitted with the release's objects, so the block gets a cache of its own.
-        cache_of_release = self.admitted
-        self.admitted = {}
+        cache_of_release = self.admitted_pods
+        self.admitted_pods = {}
         await self._put_related(self.objects_before_request)
         try:
             yield
         finally:
-            self.admitted = cache_of_release
+            self.admitted_pods = cache_of_release
             await self._put_related(applied)
 
     async def _put_related(self, objects: Mapping[RelatedKey, Related | None]) -> None:

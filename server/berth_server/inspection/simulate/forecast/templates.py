@@ -1,12 +1,16 @@
 """Makes the Pods that a controller creates in a rehearsal.
 
 A controller's model asks only for "a Pod of revision X", where a revision identifies one template of the workload. That
-Pod comes from one of three sources:
+Pod comes from one of these sources:
 
 - The template that the cluster stores for the revision, as in a ReplicaSet.
 - The manifest of a step, for a template that the cluster does not have.
 - A copy of an existing Pod, if Berth has no template, or if the Pod shows more than its template does. For example, a
   webhook has injected a sidecar, which the replacement will get too.
+- An edited Pod of an earlier revision, to prove a remedy such as lower requests.
+- As a last resort, any other template or Pod of the workload. The result then has a caveat.
+
+The factory also takes a Pod that has gone out of its quotas, because only a template shows which quotas those are.
 """
 
 from collections.abc import Callable, Sequence
@@ -67,31 +71,31 @@ class PodFactory:
         self._derivations: dict[str, _Derivation] = {}
         """By the revision that is derived."""
         self._pods_with_claims: dict[tuple[bytes, str, int], Item] = {}
-        """A cache like `Survey.admitted`, but for one rehearsal only, because the rollback removes the Pods' claims."""
+        """A cache like `Survey.admitted_pods`, but for one rehearsal only: the rollback removes the Pods' claims."""
         self._copies: dict[str, Item] = {}
         """The pending copy of each existing Pod, by the UID of the original."""
 
-    def apply(self, revision: str, what: HypotheticalItem, field: str) -> None:
+    def set_template(self, revision: str, what: HypotheticalItem, field: str) -> None:
         """Take a step's manifest as the template of a revision. A stored template stays, as it has the real hash."""
         if self._manifest_of(revision) is None:
             self._manifests[revision] = _PodManifest(what, field)
         self._applied_revision = revision
 
-    def derive(self, revision: str, earlier: str, edit: Callable[[Item], Item]) -> None:
+    def derive_revision(self, revision: str, earlier: str, edit: Callable[[Item], Item]) -> None:
         """Make the Pods of a revision by editing those of an earlier one, as a remedy that lowers requests does."""
         self._derivations[revision] = _Derivation(earlier, edit)
 
-    def typical(self, revision: str) -> Item | None:
+    def typical_pod(self, revision: str) -> Item | None:
         """Return a Pod of the revision without its claims, or None if its template is not known."""
         manifest = self._manifest_of(revision)
-        return None if manifest is None else self.admitted(manifest.what, manifest.field)
+        return None if manifest is None else self.admitted_pod(manifest.what, manifest.field)
 
-    def admitted(self, what: HypotheticalItem, field: str) -> Item:
+    def admitted_pod(self, what: HypotheticalItem, field: str) -> Item:
         """Return a Pod of the manifest as the API server would admit it. Its claims are not created."""
         key = (what.manifest, field, _ANY_REPLICA)
-        cache = self._survey.admitted
+        cache = self._survey.admitted_pods
         if key not in cache:
-            cache[key] = self._survey.creator.copy(what, field)
+            cache[key] = self._survey.creator.create_without_claims(what, field)
         return cache[key]
 
     async def make(self, new: NewPod, index: int) -> Item:
@@ -112,17 +116,17 @@ class PodFactory:
         """Take a Pod out of its quotas. For an existing Pod, the template shows which quotas those are."""
         admission = self._survey.creator.admission
         was_made_from_manifest = pod.item.admitted is not None
-        of_own_template = pod.item if was_made_from_manifest else self.typical(pod.revision)
+        of_own_template = pod.item if was_made_from_manifest else self.typical_pod(pod.revision)
         if of_own_template is not None:
             admission.release(pod.item, [of_own_template], is_exact=of_own_template.requests == pod.item.requests)
-        elif of_new_template := self.typical(self._applied_revision):
+        elif of_new_template := self.typical_pod(self._applied_revision):
             # Without the Pod's own template, the request's new template gives an estimate.
             admission.release(pod.item, [of_new_template], is_exact=False)
 
     def has_injected_containers(self) -> bool:
         """Whether Pods of the cluster have more containers than their template."""
         for revision, pods in self._census.by_revision.items():
-            from_template = self.typical(revision)
+            from_template = self.typical_pod(revision)
             if from_template is not None and _has_extra_containers(pods[-1], from_template):
                 return True
         return False
@@ -141,7 +145,7 @@ class PodFactory:
             return None
         what = pod_manifest(stored.manifest(self._census.key.namespace), revision)
         try:
-            self.admitted(what, _STORED_TEMPLATE_FIELD)
+            self.admitted_pod(what, _STORED_TEMPLATE_FIELD)
         except PlacementError:  # an invalid template in the cluster is no error of the request
             return None
         return _PodManifest(what, _STORED_TEMPLATE_FIELD)
@@ -149,11 +153,11 @@ class PodFactory:
     async def _make_from_manifest(self, manifest: _PodManifest, index: int) -> Item:
         what, field = manifest
         if what.numbered is None:  # all replicas are equal
-            return self.admitted(what, field)
+            return self.admitted_pod(what, field)
         key = (what.manifest, field, index)
-        cache = self._pods_with_claims if what.has_claims else self._survey.admitted
+        cache = self._pods_with_claims if what.has_claims else self._survey.admitted_pods
         if key not in cache:
-            cache[key] = await self._survey.creator.replica(what, field, index)
+            cache[key] = await self._survey.creator.create_numbered(what, field, index)
         return cache[key]
 
     async def _make_by_guess(self, index: int) -> Item:
@@ -196,7 +200,7 @@ class PodFactory:
 
     def _is_better_copied(self, pod: Item, manifest: _PodManifest) -> bool:
         """Whether an existing Pod differs from a Pod made from its template, in a way that its replacement will too."""
-        from_template = self.admitted(manifest.what, manifest.field)
+        from_template = self.admitted_pod(manifest.what, manifest.field)
         # A Pod made from the template may lack the group, the declared gang, the annotations or injected containers.
         if pod.group or pod.declaration or pod.annotations or _has_extra_containers(pod, from_template):
             return True
@@ -218,7 +222,7 @@ class PodFactory:
         if pod.kind == POD and pod.owners and _has_changed(pod):
             self.caveats[_CHANGED_POD] = None
         copy = self._survey.reader.kind(pod).simulation.recreated(pod)
-        from_template = self.typical(self._census.revision_of(pod)) or self.typical(self._applied_revision)
+        from_template = self.typical_pod(self._census.revision_of(pod)) or self.typical_pod(self._applied_revision)
         admitted = None if from_template is None else self._survey.creator.admission.of_copy(pod, from_template)
         return replace(copy, admitted=admitted, unready=False, resizing_from=None, gone_by=None)
 

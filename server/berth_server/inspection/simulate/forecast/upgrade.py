@@ -155,8 +155,8 @@ class UpgradeRehearsal:
     async def _force_to_end(self, owner: Participant) -> None:
         model = owner.model
         model.lift_limits()
-        self._rehearsal.wake(owner)
-        await self._rehearsal.remove(pod for pod in model.pods if not model.keeps(pod))
+        self._rehearsal.queue_sync(owner)
+        await self._rehearsal.force_delete(pod for pod in model.pods if not model.keeps(pod))
 
     async def _run_post_upgrade_hooks(self) -> None:
         # A hook that is both pre-upgrade and post-upgrade runs again, now beside the new Pods.
@@ -180,7 +180,7 @@ class UpgradeRehearsal:
     async def _end_earlier_jobs(self, cron_job: ReleaseWorkload) -> None:
         """End the running Jobs of a CronJob, as its next Job can wait for them."""
         owner_name = f"CronJob/{cron_job.new_pod.name}"  # the new Pod has the CronJob's name
-        censuses = self._survey.by_namespace.get(cron_job.new_pod.namespace, ())
+        censuses = self._survey.workloads_by_namespace.get(cron_job.new_pod.namespace, ())
         async for census in self._survey.limits.pause.each(censuses):
             if any(owner_name in pod.owners for pod in census.live):
                 earlier_job = await self._rehearsal.join(census.key)
@@ -228,7 +228,7 @@ class UpgradeRehearsal:
 
     async def _remove_pods(self, owner: Participant) -> None:
         owner.model.wanted = 0
-        await self._rehearsal.remove(owner.model.pods)
+        await self._rehearsal.force_delete(owner.model.pods)
 
 
 def _prepare_workload(step: Step, owner: Participant, kind: str) -> ReleaseWorkload:
@@ -238,14 +238,14 @@ def _prepare_workload(step: Step, owner: Participant, kind: str) -> ReleaseWorkl
     assert isinstance(manifest, HypotheticalItem)
     assert policy is not None
 
-    new_pod = owner.factory.admitted(manifest, step.manifest_field)
+    new_pod = owner.factory.admitted_pod(manifest, step.manifest_field)
     owner.result = StepResult(step, StepName.of(new_pod), [new_pod.pool])
     owner.is_asked_about = True  # as opposed to a workload that only competes for capacity
 
     # The real API server knows better than Berth what admission adds to a Pod.
     dry_run_manifest = manifest_after_dry_run(policy, manifest)
     if dry_run_manifest:
-        new_pod = owner.factory.admitted(dry_run_manifest, step.manifest_field)
+        new_pod = owner.factory.admitted_pod(dry_run_manifest, step.manifest_field)
 
     wanted = step.requested
     if step.autoscaled:  # an autoscaler keeps the present number of Pods, if that is above the manifest's

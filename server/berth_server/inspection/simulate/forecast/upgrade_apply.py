@@ -50,7 +50,7 @@ def apply_manifest(rehearsal: Rehearsal, workload: ReleaseWorkload) -> None:
     refusal = refusal_of_update(owner.census, policy, rehearsal.chance)
     if refusal:
         workload.set_forecast(blockers.of_refusal(*refusal))
-    rehearsal.wake(owner)
+    rehearsal.queue_sync(owner)
 
 
 def manifest_after_dry_run(policy: UpdatePolicy, manifest: HypotheticalItem) -> HypotheticalItem | None:
@@ -105,7 +105,7 @@ def _find_target_revision(rehearsal: Rehearsal, workload: ReleaseWorkload) -> st
     # Pods look like the new ones, chance decides whether the template is the same.
     for revision, pods in census.by_revision.items():
         newest_pod = pods[-1]
-        is_template_unknown = workload.owner.factory.typical(revision) is None
+        is_template_unknown = workload.owner.factory.typical_pod(revision) is None
         if is_template_unknown and resembles(newest_pod, workload.new_pod):
             question = f"whether Pod {newest_pod.name} has this template already, which Berth cannot see"
             if rehearsal.chance.assumes(question):
@@ -132,7 +132,7 @@ def _update_controller(
 ) -> None:
     """Store the new template and the new spec, and note whether a bound Pod has to be replaced."""
     manifest = manifest_after_dry_run(policy, workload.manifest) or workload.manifest
-    workload.owner.factory.apply(target_revision, manifest, workload.step.manifest_field)
+    workload.owner.factory.set_template(target_revision, manifest, workload.step.manifest_field)
 
     model = workload.owner.model
     model.apply(policy, min(workload.wanted, MAX_REPLICAS), target_revision)

@@ -127,6 +127,6 @@ def _caveats_of_pod_scheduling(rehearsal: Rehearsal, pod: Item) -> Iterator[str]
     if pod.gates:
         yield "its scheduling gates, which another controller must remove"
 
-    known_schedulers = {*survey.schedulers, *survey.reader.kind(pod).schedulers}
+    known_schedulers = {*survey.running_schedulers, *survey.reader.kind(pod).schedulers}
     if pod.scheduler not in known_schedulers:
         yield f"whether the scheduler {pod.scheduler} runs; no running Pod names it"
