@@ -127,12 +127,12 @@ async def test_optional_rights(bare_cluster):
             await until(lambda: berth.scheduled == 1, "the Pod is bound")
             await grant({"apiGroups": [""], "resources": ["namespaces"], "verbs": ["list", "watch"]})
             await until(lambda: views["Namespace"].absent is None, "the right is used")
-            assert ("", namespace) in views["Namespace"].held
+            assert ("", namespace) in views["Namespace"].known
             await grant()
             await until(
                 lambda: views["Namespace"].absent is Absence.FORBIDDEN, "the next watch is refused", patience=90
             )
-            assert not views["Namespace"].held
+            assert not views["Namespace"].known
             (line,) = (line for line, _ in berth.log.lines if "csinodes" in line)
             assert line == (
                 "cannot list csinodes.storage.k8s.io, so Pods with CSI volumes are not bound: "

@@ -154,14 +154,14 @@ async def test_a_deeply_nested_run(shared_cluster: Cluster) -> None:
         answer = await here.api.connection.request("POST", path_of("Run", here.namespace), body=body)
         assert answer.code == 201
         view = berth.service.ingest.views["Run"]
-        await until(lambda: (here.namespace, "deep") in view.held, "the deep one is seen")
+        await until(lambda: (here.namespace, "deep") in view.known, "the deep one is seen")
         await here.create("c")
         await until(lambda: berth.scheduled == 3, "c is placed as a and b were")
         async with serving(shared_cluster.kubeconfig(), driven=False) as another:
             assert another.service.ingest.views["Run"].undecodable == view.undecodable == 0
             assert len(another.service.state.items) == len(berth.service.state.items)
         await here.api.send("DELETE", path_of("Run", here.namespace, "deep"))
-        await until(lambda: (here.namespace, "deep") not in view.held, "the deep one is gone")
+        await until(lambda: (here.namespace, "deep") not in view.known, "the deep one is gone")
 
 
 async def test_objects_that_cannot_be_decoded(shared_cluster: Cluster) -> None:

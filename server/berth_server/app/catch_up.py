@@ -66,7 +66,7 @@ class WatchCatchUp:
         """Wait until the view of a kind has all changes up to now. If its watch is too slow, list the kind again."""
         view = service.ingest.views[kind]
         version = await self._newest_version_with_retries(kind)
-        object_count = len(view.held)  # `held` has an entry for each object that exists
+        object_count = len(view.known)
         list_seconds = _EMPTY_LIST_SECONDS + object_count / _LISTED_PER_SECOND
 
         # The newest version also counts writes to other kinds, so a watch can seem behind although it misses nothing.

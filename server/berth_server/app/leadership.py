@@ -126,7 +126,7 @@ class Candidacy:
     def _on_election_change(self) -> None:
         """Tell the replica where to send calls for the leader, and wake `_promote` if this replica has won."""
         leader = self._find_other_leader()
-        self._replica.other = leader is not None
+        self._replica.knows_other_leader = leader is not None
         self._replica.address = "" if leader is None else leader.address
         self._replica.extender = "" if leader is None else leader.extender
         self._replica.tls_name = "" if leader is None else leader.tls_name

@@ -19,7 +19,7 @@ def cluster_uid(service: PlacementService) -> str:
     if not view:
         return ""
     # `held` has the watched objects by (namespace, name). A Namespace is itself in no namespace.
-    kube_system = view.held.get(("", "kube-system"))
+    kube_system = view.known.get(("", "kube-system"))
     if kube_system is None:
         return ""
     uid, _version = kube_system
@@ -49,4 +49,4 @@ def _is_known_not_to_exist(service: PlacementService, namespace: str) -> bool:
     sees_kube_system = bool(cluster_uid(service))
     if not sees_kube_system:
         return False
-    return ("", namespace) not in service.ingest.views[_NAMESPACE].held
+    return ("", namespace) not in service.ingest.views[_NAMESPACE].known

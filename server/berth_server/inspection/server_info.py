@@ -25,7 +25,7 @@ def describe_views(service: PlacementService) -> list[ViewInfo]:
             limitation = service.kinds.followed[kind].limitation
         info = ViewInfo(
             kind=kind,
-            objects=len(view.held),
+            objects=len(view.known),
             version=view.version,
             age=service.ingest.age(kind),
             undecodable=view.undecodable,

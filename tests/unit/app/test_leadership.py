@@ -256,7 +256,7 @@ async def _until_led(harness: Harness, led: list[bool]) -> None:
 async def test_a_driver_that_leads_no_more_ends_without_a_fault(*, other: bool) -> None:
     """Losing the Lease is not a driver error."""
     harness = await Harness(runtime_pod(), run("a"), leader=False).start()
-    harness.service.reader.replica.elects, harness.service.reader.replica.other = True, other
+    harness.service.reader.replica.elects, harness.service.reader.replica.knows_other_leader = True, other
     await drive_while_leader(harness.driver)
 
 

@@ -72,7 +72,7 @@ async def test_a_replica_that_waits_names_the_leader(
     """The error gives the leader's address if known, or is the transient NO_LEADER if there is no leader."""
     harness = await Harness(runtime_pod(), run("a"), leader=False).start()
     identity = harness.service.reader.replica
-    identity.elects, identity.other, identity.address = True, other, address
+    identity.elects, identity.knows_other_leader, identity.address = True, other, address
     with pytest.raises(PlacementError) as raised:
         await harness.service.plan(PlanRequest(harness.run("a"), "me"))
     assert (raised.value.reason, raised.value.metadata) == (want_reason, want_metadata)

@@ -48,7 +48,7 @@ from berth_server.objects.followed import Absence, Api
 from berth_server.objects.related import CANDIDATES
 from berth_server.objects.timestamps import instant
 from berth_server.observability.host_log import StdlibLog
-from berth_server.placement.context.listings import mark_absence
+from berth_server.placement.context.absence import mark_absence
 from berth_server.state.cluster import ClusterState
 
 USER_AGENT: Final = f"berth/{version_of('berth-scheduler')}"

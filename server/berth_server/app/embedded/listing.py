@@ -60,7 +60,7 @@ async def _list_relevant_nodes(question: Question, store: SnapshotStore, service
 
     # The service holds no Node if the suspects were too many to read by name, or if all of them are gone. A missing
     # Node counts as gone only once the service knows some other Node.
-    lacks_suspect_nodes = bool(suspect_nodes) and not service.ingest.views[NODE].held
+    lacks_suspect_nodes = bool(suspect_nodes) and not service.ingest.views[NODE].known
     # The answer about a DaemonSet counts the Nodes that the DaemonSet leaves out.
     if lacks_suspect_nodes or _names_daemon_set(question, service.state):
         await _list_into_service(store, service, [NODE])

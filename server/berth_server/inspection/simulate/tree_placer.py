@@ -161,7 +161,7 @@ class TreePlacer:
                 return
 
             await self._apply_to_fork(copies.ready, outcome, as_copy=step.copies)
-            self._creator.admission.charge(copies.draft.new_members, copies.draft.new_groups)
+            self._creator.admission.charge(copies.draft.new_members, copies.draft.group_admissions)
             copies.placements.update(self._fork.candidates[member.candidate].name for member in outcome.placed)
 
     async def _renew_claims(self, step: Step, copies: _CopiesOfTree) -> None:
@@ -173,7 +173,7 @@ class TreePlacer:
 
     def _refusal(self, draft: Draft) -> Verdict | None:
         """Return why the API server would refuse the tree. A quota must admit all members, even unplaced ones."""
-        return self._creator.admission.refusal(draft.new_members, draft.new_groups)
+        return self._creator.admission.refusal(draft.new_members, draft.group_admissions)
 
     async def _evaluate_copy(self, result: StepResult, copies: _CopiesOfTree) -> Outcome:
         """Evaluate one copy of the tree, and preempt for it if the request asks for that."""

@@ -28,7 +28,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.descriptions import check_owner, check_single, unknown_reservation
 from berth_server.placement.cycle.reserve import Reserver
-from berth_server.placement.cycle.validity import Invalidity, invalidity
+from berth_server.placement.cycle.validity import Invalidity, revalidate
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservation_records import End, Reservation, State
 from berth_server.state.reservations import Reservations
@@ -157,7 +157,7 @@ class Binder:
 
     def _find_invalidity(self, reservation: Reservation) -> Invalidity | None:
         """Return why the reservation is no longer valid, or None if it still is."""
-        invalid = invalidity(self._reader, self._reservations, reservation)
+        invalid = revalidate(self._reader, self._reservations, reservation)
         if invalid is not None and invalid.error.reason is Reason.RESERVATION_CONFLICT:
             self._telemetry.metrics.reservation_conflicts["bind"].inc()
         return invalid

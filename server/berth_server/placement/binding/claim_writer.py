@@ -210,13 +210,13 @@ class ClaimWriter:
         if view.absent is not None:
             return True  # Berth cannot list the kind now, so no watch will show the write
         # `held` has the UID and the version of each object in the view. `view.version` is how far the watch has got.
-        _, version = view.held.get((result.namespace, result.name), ("", 0))
+        _, version = view.known.get((result.namespace, result.name), ("", 0))
         return max(version, view.version) >= result.version
 
     def _is_outdated(self, write: ObjectWrite) -> bool:
         """Whether the view shows that the object no longer meets the write's precondition."""
         view = self._ingest.views[write.kind]
-        held = view.held.get((write.namespace, write.name))
+        held = view.known.get((write.namespace, write.name))
         if not write.uid:
             return held is not None  # the write creates the object, so it requires that none exists
         uid, version = held or ("", 0)

@@ -88,7 +88,7 @@ class GroupBinder:
 
         if not hold or hold[0] in being_bound:
             return running
-        own_hold = self._holds.own(root, request.owner)  # raises if the hold is another owner's
+        own_hold = self._holds.checked_hold(root, request.owner)  # raises if the hold is another owner's
         return self._start_binding(root, own_hold, request.attempt_id)
 
     def _newest_binding_of(self, root: Group) -> HoldBinding | None:
@@ -118,7 +118,7 @@ class GroupBinder:
     async def _answer_without_hold(self, root: Group, request: BindGroupRequest) -> BindGroupResult:
         """Report a tree whose hold was bound before. Raises PlacementError if the tree is below its minimum."""
         state = self._reader.state
-        self._holds.own(root, request.owner)  # only for its errors
+        self._holds.checked_hold(root, request.owner)  # only for its errors
         if fault_of(state, root):
             raise nothing_held(request)  # the tree is invalid
         if not headcount(state, root).may_bind:

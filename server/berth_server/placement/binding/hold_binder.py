@@ -195,7 +195,7 @@ class HoldBinder:
         """Bind the members, up to AT_ONCE at a time, and return their results in the same order."""
         results_by_id: dict[str, MemberBound] = {}
         remaining = iter(members)
-        pause = self._attempts.steps(members[0].attempt_id)  # lets other tasks run, and renews the attempt's lease
+        pause = self._attempts.lease_renewing_pause(members[0].attempt_id)
 
         worker_count = min(AT_ONCE, len(members))
         workers = [self._run_worker(remaining, results_by_id, pause) for _ in range(worker_count)]

@@ -21,7 +21,7 @@ from berth_server.placement.callers.records import ReservationRecords, placed_me
 from berth_server.placement.callers.stored_holds import RecordedPod, StoredHold, StoredHoldReader
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.loss_causes import device_loss
-from berth_server.placement.cycle.validity import cycle_of, fingerprint_of, invalidity, strength
+from berth_server.placement.cycle.validity import cycle_of, fingerprint_of, revalidate, strength
 from berth_server.state.reservation_records import End, Reservation
 
 RETURN_SECONDS: Final = 10.0
@@ -135,7 +135,7 @@ class Inheritance:
     def _keep_or_drop(self, reservation: Reservation) -> None:
         """End an inherited reservation unless it still fits, with the same devices."""
         try:
-            invalid = invalidity(self._reader, self._reservations, reservation)
+            invalid = revalidate(self._reader, self._reservations, reservation)
             end = invalid.end if invalid else self._choose_claims_again(reservation)
         except (PluginError, PlacementError):  # for example, an upgrade has removed the reservation's profile
             end = End.REJECTED

@@ -96,7 +96,8 @@ class Line:
         earlier_turn = self._waiters.get(subject.uid)
         continues_turn = earlier_turn is not None and may_be_turn_of(earlier_turn, waiter.owner)
         waiter.items = self._subjects.waiting_items(subject, waiter.member)
-        self._quota.admit(waiter, subject.uid, continues_turn=continues_turn)
+        waiter.is_counted = self._quota.counts_against_share(waiter)
+        self._quota.check_wait(waiter, subject.uid, continues_turn=continues_turn)
 
         if earlier_turn is not None and self._subjects.is_for_other_run(earlier_turn, waiter.member):
             self._turns.end(subject.uid)  # what is kept for that gang run is of no use to this one
@@ -136,7 +137,8 @@ class Line:
         admitted_count = len(waiter.items)
         waiter.items = self._subjects.waiting_items(subject, waiter.member)
         if len(waiter.items) > admitted_count:
-            self._quota.admit(waiter, subject.uid)
+            waiter.is_counted = self._quota.counts_against_share(waiter)
+            self._quota.check_wait(waiter, subject.uid)
 
     def _leave_line(self, uid: str, waiter: Waiter, *, is_served: bool) -> None:
         """Update the turn when its call ends. Without reservations or an error, the caller is expected back."""

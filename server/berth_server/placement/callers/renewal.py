@@ -21,7 +21,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.callers.losses import Losses
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.descriptions import check_owner, reservation_info
-from berth_server.placement.cycle.validity import invalidity
+from berth_server.placement.cycle.validity import revalidate
 from berth_server.placement.groups.holds import GroupHolds
 from berth_server.state.reservation_records import UNCHECKED, End, Reservation, State
 
@@ -194,7 +194,7 @@ class Renewer:
         elif reservation.group:  # the root was deleted
             self._reservations.drop_all(members, End.ITEM_GONE)
         else:
-            invalid = invalidity(self._reader, self._reservations, reservation)
+            invalid = revalidate(self._reader, self._reservations, reservation)
             if invalid is not None:
                 self._reservations.drop(reservation, invalid.end)
 

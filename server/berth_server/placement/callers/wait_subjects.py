@@ -122,10 +122,10 @@ class WaitSubjects:
 
         has_open_call = root.uid in self._reader.waiters.present
         if has_open_call and not self._reservations.of_group(root.uid):
-            # An attempt may have reserved only some of the members so far. `own` would take them for a bind in
-            # progress, and raise.
+            # An attempt may have reserved only some of the members so far. `checked_hold` would take them for a bind
+            # in progress, and raise.
             return ()
-        return self._holds.own(root, waiter.owner, waiter.member)
+        return self._holds.checked_hold(root, waiter.owner, waiter.member)
 
     def _is_placed(self, root: Group, named_member: Item | None) -> bool:
         """Whether a tree without waiting members has started, as opposed to lacking its members."""

@@ -5,7 +5,8 @@ From the API server into the state:
 - `ingest`: lists and watches each resource. Start here.
 - `list_applier`, `object_applier`: apply the pages of a list, and each single object, to the state.
 - `updates`: tells the subscribers about each change.
-- `listings`: how far the list and watch of each resource have got.
+- `kind_view`: which objects of each resource are known, and how far its list and watch have got.
+- `absence`: tells the plugins about the resources whose objects Berth cannot know.
 - `freshness`: asks the API server whether a quiet watch is up to date.
 - `related_objects`: stores related objects, and changes those that expire.
 - `declared_groups`: makes groups for the gangs that Pods declare outside the Workload API.

@@ -5,6 +5,16 @@ calls Done or when its lease (its time limit) expires. Done carries no result, b
 the result. A call that arrives after the lease has expired fails with ATTEMPT_OVER and changes nothing.
 
 The attempt on a tree has a child attempt, a *part*, for each reserved member, because each member has its own bind.
+
+The life of an attempt, by the methods of `Attempts`:
+
+    Pop          `start`        the lease begins
+    Plan         `begin_cycle`  unless a key of higher priority has been woken since the Pop, and must go first
+    Plan, Bind   `record`       each cycle's result replaces the earlier one; progress can `extend` the lease
+    Done         `end`          also when the lease expires
+
+A bind that waits for claims continues in the background, and can outlast both the lease and Done. So it *retains* the
+attempt: `retain` stops the lease, `defer_end` only notes a Done, and `release` says whether the attempt must end now.
 """
 
 import secrets
@@ -81,18 +91,18 @@ class Attempts:
         self._leases.set(attempt.id, attempt.lease_until)
         return attempt
 
-    def part(self, whole: Attempt, uid: str) -> Attempt:
-        """Start the child attempt of a member that is being reserved. It ends with its parent, `whole`."""
+    def start_part(self, parent: Attempt, uid: str) -> Attempt:
+        """Start the child attempt of a member that is being reserved. It ends with its parent."""
         attempt = Attempt(
-            f"{whole.id}/{uid}",
-            whole.number,
+            f"{parent.id}/{uid}",
+            parent.number,
             uid,
-            whole.started,
-            whole.lease_until,
+            parent.started,
+            parent.lease_until,
             result=_RESERVED,
-            trace=whole.trace,
+            trace=parent.trace,
         )
-        whole.parts[uid] = attempt
+        parent.parts[uid] = attempt
         self._parts[attempt.id] = attempt
         return attempt
 
@@ -132,7 +142,7 @@ class Attempts:
 
     # --- cycles ----------------------------------------------------------------------------------------------------
 
-    def planning(self, attempt_id: str, uid: str | None, trace: object = None) -> Attempt | None:
+    def begin_cycle(self, attempt_id: str, uid: str | None, trace: object = None) -> Attempt | None:
         """Tell the queue that a cycle is starting, so that only later cluster events can reactivate the key.
 
         Returns the attempt and raises errors in the same way as `of`. Also raises PlacementError RESERVATION_CONFLICT
@@ -183,7 +193,7 @@ class Attempts:
         attempt = self.end(attempt_id)
         self._on_lease_expired(attempt)
 
-    def steps(self, attempt_id: str) -> Pause:
+    def lease_renewing_pause(self, attempt_id: str) -> Pause:
         """Return a function that lets other tasks run from time to time during a long evaluation.
 
         Whenever it does, it also renews the attempt's lease, which could otherwise expire.

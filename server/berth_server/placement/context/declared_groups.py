@@ -5,7 +5,12 @@ PodGroup. The rest of Berth places `Group` objects, so this module derives them.
 affect them: of a member, of its controller, of such a PodGroup, or of a Node.
 
 A gang has one group for each of its runs. This module decides when those groups must be derived again, and
-`RunGroups` derives them.
+`RunGroups` derives them. For example, two Jobs of a CronJob name the gang "train". The Pods of each Job form a run. The
+newer run's group is called "train", and the older one's is renamed. So the `group` of a stored Pod can differ from the
+name that the Pod has given.
+
+A change of a controller can complete a group without changing it, for example if a Job will create no more Pods. This
+module then publishes an update that *wakes* the group in the queue, also if it is a PodGroup of the Workload API.
 
 A derived group has a `Group.source`. A group of the Workload API has none.
 """
@@ -28,7 +33,7 @@ from berth_server.objects.resources import BaseNode
 from berth_server.objects.workload import owner_of
 from berth_server.placement.context.gang_controllers import GangControllers
 from berth_server.placement.context.gang_members import GangMembers
-from berth_server.placement.context.listings import Named
+from berth_server.placement.context.kind_view import Named
 from berth_server.placement.context.run_groups import RunGroups
 from berth_server.placement.context.updates import UpdatePublisher
 from berth_server.state.cluster import ClusterState
@@ -58,7 +63,7 @@ class DeclaredGroups:
 
     # --- members --------------------------------------------------------------------------------------------------
 
-    def in_its_run(self, observed: Item) -> Item:
+    def with_group_of_run(self, observed: Item) -> Item:
         """Return the item with the name of its run's group in `group`. As observed, that field has the gang's name."""
         if not observed.group:
             return observed
@@ -109,6 +114,7 @@ class DeclaredGroups:
                 changed_gangs.append(new_gang_key)
 
         for gang_key in changed_gangs:
+            # The runs depend only on a sample of the members: the oldest and the newest of those that are alike.
             if self._members_by_gang[gang_key].has_new_sample:
                 self._derive(gang_key, only_changed=True)
 
@@ -151,7 +157,7 @@ class DeclaredGroups:
             for group in self._groups_of_gang(namespace, gang):
                 # Of the derived groups, wake only the run that this Job belongs to.
                 if not group.source or job_name in group.jobs:
-                    self._publisher.publish(group=group.uid, by_job=True)
+                    self._publisher.publish(group=group.uid, by_controller=True)
 
     def _move_early_pods_into_gang(self, namespace: str, group_names: set[str]) -> None:
         """Apply `_with_gang_of_job` to the members of these groups, which were seen before their Job."""
@@ -163,7 +169,7 @@ class DeclaredGroups:
             before = self._state.items[uid]
             if before.declaration is not None:
                 continue
-            after = self.in_its_run(before)
+            after = self.with_group_of_run(before)
             if after is not before:
                 self._state.put_item(after)
                 self._publisher.publish(before, after)
@@ -184,7 +190,7 @@ class DeclaredGroups:
             return
         for gang in gangs:
             for group in self._groups_of_gang(namespace, gang):
-                self._publisher.publish(group=group.uid, by_job=True)
+                self._publisher.publish(group=group.uid, by_controller=True)
 
     def _groups_of_gang(self, namespace: str, gang: str) -> list[Group]:
         """Return the groups of all runs of a gang, or the PodGroup of the Workload API that has its name."""
@@ -199,7 +205,7 @@ class DeclaredGroups:
             for gang_key in list(self._members_by_gang):
                 self._derive(gang_key)
 
-    def give_way(self, name: Named) -> None:
+    def remove_derived_group(self, name: Named) -> None:
         """Remove the derived group with this name, if there is one, because a real PodGroup takes the name."""
         group = self._state.groups.named(POD_GROUP, *name)
         if group is not None and group.source:
@@ -231,7 +237,7 @@ class DeclaredGroups:
         namespace, gang = gang_key
         run_groups = RunGroups(self._state, self._publisher, namespace, gang, members)
         previous_runs = members.runs
-        run_groups.find_runs()
+        members.runs = run_groups.find_runs(previous_runs)
         self._remember_nodes(gang_key, members)
         run_groups.store_groups(previous_runs, only_changed=only_changed)
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from berth_server.api.ports import KubeError, Store
 from berth_server.objects.clock import Clock
-from berth_server.placement.context.listings import KindView
+from berth_server.placement.context.kind_view import KindView
 
 CONFIRM_SECONDS: Final = 4.0
 """The longest that a call waits to learn that the view is up to date. A quiet kind needs one or two seconds."""

@@ -7,6 +7,17 @@ if the watch cannot go on. This module runs those tasks, and passes on what they
 - `ListApplier` applies the pages of a list.
 - `ObjectApplier` applies one object, from a page or from a watch event.
 - `UpdatePublisher` tells the subscribers what has changed.
+
+Three things can disturb that course:
+
+- The list of an *optional* kind hangs. After OPTIONAL_SECONDS without progress it is *overdue*: the server goes on, and
+  treats the kind as unavailable until the list succeeds.
+- A view has to reach a version, but its watch is silent. `catch_up` then aborts the watch, which causes a new list.
+- A list is older than the view. Usually the API server lags, so the list is ignored and repeated. If that happens
+  RESTORED_LISTS times in a row, etcd must have been restored from a backup, and all views start over.
+
+The state also changes without an event: heartbeats and related objects expire (`pass_time`), and this process stores
+decisions of its own, such as holds (`put_own`).
 """
 
 import asyncio
@@ -26,8 +37,8 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.observability.logging import Log
 from berth_server.placement.context.declared_groups import DeclaredGroups
 from berth_server.placement.context.freshness import Freshness
-from berth_server.placement.context.list_applier import ListApplier
-from berth_server.placement.context.listings import KindView, assigned_first
+from berth_server.placement.context.kind_view import KindView
+from berth_server.placement.context.list_applier import ListApplier, assigned_first
 from berth_server.placement.context.object_applier import ObjectApplier
 from berth_server.placement.context.related_objects import RelatedObjects
 from berth_server.placement.context.timers import Timed
@@ -39,10 +50,6 @@ OPTIONAL_SECONDS: Final = 10.0
 """The server goes on without the optional kinds that have made no progress for this long."""
 RESTORED_LISTS: Final = 10
 """After this many consecutive lists older than the view, assume that etcd was restored from a backup."""
-
-
-Rewound = Callable[[], None]
-"""Called when the store was restored from a backup, before any relist. Earlier versions are then invalid."""
 
 
 class Ingest(Timed):
@@ -70,8 +77,7 @@ class Ingest(Timed):
         """The timeout around the open watch of each kind. It has no deadline, and only serves `_abort_watch`."""
         self._version_advanced = asyncio.Event()
         """Set whenever the version of a view may have advanced."""
-        self._rewound: list[Rewound] = []
-        """The callbacks of `subscribe_rewound`."""
+        self._etcd_restore_callbacks: list[Callable[[], None]] = []
         self._open_lists: set[str] = set()
         """The required kinds whose list has begun and not ended. `ListApplier` writes this."""
 
@@ -216,9 +222,9 @@ class Ingest(Timed):
         """
         self._publisher.subscribe(subscriber)
 
-    def subscribe_rewound(self, rewound: Rewound) -> None:
-        """Call `rewound` when the store turns out to have been restored from a backup."""
-        self._rewound.append(rewound)
+    def subscribe_etcd_restore(self, callback: Callable[[], None]) -> None:
+        """Call `callback` after a restore of etcd, before any relist. All earlier versions are then invalid."""
+        self._etcd_restore_callbacks.append(callback)
 
     def flush_events(self) -> None:
         """Publish state events that no watch caused. Timers and `Reservations` call this after their changes."""
@@ -238,7 +244,7 @@ class Ingest(Timed):
                     # The list is older than the view. The API server lags, and would refuse a watch as well.
                     outdated_lists_in_a_row += 1
                     if outdated_lists_in_a_row == RESTORED_LISTS:
-                        self._rewind(kind)
+                        self._start_over_after_restore(kind)
                     await asyncio.sleep(RELIST_PAUSE_SECONDS)
                     continue
                 must_relist = False
@@ -283,7 +289,7 @@ class Ingest(Timed):
                     await pause()
         return True
 
-    def _rewind(self, kind: str) -> None:
+    def _start_over_after_restore(self, kind: str) -> None:
         """Reset the versions of all views and relist every kind, because a restore of etcd affects all kinds.
 
         Objects stay in the view until the new list arrives. A write that is based on a stale object gets a conflict.
@@ -295,8 +301,8 @@ class Ingest(Timed):
         )
         for view in self.views.values():
             view.reset_versions()
-        for rewound in self._rewound:
-            rewound()
+        for callback in self._etcd_restore_callbacks:
+            callback()
         for watched_kind in list(self._watch_timeouts):
             self._abort_watch(watched_kind)
 

@@ -5,20 +5,22 @@ broke. So the first page copies the names of all known objects to `KindView.unli
 that copy, and the last page removes the objects that are left.
 """
 
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from berth_server.api.ports import Listing
+from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
+from berth_server.objects.item import Item
+from berth_server.objects.resources import Resource
 from berth_server.placement.context.declared_groups import DeclaredGroups
-from berth_server.placement.context.listings import KindView, key_of
+from berth_server.placement.context.kind_view import KindView, key_of
 from berth_server.placement.context.object_applier import ObjectApplier
 from berth_server.placement.context.updates import UpdatePublisher
 
 if TYPE_CHECKING:
     from berth_server.objects.decode import Undecodable
-    from berth_server.objects.resources import Resource
 
 
 @dataclass(eq=False)
@@ -57,7 +59,7 @@ class ListApplier:
             self._open_lists.add(kind)
 
         view = self._views[kind]
-        view.unlisted = view.held.copy()
+        view.unlisted = view.known.copy()
         view.nameless = 0
         view.pages = 0
 
@@ -109,3 +111,35 @@ class ListApplier:
         view.listed_absent = page.absent
         view.older = page.older
         self._objects.publish_absence(page.kind)
+
+
+async def assigned_first(pages: AsyncIterator[Listing], kind: Kind) -> AsyncIterator[Listing]:
+    """Reorder a list so that pending items come last.
+
+    If an API is installed after the server has started, its first list is applied while the driver is running. Assigned
+    items must come first, so that no item is placed before all used capacity is known.
+    """
+    pages_of_pending: list[Listing] = []
+    async for page in pages:
+        if page.first:
+            pages_of_pending.clear()  # the list has started again
+
+        pending: list[Resource] = []
+        others: list[Resource] = []
+        for resource in page.resources:
+            if _is_pending_item(resource, kind):
+                pending.append(resource)
+            else:
+                others.append(resource)
+
+        # Each page becomes two. Only the earlier half may begin the list, and only the later half may end it.
+        pages_of_pending.append(replace(page, resources=pending, undecodable=(), first=False))
+        yield replace(page, resources=others, last=False)
+
+    for page in pages_of_pending:
+        yield page
+
+
+def _is_pending_item(resource: Resource, kind: Kind) -> bool:
+    item = kind.decoding.translate(resource, monotonic=0.0, before=None)
+    return isinstance(item, Item) and not item.holds_capacity

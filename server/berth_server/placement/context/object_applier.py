@@ -31,8 +31,9 @@ from berth_server.objects.related import Related
 from berth_server.objects.remains import Remains
 from berth_server.objects.resources import Identity, Resource
 from berth_server.observability.logging import Log
+from berth_server.placement.context.absence import mark_absence
 from berth_server.placement.context.declared_groups import DeclaredGroups
-from berth_server.placement.context.listings import KindView, Named, key_of, mark_absence
+from berth_server.placement.context.kind_view import KindView, Named, key_of
 from berth_server.placement.context.related_objects import RelatedObjects
 from berth_server.placement.context.updates import UpdatePublisher
 from berth_server.state.cluster import ClusterState
@@ -43,7 +44,7 @@ _NOT_STORED: Final = ("", 0)
 
 @dataclass(eq=False)
 class ObjectApplier:
-    """Keeps the state and `KindView.held`, which has the UID and version of each known object, in step."""
+    """Keeps the state and `KindView.known`, which has the UID and version of each known object, in step."""
 
     _state: ClusterState
     _kinds: Kinds
@@ -68,7 +69,7 @@ class ObjectApplier:
             return
 
         key = key_of(metadata)
-        stored_uid, stored_version = view.held.get(key, _NOT_STORED)
+        stored_uid, stored_version = view.known.get(key, _NOT_STORED)
         version = metadata.version
         if version < stored_version:
             # All objects of a resource share one version sequence, so this update is outdated even if its UID differs.
@@ -79,7 +80,7 @@ class ObjectApplier:
         if stored_uid and is_new:
             # The object was deleted and recreated. A watch may report that as a single modification.
             self.remove(resource, key)
-        view.held[key] = (metadata.uid, version)
+        view.known[key] = (metadata.uid, version)
 
         if isinstance(observed, Undecodable):
             self._put_undecodable(resource, observed, key, is_new=is_new)
@@ -103,7 +104,7 @@ class ObjectApplier:
     def _put_group(self, observed: GroupResource, key: Named) -> None:
         if observed.kind == POD_GROUP:
             # A real PodGroup replaces a group of the same name that Berth has derived from Pod labels.
-            self._declared.give_way(key)
+            self._declared.remove_derived_group(key)
         self._state.put_group(group_of(observed))
         self._publisher.publish(group=observed.metadata.uid)
 
@@ -125,7 +126,7 @@ class ObjectApplier:
     def _store_item(self, item: Item, resource: str) -> None:
         before = self._state.items.get(item.uid)
         # A member of a declared gang is stored with the group of its own gang run.
-        self._state.put_item(self._declared.in_its_run(item))
+        self._state.put_item(self._declared.with_group_of_run(item))
         after = self._state.items[item.uid]
 
         is_first_list = resource in self._open_lists and not self._views[resource].listed
@@ -139,7 +140,7 @@ class ObjectApplier:
     def delete(self, resource: str, deleted: Identity) -> None:
         """Apply a watch event that reports a deletion, unless the event is about an earlier object of that name."""
         key = key_of(deleted)
-        stored = self._views[resource].held.get(key)
+        stored = self._views[resource].known.get(key)
         if stored is None:
             return
         stored_uid, stored_version = stored
@@ -149,7 +150,7 @@ class ObjectApplier:
 
     def remove(self, resource: str, key: Named) -> None:
         """Remove a stored object, and everything that it was translated to."""
-        uid, _version = self._views[resource].held.pop(key)
+        uid, _version = self._views[resource].known.pop(key)
         if self._kinds.followed[resource].role is Role.GROUP:
             self._state.remove_group(uid)
             self._publisher.publish(group=uid)

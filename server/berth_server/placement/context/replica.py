@@ -22,7 +22,7 @@ class Replica:
         """Whether it leads, but is still deriving the standing reservations. Calls get NO_LEADER meanwhile."""
         self.elects = elects
         """Whether this replica takes part in leader election or observes it."""
-        self.other = False
+        self.knows_other_leader = False
         """Whether another replica is known to be the leader."""
         self.address = ""
         """The address of that leader, if it advertises one."""
@@ -46,7 +46,7 @@ class Replica:
 
     def not_leader(self) -> PlacementError:
         """Return the error for a call that needs the leader: NOT_LEADER, or NO_LEADER if none is known."""
-        is_leader_unknown = self.elects and not self.other
+        is_leader_unknown = self.elects and not self.knows_other_leader
         if self.is_taking_over or is_leader_unknown:
             return PlacementError(
                 Reason.NO_LEADER, "there is no leader at the moment: try again shortly. Filter and Score still work."

@@ -28,7 +28,7 @@ _Runs = Mapping[WorkloadStart, GangRun]
 
 
 class RunGroups:
-    """Derives and stores the groups of one gang. To update them, call `find_runs` and then `store_groups`."""
+    """Derives the runs of one gang from its members, and stores their groups."""
 
     def __init__(
         self, state: ClusterState, publisher: UpdatePublisher, namespace: str, gang: str, members: GangMembers
@@ -39,10 +39,9 @@ class RunGroups:
         self._gang = gang
         self._members = members
 
-    def find_runs(self) -> None:
-        """Divide the members into runs, and store those in `GangMembers.runs`."""
-        members = self._members
-        members.runs = by_founder(self._divide_members(), members.runs)
+    def find_runs(self, previous_runs: dict[WorkloadStart, GangRun]) -> dict[WorkloadStart, GangRun]:
+        """Divide the members into runs, and return those by their founders. Resets `GangMembers.has_new_sample`."""
+        return by_founder(self._divide_members(), previous_runs)
 
     def _divide_members(self) -> list[GangRun]:
         members = self._members
@@ -64,7 +63,10 @@ class RunGroups:
         )
 
     def store_groups(self, previous_runs: _Runs, *, only_changed: bool) -> None:
-        """Make the state's groups match the runs. With `only_changed`, do not rebuild the group of an unchanged run."""
+        """Make the state's groups match `GangMembers.runs`, which have just replaced `previous_runs`.
+
+        With `only_changed`, do not rebuild the group of an unchanged run.
+        """
         runs = self._members.runs
         group_names = self._name_runs()
 

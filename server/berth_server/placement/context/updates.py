@@ -25,7 +25,7 @@ class Update(Struct, frozen=True):
     events: tuple[StateEvent, ...]
     group: str = ""
     """The UID of a group that was added, updated or deleted."""
-    by_job: bool = False
+    by_controller: bool = False
     """Whether what has changed is not `group` itself, but one of its Jobs or other controllers."""
     related: RelatedKey | None = None
     """The related object that was added, updated or deleted."""
@@ -52,7 +52,7 @@ class UpdatePublisher:
         after: Item | None = None,
         *,
         group: str = "",
-        by_job: bool = False,
+        by_controller: bool = False,
         related: RelatedKey | None = None,
     ) -> None:
         """Publish the state's new events. The arguments say which object has changed, as the fields of `Update` do."""
@@ -60,7 +60,7 @@ class UpdatePublisher:
         if not (before or after or events or group):
             return  # as after nearly every heartbeat
 
-        update = Update(before, after, tuple(events), group, by_job, related)
+        update = Update(before, after, tuple(events), group, by_controller, related)
         self._is_publishing = True
         try:
             while True:

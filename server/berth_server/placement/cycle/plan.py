@@ -122,7 +122,7 @@ class Planner:
 
         with self._telemetry.tracer.span("scheduling_cycle", run_uid=item.uid) as trace:
             # This raises if the attempt is over, or must give way to a higher priority.
-            attempt = self._attempts.planning(request.attempt_id, item.uid, trace)
+            attempt = self._attempts.begin_cycle(request.attempt_id, item.uid, trace)
             if attempt is None:
                 result = self._cycle(item, request)
             else:
@@ -142,7 +142,7 @@ class Planner:
         """Run PostFilter after a cycle that has found no place, and add its outcome to the key's wait."""
         wait = result.outcome
         assert isinstance(wait, Wait)
-        pause = self._attempts.steps(attempt.id)
+        pause = self._attempts.lease_renewing_pause(attempt.id)
         preempted = await self._post_filter.run(
             PostFilterRequest(item, wait.message, request.owner, request.read.profile, pause)
         )

@@ -7,6 +7,11 @@ holds, and on their share of each resource of a pool. For example, with a share 
 The quota applies to the caller's identity, across all its owner tokens. A driver's attempts have no quota: the queue
 chose them, and their holds end with their lease. Neither has an unauthenticated listener (a Unix socket or a port),
 because all its callers share one identity.
+
+A *wait* in line (WaitForReservation) counts like a hold. Which of the caller's other waits count depends on the moment:
+
+- When a new call arrives, all waits with an open call count.
+- Before anything is evicted, kept or reserved for a wait, only the waits count for which places are kept already.
 """
 
 from collections import Counter
@@ -35,10 +40,7 @@ _MIN_RETRY_SECONDS: Final = 0.1
 
 
 class Quota(Frozen):
-    """Counts a caller's holds, and what it waits for in the queue.
-
-    A wait is checked when it begins, and again before anything is evicted, kept or reserved for it.
-    """
+    """Counts a caller's holds, and what it waits for in the queue. Changes nothing."""
 
     _reader: Reader
     _reservations: Reservations
@@ -55,16 +57,21 @@ class Quota(Frozen):
         if error := self._refusal(items, owner, replaced, is_in_line=is_in_line):
             raise error
 
-    def admit(self, waiter: Waiter, key: str, *, continues_turn: bool = False) -> None:
-        """Raise PlacementError TOO_MANY_HELD if a caller may not wait for the items of `waiter`. Set its `is_counted`.
+    def counts_against_share(self, waiter: Waiter) -> bool:
+        """Whether the items that a caller waits for count against its share. This is the value of `Waiter.is_counted`.
 
         Items that need new candidates take no share of the existing ones. Refusing them would keep their Pods from
-        asking an autoscaler for Nodes, for example when a pool of GPUs is scaled to zero. With `continues_turn`, the
-        call repeats a wait that was admitted earlier, so the share is not checked again.
+        asking an autoscaler for Nodes, for example when a pool of GPUs is scaled to zero.
         """
         if identity_of(waiter.owner) in TRUSTED:
-            return
-        waiter.is_counted = not _needs_new_candidates(self._reader, waiter.items)
+            return False
+        return not _needs_new_candidates(self._reader, waiter.items)
+
+    def check_wait(self, waiter: Waiter, key: str, *, continues_turn: bool = False) -> None:
+        """Raise PlacementError TOO_MANY_HELD if a caller may not wait for the items of `waiter`.
+
+        With `continues_turn`, the call repeats a wait that was admitted earlier, so the share is not checked again.
+        """
         needs_share_check = waiter.is_counted and not continues_turn
         items = waiter.items if needs_share_check else ()
         if error := self._refusal(items, waiter.owner, key, is_in_line=False):

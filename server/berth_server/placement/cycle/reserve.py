@@ -34,7 +34,7 @@ from berth_server.placement.cycle.descriptions import (
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.cycle.rows import rejection_at
-from berth_server.placement.cycle.validity import invalidity
+from berth_server.placement.cycle.validity import revalidate
 from berth_server.state.reservation_records import End, Reservation, State
 from berth_server.state.reservations import Reservations
 
@@ -147,7 +147,7 @@ class Reserver:
             raise in_progress(held)
         row_of(cycle, request.candidate, self._reader.kind(item))  # raises if the candidate is gone or was recreated
 
-        invalid = invalidity(self._reader, self._reservations, held)
+        invalid = revalidate(self._reader, self._reservations, held)
         if invalid is not None:
             self._reservations.drop(held, invalid.end)
             self._telemetry.metrics.reservation_conflicts["reserve"].inc()

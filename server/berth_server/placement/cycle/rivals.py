@@ -6,6 +6,15 @@ same event wakes both schedulers, and the API server accepts both binds, so the 
 Another scheduler ignores Berth's holds unless a *guard* keeps it away: the extender, or the taint of a preemption. So
 without a guard, the rival gets a *head start*: Berth puts its own key back for a few seconds, and then sees whether the
 capacity is still free.
+
+A key is put back only if all of this holds:
+
+1. No guard protects its place.
+2. Capacity was freed there within the last HEAD_START_SECONDS.
+3. The key has given way for less than MAX_YIELD_SECONDS.
+4. In a trial, the rivals that fit there leave too little for the key's items, or are too many to try (MAX_CYCLES).
+
+Preemption runs similar trials, with `place_rival` and `place_beside_rivals`.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -179,7 +188,8 @@ class Rivals:
                 taken_candidates.add(candidate)
 
         beside_rivals = [member for member in placed if member.candidate in taken_candidates]
-        return any(displaced(self._reader, trial, beside_rivals, profile))
+        is_each_displaced = place_beside_rivals(self._reader, trial, beside_rivals, profile)
+        return any(is_each_displaced)
 
     def _templates_that_may_fit(self, pool: PoolKey, candidates: Collection[str]) -> list[Collection[Item]]:
         """Leave out the rivals that are too large for all `candidates`. In a full cluster, nearly all rivals are."""
@@ -209,19 +219,19 @@ def _likely_competitors(rivals: Collection[Item]) -> Collection[Item]:
 
 
 def place_rival(
-    reader: Reader, trial: Trial, rival: Item, contested: AbstractSet[str], *, only_there: bool = True
+    reader: Reader, trial: Trial, rival: Item, contested: AbstractSet[str], *, only_contested: bool = True
 ) -> str | None:
     """Place a rival in the trial on a `contested` candidate. Return the candidate's UID, or None if none fits.
 
-    `contested` has the UIDs of the candidates that Berth wants for its own items. Without `only_there`, the rival may
-    go to any candidate, but prefers a contested one unless another scores clearly better.
+    `contested` has the UIDs of the candidates that Berth wants for its own items. Without `only_contested`, the rival
+    may go to any candidate, but prefers a contested one unless another scores clearly better.
     """
     # The other scheduler does not see Berth's holds, so use a copy of the rival against which none counts.
     cycle = reader.new_cycle(above_holds(rival), trial=trial)
     columns = cycle.view.columns
     rows_of_contested = [columns.row_of_uid[uid] for uid in contested if uid in columns.row_of_uid]
     contested_rows = np.array(sorted(rows_of_contested), np.intp)
-    rows = contested_rows if only_there else np.arange(len(columns))
+    rows = contested_rows if only_contested else np.arange(len(columns))
 
     try:
         feasible = rows[cycle.filter(rows) == FEASIBLE]
@@ -237,7 +247,7 @@ def place_rival(
     return columns.uids[row]
 
 
-def displaced(reader: Reader, trial: Trial, placed: Iterable[Placed], profile: str) -> Iterator[bool]:
+def place_beside_rivals(reader: Reader, trial: Trial, placed: Iterable[Placed], profile: str) -> Iterator[bool]:
     """Place members in a trial that has rivals, and yield for each whether other items now keep it away."""
     for member in placed:
         cycle = reader.new_cycle(member.item, profile, trial)

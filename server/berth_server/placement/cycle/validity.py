@@ -1,13 +1,21 @@
 """Decides whether a reservation is still valid, and which one ends when two no longer fit together.
 
-Binds, renewals and a new leader call `invalidity`. Usually that only runs the filters again, which `misfit` does.
+Binds, renewals and a new leader call `revalidate`. Usually that only runs the filters again, which `misfit` does.
 
 But suppose that two callers hold 2 cpu each on a Node of 4 cpu, and a running Pod there grows by 1 cpu. Each
 reservation now fails its filters because of the other. Ending the one that happens to be checked first could end the
 higher priority. So, as in the search for victims, all such *contenders* are taken out of a trial, and put back one by
-one, the strongest first. Whichever then fails its filters ends.
+one, the strongest first. Whichever then fails its filters ends. So checking one reservation can end others.
 
 A *lasting* reservation is one that is not bound at once: a caller's, or one that waits for its claims.
+
+The owner of a reservation that ends is told the cause. If other items can be to blame for the rejection, the cause is
+the first of these that applies:
+
+1. The item itself has changed, which its *fingerprint* shows.
+2. *Newcomers* have taken the place: items that have arrived since the last check, and without which it would fit.
+3. *Supply* was lost: a device or some capacity of the candidate has gone.
+4. The candidate is just crowded.
 """
 
 from collections.abc import Collection, Sequence
@@ -60,7 +68,7 @@ class Strength(NamedTuple):
     """Greater for the older hold, but for the newer one of two that are inherited from the previous leader."""
 
 
-def invalidity(reader: Reader, reservations: Reservations, reservation: Reservation) -> Invalidity | None:
+def revalidate(reader: Reader, reservations: Reservations, reservation: Reservation) -> Invalidity | None:
     """Return why a reservation must end, or None if it stays. This may end weaker reservations in its place."""
     invalid = misfit(reader, reservation)
     if invalid is None:
@@ -97,7 +105,7 @@ def _settle_contest(reader: Reader, reservations: Reservations, own: Reservation
             return invalid
         trial.undo(checkpoint)
         reservations.drop_all(contenders[key], invalid.end)
-    return misfit(reader, own)
+    return misfit(reader, own)  # the final word is that of the live state, which now lacks the losers
 
 
 def _other_contenders(reader: Reader, reservations: Reservations, own: Reservation) -> dict[str, list[Reservation]]:

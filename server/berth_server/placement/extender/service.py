@@ -51,7 +51,7 @@ class ExtenderService(Extender):
     def filter(self, manifest: bytes, names: Sequence[str]) -> Mapping[str, str]:
         item = self._translate(manifest)
         rejected = self._checks.rejections(item, names)
-        self.waker.retried(item)  # kube-scheduler is trying the Pod now, so it needs no wake-up
+        self.waker.cancel_wake_up(item)  # kube-scheduler is trying the Pod now, so it needs no wake-up
         if not rejected:
             return rejected
 
@@ -69,7 +69,7 @@ class ExtenderService(Extender):
         """Pass an item that was rejected on all offered candidates to the waker."""
         # A manifest without a UID is no Pod of the cluster, so it cannot be woken.
         if item.uid:
-            self.waker.rejected(item, names, set(rejected.values()))
+            self.waker.remember_rejection(item, names, set(rejected.values()))
 
     @override
     def prioritize(self, manifest: bytes, names: Sequence[str]) -> Sequence[int]:

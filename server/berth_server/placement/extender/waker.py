@@ -3,6 +3,13 @@
 The end of a hold is no event for kube-scheduler, which would retry the Pod only after five minutes. Any update
 of the Pod makes it retry at once, so the waker changes an annotation. It writes through the status subresource, which
 cannot change the Pod's spec.
+
+A Pod is woken in three cases:
+
+- The cluster has changed. `Waker.updated` only notes the change. A *review* in the background then checks the rejected
+  Pods again, each on those of its Nodes that the changes may affect.
+- kube-scheduler has offered only a sample of the Nodes, and one outside the sample would pass.
+- This replica has become the leader, and the Pod's status shows a rejection by Berth.
 """
 
 import asyncio
@@ -45,7 +52,7 @@ class _RejectedItem(Frozen):
     item: Item
     names: frozenset[str]
     """The candidates on which it was rejected."""
-    is_held_afar: bool
+    may_be_blocked_remotely: bool
     """Whether the hold in its way may be on another candidate, through anti-affinity or a shared claim."""
 
 
@@ -63,7 +70,7 @@ class _ChangesSinceReview(Mutable):
         """Return the names of the candidates on which a rejected item must be checked again."""
         if self.has_freed_anywhere:
             return waiting.names
-        if self.has_distant_change and waiting.is_held_afar:
+        if self.has_distant_change and waiting.may_be_blocked_remotely:
             return waiting.names
         return waiting.names & self.candidate_names
 
@@ -81,7 +88,7 @@ class Waker:
         self._has_changes = asyncio.Event()
         telemetry.metrics.extender_waiting.set_function(lambda: len(self._waiting))
 
-    def retried(self, item: Item) -> None:
+    def cancel_wake_up(self, item: Item) -> None:
         """Cancel the wake-up of an item that kube-scheduler is filtering again anyway.
 
         A member of a group keeps its wake-up, because the group's cycle may have begun before the hold ended.
@@ -89,15 +96,15 @@ class Waker:
         if item.group is None:
             self._reconciler.forget((_WRITE_KEY, item.uid))
 
-    def rejected(self, item: Item, names: Sequence[str], reasons: set[str]) -> None:
-        """Record that the item was rejected on all offered candidates."""
+    def remember_rejection(self, item: Item, names: Sequence[str], reasons: set[str]) -> None:
+        """Record that the item was rejected on all offered candidates. Wake it at once if others would accept it."""
         before = self._waiting.pop(item.uid, None)
         if before is None:
-            before = _RejectedItem(item, frozenset(), is_held_afar=False)
+            before = _RejectedItem(item, frozenset(), may_be_blocked_remotely=False)
         # The names add up, because a member of a group is offered one topology domain at a time.
         all_names = _intern(before.names.union(names))
-        is_held_afar = before.is_held_afar or CONFLICTS in reasons or CLAIMED in reasons
-        self._remember(_RejectedItem(item, all_names, is_held_afar))
+        may_be_blocked_remotely = before.may_be_blocked_remotely or CONFLICTS in reasons or CLAIMED in reasons
+        self._remember(_RejectedItem(item, all_names, may_be_blocked_remotely))
 
         # If kube-scheduler has offered only a sample, and another Node would pass, wake the Pod so that it gets the
         # next sample. This ends when a sample has no new candidate.
@@ -139,7 +146,7 @@ class Waker:
                 self._changes.has_freed_anywhere = True  # a standing reservation has ended
                 self._has_changes.set()
 
-    def _is_theirs(self, item: Item) -> bool:
+    def _waits_for_other_scheduler(self, item: Item) -> bool:
         """Whether the item waits for another scheduler."""
         return _is_pending(item) and not self._reader.kind(item).eligibility.is_ours(item)
 
@@ -149,7 +156,7 @@ class Waker:
         for item in self._reader.state.items.values():
             # kube-scheduler quotes the extender's reasons in the item's status.
             was_rejected_by_berth = WORD_IN_EVERY_REASON in item.message
-            if was_rejected_by_berth and self._is_theirs(item):
+            if was_rejected_by_berth and self._waits_for_other_scheduler(item):
                 self._wake(item)
         while True:
             await self._has_changes.wait()

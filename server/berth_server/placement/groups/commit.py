@@ -8,6 +8,9 @@ would block the event loop, so the members are handled in chunks:
 3. Before the last chunk is reserved, check the tree itself and the earlier reservations too.
 
 If a check fails, the earlier chunks are released. No member may be bound until the commit has finished.
+
+The commit also records the decision, for watchers and replays. If the state is still the one that was evaluated, the
+record comes before the reservations. Otherwise it comes after the last one, and only if the commit succeeds.
 """
 
 import asyncio
@@ -96,19 +99,20 @@ class GroupCommitter:
             is_replayable = not self._reader.state.journal.changed_since(decision.generation)
             decision_id = self.record(decision) if is_replayable else ""
 
-            held: list[Reservation] = []
+            # `_reserve_in_chunks` fills this list in place, so that it is complete even if that call is cancelled.
+            reserved_so_far: list[Reservation] = []
             try:
-                if not await self._reserve_in_chunks(decision, held):
-                    await self._release_in_chunks(held)
+                if not await self._reserve_in_chunks(decision, reserved_so_far):
+                    await self._release_in_chunks(reserved_so_far)
                     return None
                 decision_id = decision_id or self.record(decision)
             except BaseException:
-                self._reservations.drop_all(held, End.REJECTED)
+                self._reservations.drop_all(reserved_so_far, End.REJECTED)
                 raise
 
-            for reservation in held:
+            for reservation in reserved_so_far:
                 reservation.decision_id = decision_id
-            return held
+            return reserved_so_far
 
     def _check_quota(self, decision: GroupDecision) -> None:
         """Raise PlacementError TOO_MANY_HELD if a caller would hold more than it may."""
@@ -118,16 +122,16 @@ class GroupCommitter:
         members = [member.item for member in decision.outcome.placed]
         self._quota.check(members, request.owner, replaced=decision.ready.tree.uid)
 
-    async def _release_in_chunks(self, held: Sequence[Reservation]) -> None:
+    async def _release_in_chunks(self, reserved_so_far: Sequence[Reservation]) -> None:
         pause = ShortSteps(self._reader.clock)
-        for chunk in chunks(held):
+        for chunk in chunks(reserved_so_far):
             self._reservations.drop_all(chunk, End.REJECTED)
             await pause()
 
-    async def _reserve_in_chunks(self, decision: GroupDecision, held: list[Reservation]) -> bool:
-        """Reserve the members chunk by chunk, and add the reservations to `held`.
+    async def _reserve_in_chunks(self, decision: GroupDecision, reserved_so_far: list[Reservation]) -> bool:
+        """Reserve the members chunk by chunk, and add the reservations to `reserved_so_far`.
 
-        Return False as soon as a check fails. The caller must then release what is in `held`.
+        Return False as soon as a check fails. The caller must then release what is in `reserved_so_far`.
         """
         request = decision.request
         pause = ShortSteps(self._reader.clock)
@@ -136,7 +140,7 @@ class GroupCommitter:
 
         while True:
             chunk = remaining_chunks.popleft()
-            if self._has_state_changed(decision, held):
+            if self._has_state_changed(decision, reserved_so_far):
                 fitting_count = self._count_fitting(chunk, request.read.profile, pause)
                 if fitting_count == _CHECK_FAILED:
                     return False
@@ -146,16 +150,16 @@ class GroupCommitter:
                     chunk = chunk[:fitting_count]
 
             if not remaining_chunks:
-                return self._reserve_last_chunk(decision, chunk, terms, held)
-            held += self._reservations.hold_some(self._build_assignments(chunk, request.attempt_id), terms)
+                return self._reserve_last_chunk(decision, chunk, terms, reserved_so_far)
+            reserved_so_far += self._reservations.hold_some(self._build_assignments(chunk, request.attempt_id), terms)
             await pause()
 
     def _reserve_last_chunk(
-        self, decision: GroupDecision, chunk: Sequence[_Member], terms: Terms, held: list[Reservation]
+        self, decision: GroupDecision, chunk: Sequence[_Member], terms: Terms, reserved_so_far: list[Reservation]
     ) -> bool:
         """Complete the hold. Return False if an earlier reservation has ended meanwhile, or a group has changed."""
-        if self._has_state_changed(decision, held):
-            if not all(self._reservations.get(reservation.id) for reservation in held):
+        if self._has_state_changed(decision, reserved_so_far):
+            if not all(self._reservations.get(reservation.id) for reservation in reserved_so_far):
                 return False
             groups_still_match = tree_holds(self._reader.state, decision.ready.objects, decision.outcome)
             if not groups_still_match:
@@ -163,7 +167,7 @@ class GroupCommitter:
 
         assignments = self._build_assignments(chunk, decision.request.attempt_id)
         # `hold_all` returns the earlier reservations too. Assign in place, because the list is the caller's.
-        held[:] = self._reservations.hold_all(assignments, terms, held)
+        reserved_so_far[:] = self._reservations.hold_all(assignments, terms, reserved_so_far)
         return True
 
     def _build_terms(self, decision: GroupDecision) -> Terms:
@@ -177,10 +181,10 @@ class GroupCommitter:
             term=0.0 if request.attempt_id else request.hold,  # a driver reserves for one bind, and never renews
         )
 
-    def _has_state_changed(self, decision: GroupDecision, held: Sequence[Reservation]) -> bool:
+    def _has_state_changed(self, decision: GroupDecision, reserved_so_far: Sequence[Reservation]) -> bool:
         """Whether the state has changed since the evaluation started, apart from the commit's own reservations."""
         # Each reservation raises the generation by one.
-        return self._reader.state.generation != decision.generation + len(held)
+        return self._reader.state.generation != decision.generation + len(reserved_so_far)
 
     def _count_fitting(self, members: Sequence[_Member], profile: str, step: ShortSteps) -> int:
         """Check the members in order until the time of `step` is up. Return how many passed, or _CHECK_FAILED."""
@@ -204,7 +208,7 @@ class GroupCommitter:
         attempt = self._attempts.of(attempt_id)
         assignments = []
         for _, member in members:
-            part_id = "" if attempt is None else self._attempts.part(attempt, member.item.uid).id
+            part_id = "" if attempt is None else self._attempts.start_part(attempt, member.item.uid).id
             item = self._reader.state.items[member.item.uid]
             candidate = self._reader.state.candidates[member.candidate]
             # `assumed` has the volumes and devices that the evaluation chose for the member.

@@ -5,6 +5,13 @@ reservations of all members. This module must not create reservations or write t
 
 A tree has at most one hold. If several *runs* overlap in one PodGroup, such as two Jobs of a CronJob, the hold is for
 one of them. A caller says which run it means by naming a member.
+
+A hold goes through these stages:
+
+1. ReserveGroup has made it. Its owner can renew, release or bind it.
+2. BindGroup waits for the claims of some members, whose state is then PRE_BINDING. Binding has begun.
+3. BindGroup has *committed* it to be written. From then on `Reservations.of_group` does not list the reservations, but
+   each still exists by itself. `GroupHolds.unbound` finds those that are still to be written.
 """
 
 from collections.abc import Iterable, Sequence
@@ -22,7 +29,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.descriptions import not_eligible
-from berth_server.placement.cycle.validity import invalidity
+from berth_server.placement.cycle.validity import revalidate
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservation_records import End, Reservation, State
 from berth_server.state.reservations import Reservations
@@ -53,7 +60,7 @@ class GroupHolds:
     def unbound(self, root: Group) -> list[Reservation]:
         """Return the members' reservations whose write is not sent, or may have to be sent again.
 
-        Unlike `Reservations.of_group`, this also finds the reservations of a hold that BindGroup has committed.
+        This also finds the reservations of a committed hold.
         """
         unbound = []
         for uid in members_below(self._reader.state, root):
@@ -62,7 +69,7 @@ class GroupHolds:
                 unbound.append(held)
         return unbound
 
-    def own(self, root: Group, owner: str | None, member: Item | None = None) -> list[Reservation]:
+    def checked_hold(self, root: Group, owner: str | None, member: Item | None = None) -> list[Reservation]:
         """Return the tree's hold, or an empty list, after checking that the caller may use it.
 
         Raises PlacementError:
@@ -72,7 +79,7 @@ class GroupHolds:
         - BIND_IN_PROGRESS if binding has begun, and a member's write has not been sent yet.
         """
         hold = self._reservations.of_group(root.uid)
-        # `of_group` no longer lists a hold that BindGroup has committed, but that hold is still in the caller's way.
+        # A committed hold is not returned, but is still in the caller's way.
         unbound = hold or self.unbound(root)
         if unbound and owner is not None and owner != unbound[0].owner:
             raise reserved_by_other(root)
@@ -96,7 +103,7 @@ class GroupHolds:
         """Release the reservations of a tree, unless they are another run's. Return how many were released."""
         if self.is_of_other_run(self.unbound(root), member):
             return 0
-        held = self.own(root, owner)
+        held = self.checked_hold(root, owner)
         self._reservations.drop_all(held, End.RELEASED)
         return len(held)
 
@@ -127,7 +134,7 @@ class GroupHolds:
         """Raise _OutdatedError if a member can no longer be bound where it is reserved."""
         if self._reservations.get(held.id) is None or not held.state.is_unsent:
             return  # it has ended or is being bound. `_check_tree` finds out whether the whole hold has, too.
-        invalid = invalidity(self._reader, self._reservations, held)
+        invalid = revalidate(self._reader, self._reservations, held)
         if invalid is not None:
             raise _OutdatedError(_why_invalid(held, invalid.end, invalid.error), invalid.end)
 
@@ -180,8 +187,7 @@ class GroupHolds:
 def _has_binding_begun(unbound: Sequence[Reservation], *, is_committed: bool) -> bool:
     """Whether BindGroup is at work on a member whose write it has not sent yet.
 
-    That is so if it waits for the member's claims, or has committed the hold. `Reservations.of_group` no longer lists a
-    committed hold.
+    That is so if it waits for the member's claims, or has committed the hold.
     """
     for reservation in unbound:
         if reservation.state.is_unsent:

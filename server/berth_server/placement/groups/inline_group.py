@@ -49,14 +49,14 @@ class Draft(Frozen):
     state: ClusterState
     """A read-only state with only this tree's groups and items. Everything else is shared with the real state."""
     root: Group | IncompleteTree | InvalidTree
-    new_groups: Sequence[Admitted] = ()
+    group_admissions: Sequence[Admitted] = ()
     """The results of the simulated admission of the groups that come from the manifests."""
     new_members: Sequence[Item] = ()
     """The members that come from the manifests."""
 
     def caveats(self) -> list[str]:
         """Return what could not be predicted about the admission of the manifests."""
-        admissions = list(self.new_groups)
+        admissions = list(self.group_admissions)
         admissions += [item.admitted for item in self.new_members if item.admitted is not None]
         caveats = dict.fromkeys(caveat for admitted in admissions for caveat in admitted.caveats)
         if len(caveats) <= _MAX_CAVEATS:
@@ -83,15 +83,15 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
     await drafted.derive_groups(inline.namespace)
 
     state = copy(reader.state)
-    state.groups = merge_groups(reader.state.groups, inline.namespace, drafted.groups, drafted.fields.keys())
+    state.groups = merge_groups(reader.state.groups, inline.namespace, drafted.groups, drafted.field_by_group.keys())
     state.items = merge_members(reader.state, state.groups, drafted.members)
     for item in state.items.values():
         state.groups.follow(None, item)  # registers the item as a new member of its group
 
     # Only an item from a manifest has the result of a simulated admission.
     new_members = [item for item in state.items.values() if item.admitted is not None]
-    root = find_common_root(state, inline.namespace, drafted.fields)
-    return Draft(state, root, drafted.new_groups, new_members)
+    root = find_common_root(state, inline.namespace, drafted.field_by_group)
+    return Draft(state, root, drafted.group_admissions, new_members)
 
 
 async def _find_pods_of_jobs(state: ClusterState, inline: InlineGroup, steps: ShortSteps) -> dict[str, list[Item]]:

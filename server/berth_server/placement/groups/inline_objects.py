@@ -5,6 +5,13 @@ template of a Job does. The objects do not exist in the cluster, so they get syn
 
 `given` is one entry of the request: `given.what` has its manifest, and `given.field` is its place, which errors name.
 If the manifest belongs to a Job that exists already, `job_pods` are the Pods of that Job.
+
+A manifest is one of three things:
+
+- A PodGroup or CompositePodGroup of the Workload API, which becomes a group.
+- A member, which becomes one item or its copies. A copy for a StatefulSet uses its claims again if they all exist.
+- The PodGroup of another project, such as Volcano. It is only noted. After the last manifest, `derive_groups` builds
+  its group, and those of the gangs that only their members declare.
 """
 
 from collections.abc import Sequence
@@ -44,11 +51,12 @@ class DraftObjects:
         self._group_name_of_job: dict[str, str] = {}
         """For each Job that exists, the generated name of its real PodGroup."""
 
+        # The results, which `add` and `derive_groups` fill.
         self.groups: dict[KindAndName, Group] = {}
         self.members: dict[KindAndName, Item] = {}
-        self.fields: dict[KindAndName, str] = {}
+        self.field_by_group: dict[KindAndName, str] = {}
         """For each group, the place in the request of the first manifest that defines or names it."""
-        self.new_groups: list[Admitted] = []
+        self.group_admissions: list[Admitted] = []
         """The results of the simulated admission of the groups."""
 
     async def add(self, given: InlineObject, job_pods: Sequence[Item]) -> None:
@@ -67,19 +75,20 @@ class DraftObjects:
         assert isinstance(resource, ForeignGroup)
         declaration = declaration_of_group(resource)
         self._foreign_groups[declaration.name] = declaration
-        self.fields.setdefault((POD_GROUP, declaration.name), given.field)
+        self.field_by_group.setdefault((POD_GROUP, declaration.name), given.field)
 
     def _add_group(self, given: InlineObject, job_pods: Sequence[Item]) -> None:
         group, admissions = _decode_group(self._reader, given)
-        self.new_groups += admissions
+        self.group_admissions += admissions
         self._count_bytes(admissions, given.field)
 
         name = group.name
         if job_pods:
+            # The Job exists, so the manifest stands for its real PodGroup. The Job's later members get that name too.
             name = job_pods[0].group or ""
             self._group_name_of_job[given.job] = name
         self._put(self.groups, group, name, given.field)
-        self.fields.setdefault((group.kind, name), given.field)
+        self.field_by_group.setdefault((group.kind, name), given.field)
 
     async def _add_members(self, given: InlineObject, job_pods: Sequence[Item]) -> None:
         decoded = _decode_member(self._reader, given)
@@ -90,7 +99,7 @@ class DraftObjects:
 
         group_name = self._group_name_of_job.get(given.job, decoded.group)
         template = _join_existing_job(replace(decoded, group=group_name), job_pods)
-        self.fields.setdefault((POD_GROUP, template.group or ""), given.field)
+        self.field_by_group.setdefault((POD_GROUP, template.group or ""), given.field)
 
         names = [template.name] if given.copies is None else _name_copies(template, given.copies, job_pods)
         for index, name in enumerate(names):
@@ -107,11 +116,12 @@ class DraftObjects:
 
     async def derive_groups(self, namespace: str) -> None:
         """Add the groups that members name but no manifest defines, such as a gang that a label declares."""
-        undefined = [name for kind, name in self.fields if kind == POD_GROUP and (kind, name) not in self.groups]
+        named = [name for kind, name in self.field_by_group if kind == POD_GROUP]
+        undefined = [name for name in named if (POD_GROUP, name) not in self.groups]
         for name in undefined:
             await self._pause()
             if group := self._derive_group(namespace, name):
-                self._put(self.groups, group, name, self.fields[POD_GROUP, name])
+                self._put(self.groups, group, name, self.field_by_group[POD_GROUP, name])
 
     def _derive_group(self, namespace: str, name: str) -> Group | None:
         """Return the group that the new and the stored members declare together, as the cluster would have it."""

@@ -150,13 +150,13 @@ class GroupPlacer:
     ) -> GroupCycleResult:
         """Evaluate the tree once, and reserve it if it fits. `selected_run` is a member's UID, or ANY_RUN."""
         reader = self._reader
-        pause = self._attempts.steps(request.attempt_id)
+        pause = self._attempts.lease_renewing_pause(request.attempt_id)
         began = (reader.clock.wall(), reader.clock.monotonic())
         generation = reader.state.generation
 
         # 1. Renew the hold, if the tree has one.
         root = self._trees.root(named_group)
-        attempt = self._attempts.planning(request.attempt_id, None if root is None else root.uid)
+        attempt = self._attempts.begin_cycle(request.attempt_id, None if root is None else root.uid)
         if root is not None and (renewed := await self._reserver.renew(root, request, attempt)):
             return renewed
 
@@ -262,7 +262,7 @@ class GroupPlacer:
         decision_id = self._committer.record(decision) if is_failure else ""
         wait = build_wait_without_placement(ready, decision.outcome, rejections)
 
-        pause = self._attempts.steps(request.attempt_id)
+        pause = self._attempts.lease_renewing_pause(request.attempt_id)
         preemption = PostFilterResult()
         if wait.reason is WaitReason.UNSCHEDULABLE and attempt is not None:
             preemption_request = PostFilterRequest(ready, wait.message, request.owner, profile, pause)

@@ -45,7 +45,7 @@ class GroupPlanner:
         ready, draft = await self._trees.resolved(what, request.read, pause)
 
         # If the API server would refuse a manifest, for example because of a quota, that is the verdict.
-        admission_refusal = Admission(self._reader).refusal(draft.new_members, draft.new_groups)
+        admission_refusal = Admission(self._reader).refusal(draft.new_members, draft.group_admissions)
         if not isinstance(ready, ReadyTree):
             plan = self.not_evaluated(ready)
             return replace(plan, verdict=admission_refusal or plan.verdict)

@@ -62,7 +62,7 @@ class GroupReserver:
         reader = self._context.reader
         try:
             named_member = None if attempt else self._trees.member(request.what)
-            held = self._holds.own(root, request.owner, named_member)
+            held = self._holds.checked_hold(root, request.owner, named_member)
         except PlacementError as error:
             return self._refuse_renewal(error, attempt)
         if not held:

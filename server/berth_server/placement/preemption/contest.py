@@ -31,7 +31,7 @@ from berth_server.kinds.pod.preemption import is_replaced_at_once
 from berth_server.kinds.pod.preemption_taint import tolerates_taint
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.rivals import Rivals, displaced, has_extender, place_rival
+from berth_server.placement.cycle.rivals import Rivals, has_extender, place_beside_rivals, place_rival
 from berth_server.placement.preemption.lost_places import paused_until
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.shapes import possible_rows
@@ -245,7 +245,7 @@ class Contest:
 
     def _place_replacement(self, trial: Trial, victim: Item, wanted_candidates: set[str]) -> Placed | None:
         replacement = self._build_replacement(victim)
-        candidate_uid = place_rival(self._reader, trial, replacement, wanted_candidates, only_there=False)
+        candidate_uid = place_rival(self._reader, trial, replacement, wanted_candidates, only_contested=False)
         return Placed(victim, candidate_uid) if candidate_uid else None
 
     async def _place_pending(self, trial: Trial, rivals: Collection[Item], candidates: set[str]) -> list[Placed]:
@@ -270,7 +270,8 @@ class Contest:
         invaded_candidates = {rival.candidate for rival in landed}
         members = [member for member in plan.placed if member.candidate in invaded_candidates]
         mark = trial.mark()
-        for member, is_displaced in zip(members, displaced(self._reader, trial, members, self._profile), strict=True):
+        is_each_displaced = place_beside_rivals(self._reader, trial, members, self._profile)
+        for member, is_displaced in zip(members, is_each_displaced, strict=True):
             if is_displaced:
                 trial.undo(mark)
                 return [rival for rival in landed if rival.candidate == member.candidate]

@@ -99,7 +99,7 @@ class Previewer:
         title = _title_of(tree, what)
         if isinstance(tree, ReadyTree) and isinstance(what, InlineGroup):
             await check_size(self._trees.context(self._read.profile, self._steps), tree.tree, "inline_group")
-        refusal = Admission(self._reader).refusal(draft.new_members, draft.new_groups)
+        refusal = Admission(self._reader).refusal(draft.new_members, draft.group_admissions)
         if refusal:
             return _without_preemption(self._empty_result(title), refusal)
 

@@ -62,7 +62,7 @@ class Tainter:
         self._is_stopping = False
         ingest.subscribe(self._updated)
         # After a restore of etcd, the remembered versions mean nothing.
-        ingest.subscribe_rewound(self._last_writes.clear)
+        ingest.subscribe_etcd_restore(self._last_writes.clear)
 
     @property
     def is_allowed(self) -> bool:

@@ -124,7 +124,7 @@ class EventHandlers:
         is_deleted = self._reader.state.groups.get(change.group) is None
         if is_deleted:
             self._reservations.drop_group(change.group, End.ITEM_GONE)
-        for item in self._groups.group_changed(change.group, by_job=change.by_job):
+        for item in self._groups.group_changed(change.group, by_controller=change.by_controller):
             self._enqueue(item)
 
     def _apply_event(self, event: StateEvent) -> None:

@@ -207,10 +207,10 @@ class GroupKeys:
         """Update the key of a member whose retry delay ended, or whose reservation ended without an assignment."""
         self._mark_changed(leaf_of_member(self._state, item))
 
-    def group_changed(self, uid: str, *, by_job: bool = False) -> list[Item]:
+    def group_changed(self, uid: str, *, by_controller: bool = False) -> list[Item]:
         """Handle an added, updated or deleted group. Return the members that now belong under a different key.
 
-        `by_job` means that not the group itself has changed, but one of its Jobs or other controllers.
+        `by_controller` means that not the group itself has changed, but one of its Jobs or other controllers.
         """
         before = self._last_seen_groups.pop(uid, None)
         after = self._state.groups.get(uid)
@@ -222,7 +222,7 @@ class GroupKeys:
         self._last_seen_groups[uid] = after
         if before is None:
             return self._group_came_or_went(after)
-        if by_job or relevant_fields_of_group(before) != relevant_fields_of_group(after):
+        if by_controller or relevant_fields_of_group(before) != relevant_fields_of_group(after):
             self._mark_group_changed(before)
             self._mark_group_changed(after)
         return []

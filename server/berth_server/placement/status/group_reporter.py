@@ -60,7 +60,7 @@ class GroupReporter:
         self._condition_names = SCHEDULED_IN_V1ALPHA2 if is_v1alpha2 else INITIALLY_SCHEDULED
         """The names that the conditions have in the version of the API that Berth watches."""
         ingest.subscribe(self._changed)
-        ingest.subscribe_rewound(self._conditions.rewound)
+        ingest.subscribe_etcd_restore(self._conditions.rewound)
 
     # --- inputs ---------------------------------------------------------------------------------------------------
 

@@ -57,7 +57,7 @@ class VolcanoPhases:
             return
 
         now = self._reader.clock.monotonic()
-        watched_names = self._ingest.views[followed.kind].held.keys()
+        watched_names = self._ingest.views[followed.kind].known.keys()
         groups = self._stored_groups(watched_names)
         pending = [group for group in groups if group.value.phase in ("", "Pending")]
         self._pending_since = {group.uid: self._pending_since.get(group.uid, now) for group in pending}

@@ -72,7 +72,7 @@ class Dispatcher:
         self.tasks = Tasks(self._log_bug)
         """The tasks that a shutdown waits for. None of them may sleep: work that must be retried later sets a timer."""
         ingest.subscribe(self._note_watched_version)
-        ingest.subscribe_rewound(writer.rewound)  # called after etcd was restored from a backup
+        ingest.subscribe_etcd_restore(writer.rewound)
 
     async def send(self, request: WriteRequest[T], lane: Lane, stalled: Callable[[], None] = lambda: None) -> T:
         """Send a write once. Raises a KubeError. `stalled` is called if the API server takes long to answer."""

@@ -349,7 +349,7 @@ class TestEcho:
         harness.pump()
         reservation = await harness.reserve("a")
         await harness.bind(reservation.id)
-        harness.service.ingest._rewind("Run")
+        harness.service.ingest._start_over_after_restore("Run")
         backup = [decoded(run(name)) for name in ("a", "b")]
         assert harness.service.ingest.replace(Listing("Run", 1, backup))
         assert not harness.reservations

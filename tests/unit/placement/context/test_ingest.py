@@ -247,7 +247,7 @@ def test_deletions() -> None:
         feed.sees(thing, DELETED)
     state = feed.state
     assert (state.items, state.candidates, state.related, use(feed)) == ({}, {}, {}, {})
-    assert all(not view.held for view in feed.ingest.views.values())
+    assert all(not view.known for view in feed.ingest.views.values())
 
 
 def test_a_pod_that_is_no_runtime_pod_for_a_while() -> None:
@@ -462,7 +462,7 @@ async def test_a_store_that_was_restored(
     store = ScriptedStore([as_before, *[backup] * older, as_before], [[GoneError("older")], []])
     feed = Feed(store)
     told: list[int] = []
-    feed.ingest.subscribe_rewound(lambda: told.append(feed.ingest.views["Run"].version))
+    feed.ingest.subscribe_etcd_restore(lambda: told.append(feed.ingest.views["Run"].version))
     with without_pauses(monkeypatch):
         await feed.ingest.start()
         await asyncio.wait_for(store.at_end.wait(), 5)

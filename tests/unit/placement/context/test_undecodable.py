@@ -134,7 +134,7 @@ def test_a_deletion(observations: Sequence[Observation], want: tuple[str, int] |
     told = Told(*observations)
     assert (told.items, told.use) == (([want], 1) if want else ([], 0))
     assert told.view.undecodable == 0
-    assert len(told.view.held) == bool(want)
+    assert len(told.view.known) == bool(want)
 
 
 @pytest.mark.parametrize(
@@ -170,7 +170,7 @@ def test_deletions_of_the_others_are_concluded_from_a_list() -> None:
         kind = thing()["kind"]
         told = Told(Listing(kind, 2, [decoded(thing(name)) for name in ("gone", "odd", "same")]))
         told.take(Listing(kind, 9, [decoded(thing("same"))], [undecodable(broken(thing("odd", version=7)))]))
-        assert sorted(name for _, name in told.ingest.views[kind].held) == ["odd", "same"]
+        assert sorted(name for _, name in told.ingest.views[kind].known) == ["odd", "same"]
         assert told.said == [STAYS]
 
 

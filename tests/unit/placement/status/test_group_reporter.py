@@ -264,8 +264,8 @@ async def test_a_store_that_was_restored() -> None:
     sent = harness.service.status.group_reporter._conditions._sent
     for each in sent.values():
         each.version = 10**9
-    for rewound in harness.service.ingest._rewound:
-        rewound()
+    for callback in harness.service.ingest._etcd_restore_callbacks:
+        callback()
     await bind(harness, "a")
     await quiet(harness)
     assert conditions(harness)[LEAF] == ("True", "Scheduled", "")
