@@ -17,7 +17,8 @@ from berth_server.objects.budget import BUDGET
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.choice import choose
-from berth_server.placement.preemption.search.units import Units, VictimRules
+from berth_server.placement.preemption.search.units import Units
+from berth_server.placement.preemption.search.victim_rules import VictimRules
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 from testkit.pods import POD_PROFILE

@@ -28,17 +28,17 @@ class Record:
     attempt: int = 0
     view: int = 0
     activations: tuple[bool, ...] = ()
-    has_waited: bool = False
+    was_ever_unschedulable: bool = False
     is_unplanned: bool = False
     """Whether it was woken before its attempt, and that attempt has not taken its snapshot yet."""
-    is_early: bool = False
+    has_cut_backoff: bool = False
     started: float = 0.0
 
     @property
     def is_woken(self) -> bool:
         if self.state is IN_FLIGHT:
             return self.is_unplanned
-        return self.has_waited and not self.errors and self.state in {ACTIVE, BACKOFF}
+        return self.was_ever_unschedulable and not self.errors and self.state in {ACTIVE, BACKOFF}
 
     @property
     def pool(self) -> PoolKey:
@@ -123,14 +123,14 @@ class Model:
         woken = [each for each in self.records.values() if each.is_woken and each.pool == record.pool]
         first = min((record, *woken), key=lambda each: each.key.order)
         needs = 0 if first.key.priority > record.key.priority else BURST_SECONDS / 2
-        record.is_early = False
+        record.has_cut_backoff = False
         if first is record or first.state is not BACKOFF or self.allowance.seconds_left(now) <= needs:
             return record
         if record.state is ACTIVE:
             record.state = IN_FLIGHT
             self.settle()
             record.state = ACTIVE
-        first.is_early = True
+        first.has_cut_backoff = True
         return first
 
     def end_timers(self, now: float) -> None:
@@ -174,7 +174,7 @@ class Model:
             case Wait(reason=WaitReason.UNSCHEDULABLE, reasons=reasons):
                 record.state, record.reasons = UNSCHEDULABLE, reasons
                 record.attempts += 1
-                if record.is_early:
+                if record.has_cut_backoff:
                     self.allowance.charge(record.started, now)
                 record.until = now + delay(record.attempts)
             case Wait(reason=WaitReason.ERROR, until=until):
@@ -186,7 +186,7 @@ class Model:
                 record.state = ACTIVE
             case _:
                 record.state = UNSCHEDULABLE
-        record.has_waited |= record.state is UNSCHEDULABLE
+        record.was_ever_unschedulable |= record.state is UNSCHEDULABLE
         if record.state is UNSCHEDULABLE and self.cured(record, self.history[record.view :]):
             record.activate(now, reset=False)
         for reset in record.activations:

@@ -51,7 +51,7 @@ def test_every_pair(kind: str, reason: str, change: ChangeKind) -> None:
         queue = PendingQueue({reason: DECLARED[kind, reason]}, lambda: 0.0)
         queue.add(QueueKey("a", PoolKey(kind, "ns", "py"), 0, 0), 0.0)
         (popped,) = queue.pop(0.0)
-        queue.planned(popped.attempt, 0.0)
+        queue.mark_snapshot(popped.attempt, 0.0)
         if not in_flight:
             queue.done(popped.attempt, rejected((reason,), ""), 0.0)
         queue.happened(ClusterEvent(change, PoolKey(kind, *where)), 0.0)

@@ -124,7 +124,7 @@ class Queue(RuleBasedStateMachine):
     def planned(self, pick: int) -> None:
         """An attempt takes its snapshot."""
         record = self.flying(pick)
-        assert self.queue.planned(record.attempt, self.now)
+        assert self.queue.mark_snapshot(record.attempt, self.now)
         record.view, record.is_unplanned = len(self.model.history), False
 
     @precondition(lambda self: self.model.among(KeyState.IN_FLIGHT))
@@ -150,7 +150,7 @@ class Queue(RuleBasedStateMachine):
     def late(self, pick: int) -> None:
         """The queue rejects calls for an attempt that has ended."""
         attempt = self.over[pick % len(self.over)]
-        assert not self.queue.planned(attempt, self.now)
+        assert not self.queue.mark_snapshot(attempt, self.now)
         assert not self.queue.done(attempt, CONFLICT, self.now)
 
     @rule(seconds=SOON)

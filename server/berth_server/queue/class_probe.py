@@ -8,7 +8,16 @@ A class is *blocked* when the filters reject a member, and *cleared* by an event
 members of a cleared class take *turns*, in queue order. A turn ends when the member is reserved, finishes its attempt,
 is removed, changes, or times out.
 
-Members that are never tried still need a status that says why they wait. `take_unreported` hands them out.
+The member that has the turn leaves the unschedulable pool, and passes through the other sub-queues like any key:
+
+1. `clear_class` gives it the turn, and activates it.
+2. When it is popped, `try_to_join_class` sends it back if its class has been blocked again meanwhile. Any other popped
+   key joins its waiting class there without an attempt, unless that very key was activated.
+3. If it is reserved, `record_success` gives the turn to the next member. If it is rejected, `pass_turn_on` ends the
+   turn, and `block_class` blocks the class.
+
+Members that are never tried still need a status that says why they wait. `take_unreported` hands them out. While a
+class is clear, its members may be placed in a moment, so they are set aside as `newcomers` until it is blocked again.
 """
 
 from collections import OrderedDict
@@ -22,12 +31,10 @@ from berth_server.queue.entry import Entry
 from berth_server.queue.events import QueueingHint
 from berth_server.queue.key import KeyState
 from berth_server.queue.subqueues import SubQueues
-from berth_server.queue.unschedulable import KeyClass, Signature
+from berth_server.queue.unschedulable import NOBODY, KeyClass, Signature
 
 TURN_SECONDS: Final = 1.0
 """How long a class waits for the decision on its in-flight member before it tries the next one."""
-_NOBODY: Final = ""
-"""The value of `KeyClass.trying` while no member has the turn. Otherwise that field has the member's UID."""
 
 
 def no_signature(_uid: str) -> Signature:
@@ -78,7 +85,7 @@ class ClassProbe:
         if entry.must_be_tried:
             return False  # this very key was activated, for example because its item has changed
 
-        has_turn = key_class.trying == entry.key.uid
+        has_turn = key_class.turn_holder == entry.key.uid
         if has_turn and key_class.is_clear:
             return False
         if has_turn:
@@ -112,7 +119,7 @@ class ClassProbe:
         entry.signature = key_class.signature
         self._queue_status_updates(key_class, rejected=entry)
 
-        self._queues.waiting.judge(key_class, hints, entry.wait)  # stores the rejection, and blocks the class
+        self._queues.waiting.block(key_class, hints, entry.wait)
         if entry.wait.until is not None:
             self._schedule_wakeup(entry.wait.until)
 
@@ -136,7 +143,7 @@ class ClassProbe:
     def clear_class(self, key_class: KeyClass, now: float) -> bool:
         """Clear a class and activate its next member, unless one is being tried. Return whether a key was activated."""
         key_class.is_clear = True
-        if key_class.trying != _NOBODY:
+        if key_class.turn_holder != NOBODY:
             return False
         first_in_line = key_class.line.head()
         if first_in_line is None:
@@ -147,14 +154,14 @@ class ClassProbe:
 
     def _give_turn(self, key_class: KeyClass, entry: Entry, now: float) -> None:
         """Move a member out of the unschedulable pool, so that it is tried once its backoff has ended."""
-        key_class.trying = entry.key.uid
+        key_class.turn_holder = entry.key.uid
         entry.wait = key_class.wait  # the member may never have been tried itself
         if entry.backoff_until > now:
-            self._trade_backoff(key_class, entry)
+            self._swap_for_earliest_backoff(key_class, entry)
         self._queues.leave(entry)
         self._queues.enter(entry, KeyState.BACKOFF if entry.backoff_until > now else KeyState.ACTIVE)
 
-    def _trade_backoff(self, key_class: KeyClass, first: Entry) -> None:
+    def _swap_for_earliest_backoff(self, key_class: KeyClass, first: Entry) -> None:
         """Swap the backoff of the first member with that of the member whose backoff ends first.
 
         The first member then keeps its place in line, and does not hold up a member that could be tried now.
@@ -171,7 +178,7 @@ class ClassProbe:
     def start_turn_timeout(self, entry: Entry, now: float) -> None:
         """Start the timeout of a popped key's turn, so that its class moves on even if the caller never responds."""
         key_class = self._waiting_class(entry)
-        if key_class is not None and key_class.trying == entry.key.uid:
+        if key_class is not None and key_class.turn_holder == entry.key.uid:
             self._turn_deadlines.push(entry.key.uid, now + TURN_SECONDS)
             self._schedule_wakeup(now + TURN_SECONDS)
 
@@ -185,7 +192,7 @@ class ClassProbe:
         key_class = self._waiting_class(entry)
         if key_class is None:
             return
-        if key_class.trying == entry.key.uid:
+        if key_class.turn_holder == entry.key.uid:
             self._end_turn(key_class)
         self.clear_class(key_class, now)
 
@@ -196,15 +203,15 @@ class ClassProbe:
         """
         self._turn_deadlines.discard(entry.key.uid)
         key_class = self._waiting_class(entry)
-        if key_class is None or key_class.trying != entry.key.uid:
+        if key_class is None or key_class.turn_holder != entry.key.uid:
             return
         self._end_turn(key_class)
         if key_class.is_clear and not rejects_whole_class:
             self.clear_class(key_class, now)
 
     def _end_turn(self, key_class: KeyClass) -> None:
-        self._turn_deadlines.discard(key_class.trying)
-        key_class.trying = _NOBODY
+        self._turn_deadlines.discard(key_class.turn_holder)
+        key_class.turn_holder = NOBODY
 
     # --- time -----------------------------------------------------------------------------------------------------
 

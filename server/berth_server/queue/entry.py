@@ -2,6 +2,14 @@
 
 Keys with the same signature (all the fields that filters read) form a class, and share the result of one attempt. To
 *activate* a key is to end its wait, so that it is tried again once its backoff is over.
+
+The wait with which an attempt ends decides where `begin_wait` sends the key:
+
+- After an error, to BACKOFF.
+- After a rejection, to UNSCHEDULABLE. A backoff starts too, which an activation must still wait for.
+- After a conflict, a postponement or the binds of some members, straight back to ACTIVE.
+- After any other wait, to RETRY_DELAY if the wait has a time limit, and otherwise to UNSCHEDULABLE without a new
+  backoff.
 """
 
 from dataclasses import replace
@@ -21,28 +29,36 @@ class Entry(Mutable, eq=False):
     signature: Signature = None
     """The signature of the key's class as of its last attempt, or None for a class of its own."""
     state: KeyState = KeyState.ACTIVE
+
+    # The backoff, which grows with each failure in a row.
     attempts: int = 0
     """The number of consecutive unschedulable outcomes."""
     errors: int = 0
     """The number of consecutive errors. Any other outcome resets it to 0."""
     backoff_until: float = -inf
     """When the backoff ends. It is kept in every state, because a later activation must still wait for it."""
+
+    # The attempt in flight.
     attempt: int = 0
     """The ID of the attempt in flight."""
-    was_activated: bool = False
+    was_activated_in_flight: bool = False
     """Whether the key was activated while in flight. This takes effect when the attempt is done."""
-    must_reset: bool = False
+    must_reset_at_done: bool = False
     """Whether that activation also resets the failure counts and the backoff."""
+
+    # The key's relation to other keys.
     in_own_class: bool = False
     """Whether the key waits in a class of its own, because its last outcome does not apply to equivalent keys."""
     must_be_tried: bool = False
     """Whether this very key was activated, as after a change of its item. It is tried even if its class is blocked."""
-    has_waited: bool = False
+    was_ever_unschedulable: bool = False
     """Whether the key has ever been unschedulable. Only such a key can go ahead of others during a backoff."""
+
+    # The latest attempt, which may have ended.
     started_at: float = 0.0
     """When the latest attempt started."""
-    is_early: bool = False
-    """Whether the latest attempt started during the backoff, in place of a later key's. See `queue.precedence`."""
+    has_cut_backoff: bool = False
+    """Whether the latest attempt started during the backoff, so that a later key could not take the capacity first."""
     wait: Wait = NOT_TRIED
     """The latest wait. It stays after it has ended, so that listings can show the last rejection."""
 

@@ -41,13 +41,13 @@ class Outranking:
 
         For example, its Plan has found no Node, a Pod has ended since, and the driver's Done is still on its way.
         """
-        if not self._queues.decided:
+        if not self._queues.waits_before_done:
             return False  # no attempt is waiting for its Done
         if self._queues.precedence.allowance.is_spent(now):
             return False
 
         pools = set(key.all_pools)
-        for attempt, wait in self._queues.decided.items():
+        for attempt, wait in self._queues.waits_before_done.items():
             other = self._queues.in_flight[attempt]
             is_higher_in_same_pool = other.key.level > key.level and not pools.isdisjoint(other.key.all_pools)
             if is_higher_in_same_pool and self._would_be_woken_at_done(other, wait):
@@ -57,8 +57,9 @@ class Outranking:
     def _would_be_woken_at_done(self, entry: Entry, wait: Wait) -> bool:
         """Whether a Done with this wait would make the in-flight entry a woken key at once."""
         if wait.reason is WaitReason.POSTPONED:
-            return entry.has_waited  # it is active again at once, but is a woken key only if it was ever rejected
+            # It is active again at once, but is a woken key only if it was ever rejected.
+            return entry.was_ever_unschedulable
         if wait.reason in FAILED or wait.reason in IMMEDIATE:
             return False  # these follow a bind, which may be slow and must not stop the queue
         hints = self._hints.of_wait(wait)
-        return entry.was_activated or self._queues.log.has_missed_event(entry.attempt, entry.key, hints)
+        return entry.was_activated_in_flight or self._queues.log.has_missed_event(entry.attempt, entry.key, hints)

@@ -3,9 +3,13 @@
 An attempt on a key makes these calls:
 
 1. `pop` starts the attempt.
-2. `planned` marks the moment of its snapshot of the cluster, unless `is_outranked` says that it must be postponed.
-3. `reserved` or `decided` reports whether the plan has found a place.
+2. `mark_snapshot` marks the moment at which it reads the cluster, unless `is_outranked` says that it must be postponed.
+3. `reserved` or `placed_nothing` reports whether the plan has found a place.
 4. `done` removes the key, or requeues it with a `Wait`. No other call requeues a key that is in flight.
+
+The cluster goes on changing between steps 2 and 4. For example, the plan finds no Node, and then a Pod ends. A key in
+flight cannot be moved, so such an event is logged, and a change of the item is noted in its entry. `done` looks at
+both, and activates the key at once if its result is outdated.
 
 To *activate* or *wake* a key is to end its wait for an event, but not its backoff. Otherwise a stream of events would
 retry every key at full speed. `Precedence` keeps a backoff from letting later keys take the capacity.
@@ -93,7 +97,7 @@ class PendingQueue:
             self._rekey(entry, key, now)
         self._activate(entry, now, reset=reset)
 
-    def hold(self, key: QueueKey, reason: str, message: str, now: float) -> None:
+    def add_as_ineligible(self, key: QueueKey, reason: str, message: str, now: float) -> None:
         """Add or move a key to the unschedulable pool, where it waits for a change of the item itself.
 
         A key in flight is activated instead, so that its next attempt finds out why the item must wait.
@@ -171,8 +175,8 @@ class PendingQueue:
         `by_event` is true if the cause is a cluster event, and false if this very key was activated.
         """
         if entry.state is KeyState.IN_FLIGHT:
-            entry.was_activated = True
-            entry.must_reset |= reset
+            entry.was_activated_in_flight = True
+            entry.must_reset_at_done |= reset
             return
 
         # Any victim that goes is an event, so events leave a preemptor's long backoff alone. When the key itself is
@@ -210,8 +214,10 @@ class PendingQueue:
     ) -> list[Popped]:
         """Start attempts on the next keys, at most `limit`.
 
-        If no key is active, the key whose backoff ends first is taken early, with the exceptions of
-        `SubQueues.take_next`. A key is passed over if its class waits for an event, or if `brake` returns a wait.
+        If no key is active, the key whose backoff ends first is taken early, unless it is a group or a preemptor, or
+        backs off after an error. A woken key in backoff is also taken early in place of a later key of its pool.
+
+        A key is passed over, and waits without an attempt, if it joins a waiting class or `brake` returns a wait.
 
         Finding a key's class takes time, so the call returns early once `must_pause()`, even if `ready` is still true.
         """
@@ -259,24 +265,27 @@ class PendingQueue:
         # Only a key whose signature was computed has taken noticeable time.
         return entry.signature is not None and must_pause()
 
-    def planned(self, attempt: int, now: float) -> bool:
+    def mark_snapshot(self, attempt: int, now: float) -> bool:
         """Record that the attempt takes its snapshot now, so that only later events can activate the key again.
 
-        Returns False if the attempt is over.
+        An attempt can plan more than once, so this drops its earlier result. Returns False if the attempt is over.
         """
         entry = self._queues.in_flight.get(attempt)
         if entry is None:
             return False
         self._queues.log.mark_snapshot(attempt)
-        self._queues.decided.pop(attempt, None)
+        self._queues.waits_before_done.pop(attempt, None)
         self._queues.precedence.discard(entry.key.uid)  # later keys no longer have to wait for this one
         self._classes.refresh_signature(entry, now)
         return True
 
-    def decided(self, attempt: int, wait: Wait) -> None:
-        """Record that the attempt has placed nothing, and the wait that its `done` will bring. See `is_outranked`."""
+    def placed_nothing(self, attempt: int, wait: Wait) -> None:
+        """Record that the attempt has placed nothing, and the wait that its `done` will bring.
+
+        With that wait, `is_outranked` can tell that an event has woken this key even before its `done` arrives.
+        """
         if attempt in self._queues.in_flight:
-            self._queues.decided[attempt] = wait
+            self._queues.waits_before_done[attempt] = wait
 
     def is_outranked(self, attempt: int, now: float) -> bool:
         """Whether the attempt must be postponed, because a woken key of higher priority would be planned after it."""
@@ -287,7 +296,7 @@ class PendingQueue:
         """Record that the attempt made a reservation, so that the next key of its class is tried."""
         entry = self._queues.in_flight.get(attempt)
         if entry is not None:
-            self._queues.decided.pop(attempt, None)
+            self._queues.waits_before_done.pop(attempt, None)
             self._classes.record_success(entry, now)
 
     def done(self, attempt: int, wait: Wait | None, now: float) -> bool:
@@ -310,12 +319,12 @@ class PendingQueue:
             self._classes.record_success(entry, now)  # the next key of its class may be able to preempt too
 
         # A matching event or a change of the item during the attempt makes the attempt's result outdated.
-        if has_missed_event or entry.was_activated:
+        if has_missed_event or entry.was_activated_in_flight:
             self._requeue_and_activate(entry, wait, now)
         else:
             self._requeue_to_wait(entry, wait, hints, now)
-        entry.was_activated = False
-        entry.must_reset = False
+        entry.was_activated_in_flight = False
+        entry.must_reset_at_done = False
         return True
 
     def _charge_if_wasted(self, entry: Entry, wait: Wait, now: float) -> None:
@@ -323,14 +332,14 @@ class PendingQueue:
 
         The allowance limits the time for such attempts: those that were postponed, and those that cut a backoff short.
         """
-        has_cut_backoff_in_vain = entry.is_early and wait.reason in REJECTED
+        has_cut_backoff_in_vain = entry.has_cut_backoff and wait.reason in REJECTED
         if wait.reason is WaitReason.POSTPONED or has_cut_backoff_in_vain:
             self._queues.precedence.allowance.charge(entry.started_at, now)
 
     def _requeue_and_activate(self, entry: Entry, wait: Wait, now: float) -> None:
         """Requeue a key whose result is outdated. It is tried again, and its result says nothing about its class."""
         self._requeue(entry, wait, now, rejects_whole_class=False)
-        self._activate(entry, now, reset=entry.must_reset, by_event=not entry.was_activated)
+        self._activate(entry, now, reset=entry.must_reset_at_done, by_event=not entry.was_activated_in_flight)
 
     def _requeue_to_wait(self, entry: Entry, wait: Wait, hints: frozenset[QueueingHint], now: float) -> None:
         """Requeue a key whose result still holds. If equal keys share the rejection, none of them is tried."""
@@ -401,15 +410,15 @@ class PendingQueue:
         """Return the UIDs of the keys that wait for an event, unordered. Members of a cleared class are left out."""
         return list(self._queues.waiting.blocked_uids())
 
-    def short_of_capacity(self, look_behind: Container[str] = ()) -> Iterator[QueueKey]:
+    def short_of_capacity(self, whole_class_if_first: Container[str] = ()) -> Iterator[QueueKey]:
         """Yield the keys that wait for capacity, from which the owners of standing reservations are chosen.
 
         These are the first key of each class that the end of an item would wake, and the keys that are already woken.
-        If the UID of a class's first key is in `look_behind`, all keys of that class are yielded. So a gang that has a
-        soft reservation already does not hide the equal gangs behind it.
+        If the UID of a class's first key is in `whole_class_if_first`, all keys of that class are yielded. So a gang
+        that has a soft reservation already does not hide the equal gangs behind it.
         """
         for key_class in self._queues.waiting.classes():
-            for uid in _members_short_of_capacity(key_class, look_behind):
+            for uid in _members_short_of_capacity(key_class, whole_class_if_first):
                 yield self._queues.entries[uid].key
         for uid in self._queues.precedence.uids():
             yield self._queues.entries[uid].key
@@ -463,7 +472,7 @@ class PendingQueue:
         return list_entries(self._queues, must_pause)
 
 
-def _members_short_of_capacity(key_class: KeyClass, look_behind: Container[str]) -> Iterable[str]:
+def _members_short_of_capacity(key_class: KeyClass, whole_class_if_first: Container[str]) -> Iterable[str]:
     """Return the UIDs that `PendingQueue.short_of_capacity` takes from one class."""
     waits_for_an_item_to_end = any(hint.kind in _CHANGES_WHEN_AN_ITEM_ENDS for hint in key_class.hints)
     if not waits_for_an_item_to_end:
@@ -472,4 +481,4 @@ def _members_short_of_capacity(key_class: KeyClass, look_behind: Container[str])
     if first_in_line is None:
         return ()
     _order, first_uid = first_in_line
-    return key_class.members if first_uid in look_behind else [first_uid]
+    return key_class.members if first_uid in whole_class_if_first else [first_uid]

@@ -2,6 +2,14 @@
 
 A key is a Pod, a Run or a tree of groups, and an `Entry` is the queue's record of one key. Unschedulable keys with
 equal filter inputs wait together as a class.
+
+Two structures lie across the sub-queues, and each move keeps them up to date:
+
+- `precedence` has the *woken* keys: those that were unschedulable once, and need no further event to be tried. A key
+  is added as it becomes active or backs off, except after an error, and stays until it is planned or waits again.
+- `log` collects the cluster events for each key in flight.
+
+To move a key, call `leave` and then `enter`. `take_next` takes the place of `leave` for the key that it returns.
 """
 
 from collections import Counter
@@ -38,12 +46,12 @@ class SubQueues:
         "_notify",
         "_retry_delay",
         "_schedule_wakeup",
-        "decided",
         "entries",
         "in_flight",
         "log",
         "precedence",
         "waiting",
+        "waits_before_done",
     )
 
     def __init__(self, schedule_wakeup: ScheduleWakeup, notify: Callable[[], None]) -> None:
@@ -62,21 +70,23 @@ class SubQueues:
         self._retry_delay: _Timers = LazyHeap()
         self._active = ActiveQueue()
         self.waiting = UnschedulablePool()
+        """The unschedulable keys, in their classes."""
         self.in_flight: dict[int, Entry] = {}
         """The entries that are being tried, by the ID of the attempt."""
-        self.decided: dict[int, Wait] = {}
+        self.waits_before_done: dict[int, Wait] = {}
         """The attempts that have placed nothing and lack only their Done, with the wait that Done will begin."""
         self.log = InFlightLog()
+        """The cluster events that have happened during the attempts in flight."""
 
     def enter(self, entry: Entry, state: KeyState) -> None:
         """Add an entry to the container for `state`. It must not be in any container."""
         entry.state = state
         match state:
             case KeyState.ACTIVE:
-                self._announce_ready(entry)
+                self._note_ready(entry)
                 self._active.push(entry.key)
             case KeyState.BACKOFF:
-                self._announce_ready(entry)
+                self._note_ready(entry)
                 self._enter_backoff(entry)
             case KeyState.RETRY_DELAY:
                 self._enter_retry_delay(entry)
@@ -85,9 +95,9 @@ class SubQueues:
             case KeyState.IN_FLIGHT:
                 self._enter_in_flight(entry)
 
-    def _announce_ready(self, entry: Entry) -> None:
+    def _note_ready(self, entry: Entry) -> None:
         """Call `notify` for a key that needs no further event to be tried, and give it precedence if it was woken."""
-        is_woken_after_rejection = entry.has_waited and not entry.errors
+        is_woken_after_rejection = entry.was_ever_unschedulable and not entry.errors
         if is_woken_after_rejection:
             # A preemptor already has a candidate held for it, so it needs to go only before lower priorities.
             self.precedence.add(entry.key.last_of_level() if entry.is_preempting else entry.key)
@@ -105,7 +115,7 @@ class SubQueues:
         self._schedule_wakeup(delay_ends)
 
     def _enter_unschedulable(self, entry: Entry) -> None:
-        entry.has_waited = True
+        entry.was_ever_unschedulable = True
         self.precedence.discard(entry.key.uid)
         # The first member of a class may swap its backoff for another member's that ends sooner. Groups cost more to
         # try, so they offer no backoff for a swap, and the first group of a class waits for its own.
@@ -137,27 +147,30 @@ class SubQueues:
                 self.waiting.discard(uid)
             case KeyState.IN_FLIGHT:
                 del self.in_flight[entry.attempt]
-                self.decided.pop(entry.attempt, None)
+                self.waits_before_done.pop(entry.attempt, None)
                 self.log.end(entry.attempt)
 
     def take_next(self, now: float) -> Entry | None:
         """Remove and return the next active entry or, if there is none, the entry whose backoff ends first.
 
         Groups, preemptors and keys that back off after an error are not taken early just because no key is
-        active. But a woken key is taken in place of a later key of its pool; see `Precedence`.
+        active. But a woken key in backoff is taken in place of a later key of its pool, which could use up the capacity
+        that was freed for it. The entry's `has_cut_backoff` is set to whether that has happened.
+
+        The entry is then in no container, so the caller must `enter` it again. It stays in `precedence`.
         """
         uid = self._active.pop() if self._active else self._backoff.pop()
         if uid is None:
             return None
         entry = self.entries[uid]
-        entry.is_early = False
+        entry.has_cut_backoff = False
 
         predecessor = self._predecessor_in_backoff(entry, now)
         if predecessor is None:
             return entry
         self.enter(entry, entry.state)  # puts the entry back
-        self._remove_from_container(predecessor)
-        predecessor.is_early = True
+        self._remove_from_container(predecessor)  # unlike `leave`, this keeps the key's precedence
+        predecessor.has_cut_backoff = True
         return predecessor
 
     def _predecessor_in_backoff(self, entry: Entry, now: float) -> Entry | None:

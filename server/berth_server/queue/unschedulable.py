@@ -7,6 +7,10 @@ Keys of one class, such as the replicas of a Deployment, are equal in every fiel
 same result. A class is *blocked* after a rejection. An event only marks it as *clear*, without touching its members,
 and `queue.class_probe` then tries one member for all. The event costs the same whether ten items or a hundred thousand
 wait for it.
+
+`_WakeIndex` finds the classes of an event in three steps. For example, capacity is released in one pool:
+
+    (type of change, kind, namespace) -> the pool's name, or any pool -> buckets of classes with equal pools and hints
 """
 
 from collections import Counter
@@ -24,6 +28,8 @@ from berth_server.queue.key import QueueKey
 from berth_server.queue.wait import NOT_TRIED, Wait
 
 NO_HINTS: Final[frozenset[QueueingHint]] = frozenset()
+NOBODY: Final = ""
+"""The `KeyClass.turn_holder` of a class of which no member is being tried."""
 Signature = tuple[Hashable, ...] | None
 """All the fields of an item that filters read, or None if its result cannot be shared with other items."""
 ClassId = tuple[PoolKey, str | tuple[Hashable, ...]]
@@ -44,12 +50,13 @@ class KeyClass(Mutable, eq=False):
     hints: frozenset[QueueingHint] = NO_HINTS
     """The events that clear the class."""
     wait: Wait = NOT_TRIED
+    """The wait after the latest rejection of any member. It applies to all of them."""
     is_clear: bool = False
     """Whether a matching event happened since the last rejection. If so, members are tried one by one."""
     newcomers: list[str] = msgspec.field(default_factory=list)
     """The members that joined while the class was clear, and have not had a status update yet."""
-    trying: str = ""
-    """The UID of the member that is being tried, or empty. It is out of the unschedulable pool meanwhile."""
+    turn_holder: str = NOBODY
+    """The UID of the member that is being tried, or NOBODY. It is out of the unschedulable pool meanwhile."""
     line: LazyHeap[str, tuple[int, int, str]] = msgspec.field(default_factory=LazyHeap)
     """The members, in queue order."""
     backoffs: LazyHeap[str, float] = msgspec.field(default_factory=LazyHeap)
@@ -90,13 +97,13 @@ class UnschedulablePool:
     def __len__(self) -> int:
         return len(self._class_of)
 
-    def add(self, key: QueueKey, class_id: ClassId, not_before: float) -> KeyClass:
-        """Add a key that is not yet here to its class. Its backoff ends at `not_before` (monotonic seconds)."""
+    def add(self, key: QueueKey, class_id: ClassId, backoff_until: float) -> KeyClass:
+        """Add a key that is not yet here to its class. Its backoff ends at `backoff_until` (monotonic seconds)."""
         key_class = self._classes.get(class_id)
         if key_class is None:
             key_class = self._create_class(key, class_id)
         key_class.line.push(key.uid, key.order)
-        key_class.backoffs.push(key.uid, not_before)
+        key_class.backoffs.push(key.uid, backoff_until)
         self._class_of[key.uid] = key_class
         return key_class
 
@@ -126,7 +133,7 @@ class UnschedulablePool:
         if self._class_counts[counted_as] == 0:
             del self._class_counts[counted_as]
 
-    def judge(self, key_class: KeyClass, hints: frozenset[QueueingHint], wait: Wait) -> None:
+    def block(self, key_class: KeyClass, hints: frozenset[QueueingHint], wait: Wait) -> None:
         """Record a rejection, and block the class until an event matches `hints` or the wait ends.
 
         With no hints, each member waits until its own item changes.
@@ -167,8 +174,8 @@ class UnschedulablePool:
         return chain.from_iterable(key_class.members for key_class in blocked_classes)
 
 
-class _Lot(Mutable, eq=False):
-    """A bucket of the classes that have the same pools and hints."""
+class _Bucket(Mutable, eq=False):
+    """The classes that have the same pools and hints."""
 
     pools: _Pools
     hints: frozenset[QueueingHint]
@@ -179,65 +186,65 @@ class _Lot(Mutable, eq=False):
 class _WakeIndex:
     """Finds the classes that an event wakes, at a cost that does not depend on the other classes.
 
-    Classes with the same pools and queueing hints share a bucket, called a *lot*, and only lots are indexed. No lot and
+    Classes with the same pools and queueing hints share a bucket, and only buckets are indexed. No bucket and
     no part of the index is ever empty. A class must be removed before its hints change.
     """
 
-    __slots__ = ("_index", "_lots")
+    __slots__ = ("_buckets", "_index")
 
     def __init__(self) -> None:
-        self._lots: dict[tuple[_Pools, frozenset[QueueingHint]], _Lot] = {}
-        self._index: dict[EventIndexKey, dict[str | None, dict[_Lot, None]]] = {}
-        """The lots that an event wakes, by index key and then by the name of the pool or `_ANY_POOL`."""
+        self._buckets: dict[tuple[_Pools, frozenset[QueueingHint]], _Bucket] = {}
+        self._index: dict[EventIndexKey, dict[str | None, dict[_Bucket, None]]] = {}
+        """The buckets that an event wakes, by index key and then by the name of the pool or `_ANY_POOL`."""
 
     def classes_woken_by(self, event: ClusterEvent) -> list[KeyClass]:
-        lots_by_pool_name = self._index.get(index_key(event.kind, event.pool))
-        if lots_by_pool_name is None:
+        buckets_by_pool_name = self._index.get(index_key(event.kind, event.pool))
+        if buckets_by_pool_name is None:
             return []
         affects_whole_namespace = event.pool.name == ""
-        pool_names = lots_by_pool_name if affects_whole_namespace else (event.pool.name, _ANY_POOL)
+        pool_names = buckets_by_pool_name if affects_whole_namespace else (event.pool.name, _ANY_POOL)
 
-        # A lot may be indexed under several names, but must be woken only once.
-        lots: dict[_Lot, None] = {}
+        # A bucket may be indexed under several names, but must be woken only once.
+        buckets: dict[_Bucket, None] = {}
         for pool_name in pool_names:
-            lots.update(lots_by_pool_name.get(pool_name, ()))
-        return [key_class for lot in lots for key_class in lot.classes]
+            buckets.update(buckets_by_pool_name.get(pool_name, ()))
+        return [key_class for bucket in buckets for key_class in bucket.classes]
 
     def add(self, key_class: KeyClass) -> None:
-        lot_key = key_class.pools, key_class.hints
-        lot = self._lots.get(lot_key)
-        if lot is None:
-            lot = _Lot(key_class.pools, key_class.hints)
-            self._lots[lot_key] = lot
-            self._index_lot(lot)
-        lot.classes[key_class] = None
+        bucket_key = key_class.pools, key_class.hints
+        bucket = self._buckets.get(bucket_key)
+        if bucket is None:
+            bucket = _Bucket(key_class.pools, key_class.hints)
+            self._buckets[bucket_key] = bucket
+            self._index_bucket(bucket)
+        bucket.classes[key_class] = None
 
     def remove(self, key_class: KeyClass) -> None:
-        lot_key = key_class.pools, key_class.hints
-        lot = self._lots[lot_key]
-        del lot.classes[key_class]
-        if not lot.classes:
-            del self._lots[lot_key]
-            self._unindex_lot(lot)
+        bucket_key = key_class.pools, key_class.hints
+        bucket = self._buckets[bucket_key]
+        del bucket.classes[key_class]
+        if not bucket.classes:
+            del self._buckets[bucket_key]
+            self._unindex_bucket(bucket)
 
-    def _index_lot(self, lot: _Lot) -> None:
-        for pool, hint in product(lot.pools, lot.hints):
-            lots_by_pool_name = self._index.setdefault(index_key(hint.kind, pool), {})
-            lots = lots_by_pool_name.setdefault(_pool_name_for(hint, pool), {})
-            lots[lot] = None
+    def _index_bucket(self, bucket: _Bucket) -> None:
+        for pool, hint in product(bucket.pools, bucket.hints):
+            buckets_by_pool_name = self._index.setdefault(index_key(hint.kind, pool), {})
+            buckets = buckets_by_pool_name.setdefault(_pool_name_for(hint, pool), {})
+            buckets[bucket] = None
 
-    def _unindex_lot(self, lot: _Lot) -> None:
-        for pool, hint in product(lot.pools, lot.hints):
+    def _unindex_bucket(self, bucket: _Bucket) -> None:
+        for pool, hint in product(bucket.pools, bucket.hints):
             indexed_as = index_key(hint.kind, pool)
             pool_name = _pool_name_for(hint, pool)
-            lots_by_pool_name = self._index.get(indexed_as, {})
-            lots = lots_by_pool_name.get(pool_name, {})
-            if lot not in lots:
+            buckets_by_pool_name = self._index.get(indexed_as, {})
+            buckets = buckets_by_pool_name.get(pool_name, {})
+            if bucket not in buckets:
                 continue  # the pools of a namespace share the entry of a namespace-wide hint, so it was removed before
-            del lots[lot]
-            if not lots:
-                del lots_by_pool_name[pool_name]
-            if not lots_by_pool_name:
+            del buckets[bucket]
+            if not buckets:
+                del buckets_by_pool_name[pool_name]
+            if not buckets_by_pool_name:
                 del self._index[indexed_as]
 
 

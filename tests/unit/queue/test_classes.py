@@ -41,7 +41,7 @@ def attempt(queue: PendingQueue, now: float, outcome: Wait | None) -> str | None
     if not popped:
         return None
     number = popped[0].attempt
-    assert queue.planned(number, now)
+    assert queue.mark_snapshot(number, now)
     if outcome is None:
         queue.reserved(number, now)
     queue.done(number, outcome, now)
@@ -201,7 +201,7 @@ def test_an_event_in_flight_opens_the_class_again() -> None:
     queue = full("a", "b", "c")
     queue.happened(RELEASED, LATER)
     (first,) = queue.pop(LATER)
-    queue.planned(first.attempt, LATER)
+    queue.mark_snapshot(first.attempt, LATER)
     queue.happened(RELEASED, LATER)
     queue.done(first.attempt, FULL, LATER)
     assert [attempt(queue, LATER, None) for _ in "ab"] == ["a", "b"]
@@ -229,7 +229,7 @@ def test_every_slot_is_used_in_queue_order(rooms: list[int], asides: list[Wait |
             (one,) = popped
             popped = []
             aside = asides.pop() if asides else None
-            queue.planned(one.attempt, now)
+            queue.mark_snapshot(one.attempt, now)
             if aside is not None:
                 queue.done(one.attempt, aside, now)
             elif not free:

@@ -71,7 +71,7 @@ def test_what_happens_in_flight_takes_effect_at_the_end(
 ) -> None:
     """An activation or a matching event counts as if it came right after the outcome. Other events are ignored."""
     queue, number = queue_in(KeyState.IN_FLIGHT)
-    queue.planned(number, NOW)
+    queue.mark_snapshot(number, NOW)
     match disturbance:
         case "cure":
             assert queue.happened(RELEASED, NOW) == 0
@@ -128,7 +128,7 @@ def test_only_the_last_look_counts() -> None:
     """Events from before the attempt's latest snapshot do not requeue the key."""
     queue, number = queue_in(KeyState.IN_FLIGHT)
     queue.happened(RELEASED, NOW)
-    assert queue.planned(number, NOW)
+    assert queue.mark_snapshot(number, NOW)
     assert queue.inflight_events == 0
     queue.done(number, FULL, NOW)
     assert queue.state_of("a") is UNSCHEDULABLE
@@ -151,7 +151,7 @@ def test_the_end_of_an_attempt_that_is_over(outcome: Wait | None) -> None:
     queue.happened(RELEASED, NOW)
     queue.remove("a", NOW)
     assert queue.inflight_events == 0
-    assert not queue.planned(old, NOW)
+    assert not queue.mark_snapshot(old, NOW)
     assert not queue.done(old, outcome, NOW)
     assert len(queue) == 0
     queue.add(key("a"), NOW)

@@ -133,8 +133,8 @@ def quiet(_):
 def test_a_key_whose_done_is_late_still_goes_first(wait, then, other, want):
     queue = woken(key("a", priority=5))
     late = attempt(queue, NOW, "a")
-    queue.planned(late, NOW)
-    queue.decided(late, wait)
+    queue.mark_snapshot(late, NOW)
+    queue.placed_nothing(late, wait)
     then(queue)
     queue.add(other, NOW)
     assert queue.is_outranked(attempt(queue, NOW, "b"), NOW) is want
@@ -142,7 +142,7 @@ def test_a_key_whose_done_is_late_still_goes_first(wait, then, other, want):
 
 def test_a_done_that_never_comes_delays_others_only_within_the_budget():
     queue = queue_of(key("a", priority=5), key("b"))
-    queue.decided(attempt(queue, NOW, "a"), FULL)
+    queue.placed_nothing(attempt(queue, NOW, "a"), FULL)
     freed(queue)
     later = NOW + 2 * BURST_SECONDS
     queue.done(attempt(queue, NOW, "b"), Wait(WaitReason.POSTPONED), later)

@@ -16,7 +16,7 @@ def wait(
 ) -> KeyClass:
     """Add a key that waits for `hints`, in a shared class if `alike`. Its backoff ends `rest` seconds after NOW."""
     known = room.add(one, (one.pool, ALIKE if alike else one.uid), NOW + rest)
-    room.judge(known, hints, NOT_TRIED)
+    room.block(known, hints, NOT_TRIED)
     return known
 
 
@@ -41,14 +41,14 @@ def test_finds_those_that_an_event_can_cure() -> None:
 
 
 def test_an_event_does_not_touch_what_it_cannot_cure() -> None:
-    """The lots of other pools are deliberately broken, so reading one would raise."""
+    """The buckets of other pools are deliberately broken, so reading one would raise."""
     room = UnschedulablePool()
     wait(room, key("full"), HINTS["Full"])
     for number in range(50):
         wait(room, key(f"other{number}", pool=f"ns/r{number}"), HINTS["Full"])
-    for lot in room._wake_index._lots.values():
-        if lot.pools[0].name != "py":
-            del lot.classes
+    for bucket in room._wake_index._buckets.values():
+        if bucket.pools[0].name != "py":
+            del bucket.classes
     assert woken_by(room, RELEASED) == ["full"]
 
 
@@ -78,4 +78,4 @@ def test_nothing_stays_of_those_that_left() -> None:
     for number in range(100):
         room.discard(f"u{number}")
     index = room._wake_index
-    assert (room._classes, room._class_counts, index._lots, index._index, len(room)) == ({}, {}, {}, {}, 0)
+    assert (room._classes, room._class_counts, index._buckets, index._index, len(room)) == ({}, {}, {}, {}, 0)

@@ -86,7 +86,7 @@ class ReservationRecords:
                 self._request_writes(key)
 
         # The reporter *owes* a Pod a write until its status is as requested. `confirm` sends that write at once.
-        owed_uids = set(self._reporter.owed())
+        owed_uids = set(self._reporter.uids_owed_a_write())
         uids_to_write = [reservation.item.uid for reservation in reservations if reservation.item.uid in owed_uids]
         await for_each(uids_to_write, self._reporter.confirm)
 
@@ -108,16 +108,18 @@ class ReservationRecords:
             async with asyncio.timeout(_HAND_OVER_SECONDS):
                 await self._send_owed_writes()
         except TimeoutError:
-            self._log.warning("some reservations do not pass to the next leader", pods=len(self._reporter.owed()))
+            self._log.warning(
+                "some reservations do not pass to the next leader", pods=len(self._reporter.uids_owed_a_write())
+            )
 
     async def _send_owed_writes(self) -> None:
         """Send the reporter's pending writes until none is left, or this replica no longer leads."""
         while self._reader.replica.leader:
-            owed_uids = self._reporter.owed()
+            owed_uids = self._reporter.uids_owed_a_write()
             if not owed_uids:
                 return
             await for_each(owed_uids, self._reporter.confirm)
-            some_have_failed = bool(self._reporter.owed())
+            some_have_failed = bool(self._reporter.uids_owed_a_write())
             await asyncio.sleep(_RETRY_PAUSE_SECONDS if some_have_failed else 0)
 
     def _request_writes(self, hold_key: str) -> None:

@@ -189,12 +189,12 @@ class Turns:
     def _update_statuses(self, uid: str) -> None:
         """Add or remove the words NO_CALLER in the status of the key's items."""
         for item in self._waiting_items(uid):
-            self._reporter.correct_turn(item)
+            self._reporter.correct_no_caller_ending(item)
 
     def updated(self, change: Update) -> None:
         """Correct a status that was on its way when a turn began or ended. Subscribe this to `Ingest`."""
         if change.after is not None:
-            self._reporter.correct_turn(change.after)
+            self._reporter.correct_no_caller_ending(change.after)
 
     def reservation_ended(self, reservation: Reservation) -> None:
         """Handle the end of a caller's reservation.
@@ -203,7 +203,7 @@ class Turns:
         """
         item = self._reader.state.items.get(reservation.item.uid)
         if item is not None:
-            self._reporter.correct_turn(item)
+            self._reporter.correct_no_caller_ending(item)
         self._forget_member(reservation.group)
 
     # --- the member by which a caller names a tree ----------------------------------------------------------------

@@ -160,7 +160,7 @@ class Attempts:
             self.record(attempt_id, _POSTPONED)
             raise _postponed_error()
 
-        self._queue.planned(attempt.number, now)
+        self._queue.mark_snapshot(attempt.number, now)
         return attempt
 
     def record(self, attempt_id: str, result: CycleResult[T]) -> CycleResult[T]:
@@ -176,7 +176,7 @@ class Attempts:
             self._queue.reserved(attempt.number, self._clock.monotonic())
         elif isinstance(result.outcome, Wait) and not is_child:
             # Only whole keys wait in the queue, so it needs no result of a single member.
-            self._queue.decided(attempt.number, result.outcome)
+            self._queue.placed_nothing(attempt.number, result.outcome)
         return result
 
     # --- the lease -------------------------------------------------------------------------------------------------

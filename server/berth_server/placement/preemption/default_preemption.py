@@ -37,7 +37,7 @@ from berth_server.placement.preemption.planner import POLICY_NEVER, PreemptionPl
 from berth_server.placement.preemption.resize_reporter import ResizeReporter
 from berth_server.placement.preemption.resizes import Resizes
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
-from berth_server.placement.preemption.search.units import InFlight
+from berth_server.placement.preemption.search.victim_rules import InFlight
 from berth_server.placement.preemption.starter import PreemptionStarter
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.unreadable_groups import has_unreadable_group

@@ -22,7 +22,8 @@ from berth_server.placement.preemption.search.choice import ClusterChangedError,
 from berth_server.placement.preemption.search.resize import choose_for_resize
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
 from berth_server.placement.preemption.search.scenario import Scenario
-from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules
+from berth_server.placement.preemption.search.units import Units
+from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
 from berth_server.placement.preemption.validity import departed_for
 from berth_server.placement.preemption.victim_policy import SearchLimits, TerminationTimes, VictimPolicy
 from berth_server.state.trial import Trial

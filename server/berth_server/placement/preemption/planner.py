@@ -31,7 +31,7 @@ from berth_server.placement.cycle.rivals import Rivals, has_extender
 from berth_server.placement.preemption.contest import ROUNDS, Contest
 from berth_server.placement.preemption.plan_search import PlanSearch, PreemptionRequest
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
-from berth_server.placement.preemption.search.units import InFlight
+from berth_server.placement.preemption.search.victim_rules import InFlight
 from berth_server.placement.preemption.victim_policy import SearchLimits, TerminationTimes
 
 POLICY_NEVER: Final = NoPreemption(Obstacle.NEVER, "its preemptionPolicy is Never")

@@ -32,7 +32,8 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.marks import running_members
 from berth_server.placement.preemption.search.result import Preemption
-from berth_server.placement.preemption.search.units import Units, VictimRules, disruption_root
+from berth_server.placement.preemption.search.units import Units, disruption_root
+from berth_server.placement.preemption.search.victim_rules import VictimRules
 from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.state.reservation_records import Reservation, State
 from berth_server.state.reservations import Reservations

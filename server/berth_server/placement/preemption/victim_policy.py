@@ -16,7 +16,8 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.preemption.search.units import InFlight, VictimRules, disruption_root
+from berth_server.placement.preemption.search.units import disruption_root
+from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
 
 if TYPE_CHECKING:
     from berth_server.state.reservation_records import Reservation

@@ -9,6 +9,12 @@ PodGroup.
    cause one update.
 3. If a cheap check shows that the tree is incomplete, such as a gang with 3 of its 4 Pods, the key waits without an
    attempt. Otherwise it is activated.
+
+A tree can also change without any event of its own members or groups:
+
+- A member's retry delay ends, or one of the short waits of `completeness` does. A timer then marks the PodGroup.
+- A candidate is added or removed. A placed member counts only while its candidate exists, so `flush` compares each
+  waiting tree's *leaving* members (terminating, cancelled or without their candidate) with those of its last update.
 """
 
 from collections.abc import Collection, Sequence
@@ -72,8 +78,8 @@ class GroupKeys:
         """The keys of trees that lack members. They are cached to avoid recomputing them for each new member."""
         self._last_leaving_members: dict[str, frozenset[str]] = {}
         """For each key, the UIDs of the members that were terminating, cancelled or without their candidate."""
-        self.changed_trees: set[str] = set()
-        """The UIDs of the keys that a flush has updated. `PartialGroups` reads and clears this periodically."""
+        self._flushed_keys: set[str] = set()
+        """The UIDs of the keys that a flush has updated since the last `take_changed_trees`."""
 
     # --- questions about keys ---------------------------------------------------------------------------------------
 
@@ -156,6 +162,13 @@ class GroupKeys:
     def retry_now(self, uid: str) -> None:
         """Activate the key of a tree, and end its backoff."""
         self._queue.activate(uid, self._reader.clock.monotonic(), reset=True)
+
+    def take_changed_trees(self) -> set[str]:
+        """Flush, and return the UIDs of the trees that have changed since the last call. `PartialGroups` calls this."""
+        self.flush()
+        uids = self._flushed_keys
+        self._flushed_keys = set()
+        return uids
 
     def report_later(self, uid: str, reason: str, message: str) -> None:
         """Show in the status of a tree's pending members why it cannot be evaluated, unless the tree changes soon.
@@ -280,7 +293,7 @@ class GroupKeys:
         if self._changed_leaves:
             now = self._reader.clock.monotonic()
             for uid in self._take_changed_keys():
-                self.changed_trees.add(uid)
+                self._flushed_keys.add(uid)
                 self._update_key(uid, now)
 
     def _mark_trees_affected_by_candidates(self) -> None:
@@ -325,6 +338,7 @@ class GroupKeys:
         if has_waiting_members:
             self._remember_leaving_members(top)
 
+        # Computing a key takes a pass over the members, so a tree that stays incomplete keeps the key that it has.
         is_still_incomplete = cached_key is not None and incomplete is not None
         key = cached_key if is_still_incomplete and has_waiting_members else self.key(uid)
         if key is None:
@@ -337,7 +351,7 @@ class GroupKeys:
             self._queue.activate(uid, now)
         else:
             self._incomplete_keys[uid] = key
-            self._queue.hold(key, incomplete.reason, incomplete.message, now)
+            self._queue.add_as_ineligible(key, incomplete.reason, incomplete.message, now)
             self.report_later(uid, incomplete.reason, incomplete.message)
 
     def _remember_leaving_members(self, top: Group) -> None:

@@ -4,6 +4,12 @@
 whose bind failed backs off. The result is also counted in the metrics, and shown in the status of the items.
 
 Group members that the attempt bound stay bound and count towards the minimum. The other members are retried.
+
+Some results leave work to do before the key can be requeued:
+
+- An item that is invalid or cancelled gets its terminal status. If that write fails, the key backs off.
+- A driver may call Done without Bind, or disappear (`lose`). Its reservations are dropped, unless a write was sent.
+- A key that is left to a caller loses its nominations, except those of a preemption that still runs.
 """
 
 from collections.abc import Mapping, Sequence
@@ -65,7 +71,7 @@ class Requeuer:
         # This first value is used only if the call is cancelled.
         wait: Wait | None = Wait(WaitReason.ERROR, "the attempt was not ended")
         try:
-            wait = self._wait_of_tree(attempt) if attempt.is_group else await self._wait_of_item(attempt)
+            wait = self._finish_tree(attempt) if attempt.is_group else await self._finish_item(attempt)
         except Exception as error:  # a bug: this key backs off, and the others go on
             self._telemetry.log.exception("internal error during an attempt", run_uid=attempt.uid)
             wait = Wait(WaitReason.ERROR, repr(error))
@@ -85,8 +91,8 @@ class Requeuer:
         wait = Wait(WaitReason.ERROR, "the lease of the attempt ended")
         self._queue.done(attempt.number, wait, self._reader.clock.monotonic())
 
-    async def _wait_of_item(self, attempt: Attempt) -> Wait | None:
-        """Return why the key of a single item waits, or None if it leaves the queue."""
+    async def _finish_item(self, attempt: Attempt) -> Wait | None:
+        """Finish the attempt of a single item. Return why its key waits, or None if it leaves the queue."""
         result = attempt.result
         match result.outcome:
             case Done.BOUND:
@@ -99,16 +105,16 @@ class Requeuer:
             case Done.SETTLED:  # the item needs no place any more
                 return None
             case Done.INVALID | Done.CANCELLED:
-                return await self._terminate(attempt.uid, result.cause, result.detail)
+                return await self._write_terminal_status(attempt.uid, result.cause, result.detail)
             case Done.RESERVED | Done.NOTHING:
                 return self._abort_unfinished(attempt)
 
-    def _wait_of_tree(self, attempt: Attempt) -> Wait | None:
-        """Return why the key of a tree waits, or None if it leaves the queue.
+    def _finish_tree(self, attempt: Attempt) -> Wait | None:
+        """Finish the attempt of a tree, and update its key. Return why the key waits, or None if it leaves the queue.
 
         Each reserved member has a child attempt with the result of its bind. The tree gets the worst of those results.
         """
-        key = self._groups.key(attempt.uid)
+        key = self._groups.key(attempt.uid)  # None if no member is left to place now
         if key is not None:
             # The tree's rank depends on which members are bound.
             self._queue.rekey(key, self._reader.clock.monotonic())
@@ -121,7 +127,7 @@ class Requeuer:
         if outcome is not Done.RESERVED or has_unbound_member:
             return self._abort_unfinished(attempt)
         if key is None:
-            return None  # no member is left to place
+            return None
         return self._wait_after_binds(attempt)
 
     def _wait_after_binds(self, attempt: Attempt) -> Wait:
@@ -173,7 +179,7 @@ class Requeuer:
         item = self._reader.state.items.get(attempt.uid)
         return item is not None and item.version <= attempt.result.stale_version
 
-    async def _terminate(self, uid: str, reason: str, message: str) -> Wait | None:
+    async def _write_terminal_status(self, uid: str, reason: str, message: str) -> Wait | None:
         """Write the terminal status of an item that will never be placed. Return a wait if that write fails."""
         item = self._reader.state.items.get(uid)
         if item is None or item.stage is not Stage.PENDING:

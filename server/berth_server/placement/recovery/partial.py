@@ -77,9 +77,8 @@ class PartialGroups:
 
     def _update_partial_trees(self, now: float) -> None:
         """Look at the trees that were partly bound at the last check, and at those that have changed since."""
-        self._groups.flush()  # brings `changed_trees` up to date
-        uids = {*self._partial_since, *self._groups.changed_trees}
-        self._groups.changed_trees = set()
+        changed_trees = self._groups.take_changed_trees()
+        uids = {*self._partial_since, *changed_trees}
 
         below_minimum = [uid for uid in uids if self._rank(uid) is not Rank.FRESH]
         self._partial_since = {uid: self._partial_since.get(uid, now) for uid in below_minimum}

@@ -3,6 +3,15 @@
 The *hard* form of a reservation blocks other items. It needs a plan: the candidates on which the whole owner is
 expected to fit soonest. The *soft* form only steers other items away, so it is enough that some members of the gang fit
 right now. Planning is costly, so each check tries only a few keys.
+
+A try has three possible results:
+
+- The reservation is made.
+- The key cannot have one, for example because it would not fit even on empty candidates. It is passed over for a while.
+- The key qualifies, but the cluster has changed during the planning, which pauses. Nothing is stored, and the key is
+  not passed over, so the next check can try it again.
+
+A new leader calls `inherit` instead of `create`, to find the candidates that the last leader has kept.
 """
 
 from collections.abc import Iterable
@@ -52,8 +61,7 @@ class StandingCreator:
                 continue
 
             seconds_until_due = 0.0 if is_soft else self._rules.seconds_until_due(owner)
-            # Even an owner that qualifies gets no reservation if the cluster has changed during the planning.
-            has_qualified = await self._reserve(owner, planner, is_soft=is_soft)
+            has_qualified = await self._try_to_reserve(owner, planner, is_soft=is_soft)
             if not has_qualified:
                 # An owner that is too young for the hard form is passed over only until it is due.
                 seconds = seconds_until_due if seconds_until_due > 0 else hopeless_seconds
@@ -67,13 +75,13 @@ class StandingCreator:
         line = [self._rules.key_in_line(key, is_soft=is_soft) for key in worth_a_try]
         return sorted(line, key=lambda key: key.order)
 
-    async def _reserve(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
-        """Plan a reservation, and make it if the owner still waits. Return False if the owner cannot have one."""
+    async def _try_to_reserve(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
+        """Plan a reservation, and make it if the owner still waits. Return whether the owner qualifies for one."""
         if not self._rules.is_entitled(owner, is_soft=is_soft):
             return False
         closed = await self._rules.closed_candidates(owner, planner, is_soft=is_soft)
         plan = await planner.soonest_plan(owner, closed)
-        return await self._reserve_by_plan(owner, plan, planner, is_soft=is_soft)
+        return await self._try_to_reserve_by_plan(owner, plan, planner, is_soft=is_soft)
 
     async def inherit(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
         """Make a reservation on the candidates that the last leader has most likely kept for the owner.
@@ -97,12 +105,15 @@ class StandingCreator:
             emptiest = await planner.soonest_plan(owner, closed, by_use=True)
             if emptiest is not None and await planner.is_better(emptiest, plan):
                 plan = emptiest
-        return await self._reserve_by_plan(owner, plan, planner, is_soft=is_soft)
+        return await self._try_to_reserve_by_plan(owner, plan, planner, is_soft=is_soft)
 
-    async def _reserve_by_plan(
+    async def _try_to_reserve_by_plan(
         self, owner: Owner, found_plan: Plan | None, planner: StandingPlanner, *, is_soft: bool
     ) -> bool:
-        """Make the reservation if the owner still waits. Return False if there is nothing to reserve."""
+        """Make the reservation if the owner still waits. Return whether the owner qualifies for one.
+
+        The hard form needs a plan. The soft form needs a plan, or members that fit right now.
+        """
         if found_plan is None and not is_soft:
             return False
         gathered = await gather_places(self._reader, owner, planner.pause)

@@ -93,7 +93,7 @@ class StandingKeeper:
         # The queue lists only the first key of each class of equal keys. The owner of a soft reservation stays in its
         # class, and must not hide the equal gangs behind it.
         soft_owners = {standing.uid for standing in self._holds.all_standings if standing.is_soft}
-        keys_by_uid = {key.uid: key for key in self._queue.short_of_capacity(look_behind=soft_owners)}
+        keys_by_uid = {key.uid: key for key in self._queue.short_of_capacity(whole_class_if_first=soft_owners)}
         return list(keys_by_uid.values())
 
     # --- a failed attempt of a gang ---------------------------------------------------------------------------------

@@ -6,6 +6,10 @@ better. For example, the kept Node still runs a long Job, while another Node has
 
 The *hard* form of a reservation blocks other items, and the *soft* form only steers them. Any `await` here may pause,
 and the reservation may end meanwhile because its owner is placed.
+
+A reservation has two parts: its `Standing` in the state, which the filters read, and its `StandingProgress`, which has
+the plan and the timing. A new reservation of the same owner gets a new progress object. So after a pause, the identity
+of that object tells whether the reservation is still the same.
 """
 
 from dataclasses import replace
@@ -54,17 +58,23 @@ class StandingMaintainer:
         progress = self._records.progress_of(uid)
         if before is None or progress is None:
             return None  # the owner was placed during a pause
-        is_valid = await self._validate(before, progress, planner)
-        outlook = await planner.outlook_of(progress.plan) if is_valid else NO_OUTLOOK
+
+        now = self._clock.monotonic()
+        keeps_autoscaled_node = await self._keeps_autoscaled_node(before, planner)
+        # A review can replace `progress.plan` and the stored reservation, so both are read again below.
+        may_stay = not keeps_autoscaled_node and await self._review_if_due(before, progress, planner, now)
+        outlook = await planner.outlook_of(progress.plan) if may_stay else NO_OUTLOOK
 
         standing = self._standing_unless_replaced(uid, progress)
         if standing is None:
             return None
-        if not is_valid:
+        if not may_stay:
             self._records.end(standing, "ended")
             return None
 
-        seconds_without_progress = progress.count_time(standing, outlook, self._rules.patience, self._clock.monotonic())
+        seconds_without_progress = progress.record_check(
+            standing, outlook, self._rules.patience, self._clock.monotonic()
+        )
         if seconds_without_progress < self._rules.config.give_up_after:
             self._records.store_with_outlook(standing, outlook)
             return None
@@ -72,15 +82,17 @@ class StandingMaintainer:
         self._records.end(standing, "given_up")
         return standing
 
-    async def _validate(self, standing: Standing, progress: StandingProgress, planner: StandingPlanner) -> bool:
-        """Return whether a reservation may stay. Review it if that is due, or if one of its candidates is gone."""
-        now = self._clock.monotonic()
-        if not standing.is_soft:
-            # A hard reservation must not stay on a Node that an autoscaler has begun to count.
-            autoscaled_nodes = await planner.autoscaled_nodes()
-            if not autoscaled_nodes.isdisjoint(standing.kept):
-                return False
+    async def _keeps_autoscaled_node(self, standing: Standing, planner: StandingPlanner) -> bool:
+        """Whether a hard reservation must end, because an autoscaler has begun to count one of its Nodes."""
+        if standing.is_soft:
+            return False
+        autoscaled_nodes = await planner.autoscaled_nodes()
+        return not autoscaled_nodes.isdisjoint(standing.kept)
 
+    async def _review_if_due(
+        self, standing: Standing, progress: StandingProgress, planner: StandingPlanner, now: float
+    ) -> bool:
+        """Review a reservation if that is due, or if one of its candidates is gone. Return False if it must end."""
         has_lost_candidate = any(uid not in self._state.candidates for uid in standing.kept)
         if now < progress.review_at and not has_lost_candidate:
             return True

@@ -42,7 +42,7 @@ class StandingProgress(Mutable):
         self.earliest_start = inf
         self.counted_until = now
 
-    def count_time(self, standing: Standing, outlook: Outlook, patience: Patience, now: float) -> float:
+    def record_check(self, standing: Standing, outlook: Outlook, patience: Patience, now: float) -> float:
         """Record the latest outlook, and return for how many seconds the reservation has made no progress.
 
         For the hard form, that is the longest time for which one of its candidates was kept in vain, by any owner of

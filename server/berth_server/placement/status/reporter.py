@@ -6,6 +6,12 @@ A nomination (`nominatedNodeName`) changes in the table of holds at once, and it
 nomination that cannot come true is withdrawn with the message that says why. If the item only waits for its group, the
 nomination lasts for `GROUP_WAIT_SECONDS` first.
 
+A preemption writes its preemptor's nomination through `nominate` and `confirm`. While it runs, attempts record only
+Events for that item. A reserved item that waits for its claims or its caller is nominated too, through `reserved`.
+
+A label can leave an item to a caller. The rejection of such an item ends with the words NO_CALLER while no caller waits
+in line for it, so that a new leader can tell. `correct_no_caller_ending` keeps that ending true between attempts.
+
 One message can be meant for thousands of items, such as the members of a gang. These wait in a *backlog*, and are
 reported one at a time, as the rate of messages allows. So the cost does not grow with the number of pending items. The
 queue has a second backlog, for the items that share a message because their scheduling inputs are equal.
@@ -75,23 +81,23 @@ class Reporter:
 
     # --- one item -------------------------------------------------------------------------------------------------
 
-    def waits(self, item: Item, message: str, note: str = "", *, reason: str = "", decision_id: str = "") -> None:
+    def waits(self, item: Item, message: str, event_text: str = "", *, reason: str = "", decision_id: str = "") -> None:
         """Report why an item is pending, in an Event and in its status.
 
-        `note` overrides the Event's text. `reason` is empty if the filters rejected the item.
+        `event_text` replaces the message in the Event. `reason` is empty if the filters rejected the item.
         """
-        self._report(item, WantedStatus(message, reason, decision_id), note)
+        self._report(item, WantedStatus(message, reason, decision_id), event_text)
 
-    def _report(self, item: Item, wanted: WantedStatus, note: str = "") -> None:
+    def _report(self, item: Item, wanted: WantedStatus, event_text: str = "") -> None:
         if self._is_reserved_by_caller(item.uid):
             return  # it does not wait for a place
-        event_text = note or wanted.message
-        self._telemetry.recorder.record(ref_of(item), "FailedScheduling", event_text, decision_id=wanted.decision_id)
+        text = event_text or wanted.message
+        self._telemetry.recorder.record(ref_of(item), "FailedScheduling", text, decision_id=wanted.decision_id)
         if self._reader.state.holds.is_preempting(item.uid):
             return  # the preemption writes the item's status
 
-        self._time_nomination(item, wanted)
-        if self._ends_nomination(item, wanted):
+        self._schedule_end_of_nomination(item, wanted)
+        if self._has_futile_nomination(item, wanted):
             self.withdraw(item.uid, wanted.message, wanted.reason)
         else:
             self._write_if_new(item, replace(wanted, owes_nomination=self._writes.owes_nomination(item.uid)))
@@ -103,7 +109,7 @@ class Reporter:
         else:
             self._writes.cancel(item.uid)
 
-    def correct_turn(self, item: Item) -> None:
+    def correct_no_caller_ending(self, item: Item) -> None:
         """Add or remove the ending NO_CALLER in the status of a rejected item, after its caller has left or come.
 
         That ending tells a new leader that no caller has a turn in line for the item.
@@ -226,7 +232,7 @@ class Reporter:
         # An item that is being bound needs no nomination, unless its bind fails.
         return not self._writes.owes_nomination(uid) or uid in self._reader.state.reserved
 
-    def owed(self) -> list[str]:
+    def uids_owed_a_write(self) -> list[str]:
         """Return the UIDs of the items whose status lacks a change of their nomination, except preemptors."""
         uids = []
         for uid, wanted in self._writes.wanted.items():
@@ -268,7 +274,7 @@ class Reporter:
         self._ingest.flush_events()
         return item
 
-    def _ends_nomination(self, item: Item, wanted: WantedStatus) -> bool:
+    def _has_futile_nomination(self, item: Item, wanted: WantedStatus) -> bool:
         """Whether the item has a nomination that can no longer come true."""
         if not item.nominated:
             return False
@@ -279,7 +285,7 @@ class Reporter:
             return not wanted.tree_awaits_termination
         return not fits_after_termination(self._reader, item)
 
-    def _time_nomination(self, item: Item, wanted: WantedStatus) -> None:
+    def _schedule_end_of_nomination(self, item: Item, wanted: WantedStatus) -> None:
         """Schedule the end of a nomination that waits for a group. A later message does not postpone that end."""
         key = (_END_OF_NOMINATION, item.uid)
         if item.nominated and wanted.waits_for_group:

@@ -41,8 +41,11 @@ class VolcanoPhases:
     _reconciler: Reconciler
     _pending_since: dict[str, float] = field(default_factory=dict)
     """When each pending PodGroup was first seen, by UID."""
-    _decided: set[str] = field(default_factory=set)
-    """The UIDs of pending PodGroups to leave alone. Each is written once, so that Berth never fights with Volcano."""
+    _left_alone: set[str] = field(default_factory=set)
+    """The UIDs of the PodGroups that another scheduler's Pods name, and of those that Berth has admitted.
+
+    Each is written only once, so that Berth never fights with Volcano.
+    """
     _due: dict[str, Related] = field(default_factory=dict)
     """The PodGroups to admit, as of the last check."""
     _scheduler_pod_uid: str = ""
@@ -61,17 +64,22 @@ class VolcanoPhases:
         groups = self._stored_groups(watched_names)
         pending = [group for group in groups if group.value.phase in ("", "Pending")]
         self._pending_since = {group.uid: self._pending_since.get(group.uid, now) for group in pending}
-        self._decided &= {group.uid for group in groups}  # forget the deleted PodGroups
+        self._left_alone &= {group.uid for group in groups}  # forget the deleted PodGroups
 
-        undecided = [group for group in pending if group.uid not in self._decided]
-        if undecided and self._has_volcano_scheduler():
+        unhandled = [group for group in pending if group.uid not in self._left_alone]
+        if unhandled and self._has_volcano_scheduler():
             self._pending_since = {}  # if that scheduler's Pod is deleted, UNCLAIMED_SECONDS start again
             self._due = {}
             return
 
-        self._due = {group.uid: group for group in self._groups_to_admit(undecided, groups, now)}
+        ours = [group for group in unhandled if self._is_ours(group)]
+        unclaimed = self._find_unclaimed(unhandled, groups, now)
+        self._left_alone |= self._uids_named_by_pods(unclaimed)  # those Pods are another scheduler's
+        without_pods = [group for group in unclaimed if group.uid not in self._left_alone]
+
+        self._due = {group.uid: group for group in ours + without_pods}
         for uid in self._due:
-            self._reconciler.reconcile(("the phase of a PodGroup", uid), partial(self._desired, uid), Lane.URGENT)
+            self._reconciler.reconcile(("the phase of a PodGroup", uid), partial(self._needed_write, uid), Lane.URGENT)
 
     def _stored_groups(self, names: Iterable[tuple[str, str]]) -> list[Related]:
         """Return Volcano's PodGroups, given the namespace and the name of each."""
@@ -82,14 +90,15 @@ class VolcanoPhases:
                 groups.append(group)
         return groups
 
-    def _groups_to_admit(self, undecided: list[Related], all_groups: list[Related], now: float) -> list[Related]:
-        """Return Berth's own PodGroups, and those that have had no Pods for UNCLAIMED_SECONDS."""
-        ours = [group for group in undecided if self._is_ours(group)]
-        others = [group for group in undecided if not self._is_ours(group)]
+    def _find_unclaimed(self, unhandled: list[Related], all_groups: list[Related], now: float) -> list[Related]:
+        """Return the PodGroups that are not Berth's, and that no Volcano has admitted within UNCLAIMED_SECONDS.
+
+        Return none if any object shows a trace of Volcano's work.
+        """
+        others = [group for group in unhandled if not self._is_ours(group)]
         if not others or self._has_traces_of_volcano(all_groups):
-            return ours
-        unclaimed = [group for group in others if now >= self._pending_since[group.uid] + UNCLAIMED_SECONDS]
-        return ours + self._drop_groups_with_pods(unclaimed)
+            return []
+        return [group for group in others if now >= self._pending_since[group.uid] + UNCLAIMED_SECONDS]
 
     def _has_volcano_scheduler(self) -> bool:
         """Whether a Pod runs Volcano's scheduler."""
@@ -116,22 +125,19 @@ class VolcanoPhases:
         declared = self._reader.state.groups.named(POD_GROUP, group.namespace, group.name)
         return declared is not None and declared.source == VOLCANO
 
-    def _drop_groups_with_pods(self, groups: list[Related]) -> list[Related]:
-        """Return the groups that no Pod names. The others belong to another scheduler, and are marked as decided."""
+    def _uids_named_by_pods(self, groups: list[Related]) -> set[str]:
+        """Return the UIDs of those of the PodGroups that any Pod names."""
         if not groups:
-            return []
+            return set()
         items = self._reader.state.items.values()
         named_by_pods = {(item.namespace, item.declaration.name) for item in items if item.declaration is not None}
-        for group in groups:
-            if (group.namespace, group.name) in named_by_pods:
-                self._decided.add(group.uid)
-        return [group for group in groups if group.uid not in self._decided]
+        return {group.uid for group in groups if (group.namespace, group.name) in named_by_pods}
 
-    def _desired(self, uid: str) -> WriteRequest[Identity] | None:
+    def _needed_write(self, uid: str) -> WriteRequest[Identity] | None:
         """Return the write that admits a PodGroup, or None if it is no longer due. The reconciler calls this."""
         group = self._due.get(uid)
-        if group is None or uid in self._decided:
+        if group is None or uid in self._left_alone:
             return None
         body = {"status": {"phase": "Inqueue"}}
         patch = PatchObject(group.kind, group.namespace, group.name, uid, group.version, body)
-        return patch_custom_status(patch).then(lambda _: self._decided.add(uid))
+        return patch_custom_status(patch).then(lambda _: self._left_alone.add(uid))

@@ -6,6 +6,14 @@ function is called again before every try, so a retry never writes what has beco
 
 A key waits in the *line* of its lane until it is due, and has at most one write in flight. The reconciler has no task
 of its own: `Timers` calls `pass_time`, which starts the writes that are due.
+
+A try starts as a task, which may first have to wait for a slot of its lane. Three calls can meet such a try:
+
+- `reconcile` replaces `desired`, and asks for a further try after this one has ended.
+- `forget` replaces `desired` by `_nothing`. A try that still waits for its slot then sends nothing, and none is
+  retried.
+- `confirm` cannot wait behind thousands of status writes. It abandons a try that waits for a status slot, and gives the
+  key a new record. If the write is already sent, it waits for the answer before it sends its own.
 """
 
 import asyncio
@@ -44,7 +52,7 @@ Key = tuple[str, str]
 Desired = Callable[[], WriteRequest[Any] | None]
 
 
-class _Work(Mutable):
+class _KeyRecord(Mutable):
     """The state of one key. Times are monotonic seconds."""
 
     desired: Desired
@@ -86,7 +94,7 @@ class Reconciler(Timed):
         self._clock = clock
         self._log = log
         self._schedule_wakeup = schedule_wakeup
-        self._work: dict[Key, _Work] = {}
+        self._work: dict[Key, _KeyRecord] = {}
         self._lines: dict[Lane, LazyHeap[Key, tuple[float, int]]] = {lane: LazyHeap() for lane in Lane}
         """For each lane: its waiting keys, ordered by (due time, serial number)."""
         self._serials = count()
@@ -96,7 +104,7 @@ class Reconciler(Timed):
 
     def reconcile(self, key: Key, desired: Desired, lane: Lane, delay: float = 0.0) -> None:
         """Try a key's write in `delay` seconds. A key that is scheduled keeps its earlier time or more urgent lane."""
-        work = self._work.setdefault(key, _Work(desired, lane))
+        work = self._work.setdefault(key, _KeyRecord(desired, lane))
         work.desired = desired
         due = self._clock.monotonic() + max(delay, 0.0)
         is_earlier = due < work.due
@@ -107,7 +115,7 @@ class Reconciler(Timed):
         if is_more_urgent or not work.is_scheduled:  # without a scheduled try, the old lane no longer counts
             work.lane = lane
         work.due = min(due, work.due)
-        self._line_up(key, work)
+        self._requeue_or_drop(key, work)
 
     async def confirm(self, key: Key, desired: Desired) -> bool:
         """Try a key's write at once, in the lane of evictions, and wait for the answer. Return False if it fails.
@@ -130,10 +138,10 @@ class Reconciler(Timed):
             work.desired = _nothing
             del self._work[key]
 
-    async def _wait_until_not_sending(self, key: Key, desired: Desired) -> _Work:
+    async def _wait_until_not_sending(self, key: Key, desired: Desired) -> _KeyRecord:
         """Wait until the key has no write in flight, and return its record. A key without a record gets a new one."""
         while True:
-            work = self._work.setdefault(key, _Work(desired, Lane.EVICT))
+            work = self._work.setdefault(key, _KeyRecord(desired, Lane.EVICT))
             if work.sending is None:
                 return work
             await asyncio.wait([work.sending])
@@ -148,7 +156,7 @@ class Reconciler(Timed):
         if work is not None:
             work.desired = _nothing
             work.due = _NOT_SCHEDULED
-            self._line_up(key, work)
+            self._requeue_or_drop(key, work)
 
     def stop(self) -> None:
         """Start no further write except for `confirm`, because the process ends. The next leader sends the rest."""
@@ -200,13 +208,13 @@ class Reconciler(Timed):
         work = self._work[key]
         work.due = _NOT_SCHEDULED
         if work.desired() is None:
-            self._line_up(key, work)  # this forgets the key, unless `desired` has scheduled it again
+            self._requeue_or_drop(key, work)  # `desired` itself may have scheduled the key again
             return
         if lane.is_for_status:
             self._status_rate.count_write(self._clock.monotonic())
         work.sending = self._start(key, work, lane)
 
-    def _line_up(self, key: Key, work: _Work) -> None:
+    def _requeue_or_drop(self, key: Key, work: _KeyRecord) -> None:
         """Put a key into its line, unless its write is in flight. Forget the key if no further try is due."""
         if self._work.get(key) is not work:
             return  # `confirm` has replaced this record
@@ -226,7 +234,7 @@ class Reconciler(Timed):
         for line in self._lines.values():
             line.discard(key)
 
-    def _start(self, key: Key, work: _Work, lane: Lane) -> asyncio.Task[bool]:
+    def _start(self, key: Key, work: _KeyRecord, lane: Lane) -> asyncio.Task[bool]:
         work.awaits_slot = lane.is_for_status
         # With an empty Context, the task inherits nothing, such as a trace span, from the call that happens to start
         # it.
@@ -234,7 +242,7 @@ class Reconciler(Timed):
         self._dispatcher.tasks.add(task)
         return task
 
-    async def _send(self, key: Key, work: _Work, lane: Lane) -> bool:
+    async def _send(self, key: Key, work: _KeyRecord, lane: Lane) -> bool:
         """Make one try, and line the key up again if it needs another. Return False if the write has failed."""
         title = ""  # of the written object, for the log
 
@@ -258,9 +266,9 @@ class Reconciler(Timed):
         finally:
             work.sending = None
             work.awaits_slot = False
-            self._line_up(key, work)
+            self._requeue_or_drop(key, work)
 
-    def _back_off(self, work: _Work, error: KubeError) -> None:
+    def _back_off(self, work: _KeyRecord, error: KubeError) -> None:
         work.failures += 1
         seconds = backoff(work.failures, jitter=lambda: 0.0, limit=RETRY_LIMIT)
         if isinstance(error, ThrottledError):

@@ -9,7 +9,8 @@ import pytest
 from berth_server.placement.preemption.search.index import current_index
 from berth_server.placement.preemption.search.problem import Problem
 from berth_server.placement.preemption.search.scenario import Scenario
-from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules
+from berth_server.placement.preemption.search.units import Units
+from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
 from berth_server.placement.preemption.search.victim_search import VictimSearch
 from testkit.builders import ago, metadata
 from testkit.group_objects import member_pod, pod_group

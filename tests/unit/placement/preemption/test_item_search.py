@@ -15,7 +15,8 @@ from berth_server.placement.preemption.search.index import current_index
 from berth_server.placement.preemption.search.item_search import MAX_SAMPLE, MAX_SEARCHED
 from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.slots import SlotTable
-from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules
+from berth_server.placement.preemption.search.units import Units
+from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
 from testkit.group_objects import member_pod, pod_group
 from testkit.pods import budget_json, node_json, pod_json
 from testkit.preempting import ALL

@@ -15,6 +15,7 @@ What is chosen:
 
 - `choice`: the entry point, `choose`. Start here.
 - `victim_unit`, `units`, `budgets`: what a unit is, which units may be evicted, and what their budgets allow.
+- `victim_rules`: what limits the choice besides priority, and what earlier preemptions have under way.
 - `cost`: what a set of victims costs.
 - `harm`: decides between equal costs. It uses `mobility` and `fullness`.
 - `result`: the plan, or why there is none.

@@ -1,27 +1,29 @@
 """Finds the victim units that a preemptor may evict.
 
-A *unit* is one item, or all assigned members below the highest group whose disruption mode is `all`. For example,
-evicting one Pod of such a gang of eight costs eight evictions, on whatever Nodes they run. If one member may not be
-evicted, there is no unit. Terminating items are never part of a unit, because their capacity becomes free without an
-eviction.
+A *unit* is a set of victims that can only go together. There are three sorts:
+
+- A single item.
+- All assigned or reserved members below the highest group whose disruption mode is `all`. For example, evicting one
+  Pod of such a gang of eight costs eight evictions, on whatever Nodes they run.
+- The other unassigned members of a tree that a caller has reserved, because their reservations end together.
+
+An item that a caller has reserved is chosen as if it ran, but only loses its place. If one member may not be evicted,
+there is no unit. Terminating items are never victims, because their capacity becomes free without an eviction.
 
 `PreemptionPlanner` creates one `Units` for each search, with the `VictimRules` that follow from its settings.
 """
 
-from collections.abc import Callable, Iterable, Mapping
-from collections.abc import Set as AbstractSet
+from collections.abc import Iterable
 from math import inf
 from typing import Final
-
-import msgspec
 
 from berth_server.groups.model.assembly import members_below
 from berth_server.groups.model.faults import MAX_DEPTH
 from berth_server.groups.model.seats import seat_of
-from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.budgets import BudgetAllowances
+from berth_server.placement.preemption.search.victim_rules import VictimRules
 from berth_server.placement.preemption.search.victim_unit import (
     COMPOSITE_LEVEL,
     ITEM_LEVEL,
@@ -30,48 +32,8 @@ from berth_server.placement.preemption.search.victim_unit import (
     importance,
 )
 from berth_server.state.cluster import ClusterState
-from berth_server.state.reservation_records import Reservation
-from berth_server.state.view import View
 
 _BELOW_ALL_PRIORITIES: Final = -(2**63)
-
-
-class InFlight(Frozen):
-    """What this process knows of earlier preemptions and of reservations, and the watches do not show."""
-
-    evicting: AbstractSet[str] = frozenset()
-    """The UIDs of earlier victims that the watch does not show as terminating yet."""
-    spent: Mapping[tuple[str, int], int] = msgspec.field(default_factory=dict)
-    """The evictions that a budget's status does not show yet, by the budget's UID and version."""
-    protects: Callable[[Item], bool] = lambda _: False
-    """Whether an item must not be chosen, for example because the API server has refused to evict it."""
-    pre_binding: AbstractSet[str] = frozenset()
-    """The UIDs of the reserved items that wait for their claims. Those of lower priority give way if needed."""
-    revocable: Mapping[str, Reservation] = msgspec.field(default_factory=dict)
-    """The reservations of callers, by the item's UID. Such an item is chosen as if it ran, but only loses its place."""
-    waited_in_vain: AbstractSet[str] = frozenset()
-    """The UIDs of the preemptors for which the devices or volumes of ended items were not released in time."""
-    may_taint: bool = True
-    """False while the API server refuses the taints of preemptions."""
-    stuck: AbstractSet[str] = frozenset()
-    """The UIDs of the terminating items that the server has given up on, whatever the wall clock says."""
-
-
-class VictimRules(Frozen):
-    """What limits the choice of victims, besides priority."""
-
-    blocking_keys: Callable[[Item, Item], Iterable[str]] = lambda _placed, _pending: ()
-    """Returns the topology keys of anti-affinity terms and spread constraints between a placed and a pending item."""
-    blocking_candidates: Callable[[Item, View], Iterable[str]] = lambda _pending, view: view.columns.uids
-    """Returns the UIDs of the candidates that may run an item with `blocking_keys` for the pending one."""
-    blocking_filters: AbstractSet[str] = frozenset()
-    """The names of the filters whose rejections end only if an item with `blocking_keys` goes."""
-    can_evict: Callable[[Item], bool] = lambda _: True
-    can_await: Callable[[Item], bool] = lambda _: True
-    """Whether a plan may count on the capacity of an item that is leaving."""
-    hard_budgets: bool = False
-    """Whether no eviction may exceed a budget."""
-    in_flight: InFlight = msgspec.field(default_factory=InFlight)
 
 
 def items_on(state: ClusterState, candidate: str) -> list[Item]:

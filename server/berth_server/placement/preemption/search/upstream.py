@@ -8,6 +8,10 @@
 
 It differs from kube-scheduler in two ways: terminating items count as gone, and every filter runs again when a unit is
 spared.
+
+All steps share the `Scenario`'s trial, the what-if cluster that the filters read. `Scenario.show` sets which units are
+gone from it: all of them in steps 2 and 3, and none at the start of step 4. Step 3 also places each member in the
+trial, so that the later members see it.
 """
 
 from collections import Counter
@@ -58,7 +62,7 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
     if not await scenario.all_fit(all_units, placed):
         return None
 
-    victims = await _spare_unneeded(scenario, placed, violations)
+    victims = await _find_needed_victims(scenario, placed, violations)
     return Solution(placed, tuple(victims), cost_of(scenario.units, victims))
 
 
@@ -103,7 +107,9 @@ async def _place_where_cheapest(scenario: Scenario, outcome: Outcome, violations
             await scenario.context.pause()
             columns, rows = _feasible_rows(scenario, item, leaf_outcome)
             if len(rows):
-                member = Placed(item, await costs.condemn_cheapest(columns, rows))
+                cheapest = await costs.find_cheapest(columns, rows)
+                costs.condemn_units_on(cheapest)
+                member = Placed(item, cheapest)
                 scenario.place(member)
                 placed.append(member)
                 placed_in_leaf += 1
@@ -126,13 +132,17 @@ def _feasible_rows(scenario: Scenario, item: Item, leaf_outcome: Outcome) -> tup
     return columns, rows[cycle.score(rows).order()]
 
 
-async def _spare_unneeded(scenario: Scenario, placed: tuple[Placed, ...], violations: _Violations) -> list[Unit]:
-    """Put back every unit that the placement does not need, and return the others."""
-    # Only the units near the members can be in their way: those on the same candidates, and those that block them.
+async def _find_needed_victims(scenario: Scenario, placed: tuple[Placed, ...], violations: _Violations) -> list[Unit]:
+    """Put back every unit that the placement does not need, and return the others.
+
+    A unit is *near* if it is on a member's candidate, or blocks a member from elsewhere, as by an anti-affinity. All
+    other units are *far*, and are considered as victims only if the members do not fit with all of them put back.
+    """
     near: set[Unit] = set()
     for member in placed:
         near.update(scenario.units.on(member.candidate))
-    await scenario.show(victims=())  # puts all units back
+    # Put all units back, because the next questions are about the filters on the cluster as it is.
+    await scenario.show(victims=())
     only_capacity_matters = scenario.is_simple(placed)
     if not only_capacity_matters:
         for member in placed:
@@ -200,8 +210,8 @@ class _CandidateCosts:
         The array is indexed by [criterion, row]. NaN means that the row's cost is not computed.
         """
 
-    async def condemn_cheapest(self, columns: Columns, rows: Rows) -> str:
-        """Return the candidate with the cheapest cost, the earliest in `rows` among equals, and condemn its units."""
+    async def find_cheapest(self, columns: Columns, rows: Rows) -> str:
+        """Return the UID of the candidate with the lowest cost, the earliest in `rows` among equals."""
         criteria = await self._compute_missing_costs(columns, rows)
 
         # Keep the rows that are best by the first criteria. Only those are compared in full.
@@ -215,9 +225,7 @@ class _CandidateCosts:
             uid = columns.uids[row]
             first_candidate_by_cost.setdefault(self._costs[uid], uid)
         lowest_cost = min(first_candidate_by_cost, key=cmp_to_key(_compare_costs))
-        cheapest = first_candidate_by_cost[lowest_cost]
-        self._condemn_units_on(cheapest)
-        return cheapest
+        return first_candidate_by_cost[lowest_cost]
 
     async def _compute_missing_costs(self, columns: Columns, rows: Rows) -> Floats:
         """Compute the cost of each of the rows that has none. Return the first criteria of the pool's rows."""
@@ -245,7 +253,8 @@ class _CandidateCosts:
             unit_sizes=tuple((unit.level, len(unit.items)) for unit in units),
         )
 
-    def _condemn_units_on(self, candidate: str) -> None:
+    def condemn_units_on(self, candidate: str) -> None:
+        """Count a candidate's units as evicted, so that they cost nothing for later members."""
         newly_condemned = set(self._scenario.units.on(candidate)) - self._condemned
         self._condemned |= newly_condemned
 
