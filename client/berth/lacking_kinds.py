@@ -2,6 +2,12 @@
 
 If a dump was taken without claims, the server answers that a Pod's claim does not exist, although the real cluster may
 have it. `OfflineClient` uses this module to say instead that the dump contains no claims.
+
+A response is a tree of protobuf messages, and is changed in place:
+
+- A cause or a nearest miss that blames an object of a lacking kind gets the text "the dump contains no claims".
+- Each message that blames such an object, and each message around it, loses its remedies. The real cluster may have
+  the object, so that no remedy is needed.
 """
 
 from collections.abc import Iterator, Mapping
@@ -69,7 +75,7 @@ class LackingKinds:
         for nested_message in _nested_messages(message):
             kinds += self._correct_message(nested_message)
         if kinds:
-            _clear_remedies(message)  # no remedy may be needed, because the real cluster may have the object
+            _clear_remedies(message)
         return kinds
 
     def _kinds_called_missing(self, message: Any) -> list[str]:

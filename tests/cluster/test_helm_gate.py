@@ -146,5 +146,5 @@ async def test_the_pods_get_a_dry_run(bare_cluster, tmp_path):
     daemons = put(App("default", "web", "DaemonSet").manifest(), ("spec", "template", "spec", "hostPID"), True)
     without_nodes = await tried(daemons)
     assert (without_nodes.refusal, without_nodes.doubt) == ("", "")
-    assert "selects no Node" in without_nodes.notes[0]
+    assert "selects no Node" in without_nodes.caveats[0]
     assert await terminal.output("kubectl get pods,deployments -o name") == ""

@@ -18,7 +18,7 @@ _MIN_BYTES_PER_VALUE: Final = 4
 _FIX: Final = "give fewer workloads, or fewer replicas of them"
 
 
-class Expansion:
+class ExpansionLimit:
     """Limits the Jobs that stand in for the custom objects of one input to what a request can hold.
 
     The Jobs are counted as they are built, while they still share their templates and so take little memory.
@@ -28,14 +28,14 @@ class Expansion:
         self._total_bytes = 0
         self._gang_count = 0
 
-    def add(self, where: Scope, content: object) -> None:
+    def count_manifest(self, where: Scope, content: object) -> None:
         """Count a manifest. Raises an InputError about `where` if no request could hold all manifests."""
         self._total_bytes += _min_bytes_in_request(content)
         if self._total_bytes > _MAX_REQUEST_BYTES:
             problem = f"the workloads expand to more than the {_MAX_REQUEST_BYTES // _MIB} MiB of a request"
             raise where.error(f"{problem}; {_FIX}")
 
-    def add_gang(self, where: Scope) -> None:
+    def count_gang(self, where: Scope) -> None:
         """Count a replica with a topology. Raises an InputError about `where` if no request could hold all of them."""
         self._gang_count += 1
         if self._gang_count > _MAX_GANGS:

@@ -1,8 +1,13 @@
-"""Adds caveats for the gangs whose Pods an operator does not create all at once, as a simulation assumes.
+"""Finds caveats for gangs that would start differently in a cluster than in a simulation. There are two cases.
 
+`gang_caveats`: a simulation assumes that all Pods of a gang exist at once, but an operator may hold some back.
 For example, a LeaderWorkerSet with `startupPolicy: LeaderReady` creates its workers only after the leader is ready. If
 leader and workers are one gang, the leader waits for the workers, and nothing ever starts. A simulation would still say
-that the gang fits.
+that the gang fits. Each such setting is a `_StagedStart`, and is a problem if its first Pods are fewer than the gang's
+minimum. The gang is either *declared* in the Pod templates, or created by the operator.
+
+`caveats_of_shared_gang_names`: a simulation places all workloads that name one gang together, but a cluster starts
+each of them alone if it has enough Pods for the minimum.
 
 The *members* of a gang are here its Pod sets: the Pods of one template, such as the workers.
 """
@@ -182,8 +187,10 @@ def _start_without_launcher(workload: JSON, members: Sequence[PodSet]) -> Iterat
         yield _StagedStart(_count_pods(workers), _LAUNCHER_LAST)
 
 
-def note_separate_runs(entries: Sequence[Entry], pod_groups: Mapping[tuple[str, str], Entry]) -> None:
-    """Add a caveat to workloads that share a gang's name, but would each start as a gang of its own.
+def caveats_of_shared_gang_names(
+    entries: Sequence[Entry], pod_groups: Mapping[tuple[str, str], Entry]
+) -> Iterator[tuple[Origin, str]]:
+    """Yield each workload that repeats an earlier one's gang name but would start as a gang of its own, with a caveat.
 
     For example, two Jobs of four Pods both name the gang `train` with a minimum of 4. A cluster starts each Job alone,
     but the simulation places both in one step. `pod_groups` has other projects' PodGroups by (namespace, name).
@@ -196,9 +203,8 @@ def note_separate_runs(entries: Sequence[Entry], pod_groups: Mapping[tuple[str, 
         noun = "Job" if _is_users_job(workload_entries[0]) else "workload"
         gang = origin.namespace, gang_name, noun
         if gang in complete_gangs:
-            origin.caveats.append(
-                f"that each {noun} with the minimum of {gang_name} is a gang of its own: give each its own gang name"
-            )
+            problem = f"that each {noun} with the minimum of {gang_name} is a gang of its own"
+            yield origin, f"{problem}: give each its own gang name"
         complete_gangs.add(gang)
 
 

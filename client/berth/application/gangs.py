@@ -1,11 +1,13 @@
 """Expresses the gangs and topologies of operators and of Kueue as PodGroups, which the server understands.
 
-`expanded` replaces one custom object with Jobs. A RayCluster with a head and four workers becomes a Job of one Pod and
-a Job of four. If the Pods must start together or share a topology domain, a PodGroup is added, and the Jobs name it.
+An `Entry` is a manifest for the server, and its `origin` is the object in the user's file that it came from. There are
+two passes, and both record their caveats in the origins:
 
-`linked` runs afterwards on all manifests. It adds the PodGroups that they name or that Kueue's annotations imply.
-
-An `Entry` is a manifest for the server, and its `origin` is the object in the user's file that it came from.
+1. `build_stand_ins` replaces one custom object with Jobs. A RayCluster with a head and four workers becomes a Job of
+   one Pod and a Job of four. If the Pods must start together or share a topology domain, a PodGroup is added, and the
+   Jobs name it.
+2. `insert_pod_groups` runs on all entries. One that names a gang gets that PodGroup of another project, such as
+   Volcano, if the input has it. One that names none, but has Kueue's required topology, gets a new PodGroup.
 """
 
 from collections import Counter
@@ -13,8 +15,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from berth.application.expansion import Expansion
-from berth.application.gang_order import gang_caveats, note_separate_runs
+from berth.application.expansion import ExpansionLimit
+from berth.application.gang_order import caveats_of_shared_gang_names, gang_caveats
 from berth.application.kinds import KindRule
 from berth.application.model import Entry
 from berth.application.pod_sets import PodSet
@@ -42,7 +44,7 @@ _KUEUE_GROUP_SIZE: Final = "kueue.x-k8s.io/pod-group-total-count"
 _NO_MINIMUM: Final = 0
 
 
-class Names:
+class UniqueNames:
     """Keeps apart the Pods and groups of objects with the same name, such as two with the same generateName."""
 
     def __init__(self) -> None:
@@ -55,7 +57,9 @@ class Names:
         return name if uses == 1 else f"{name}-again{uses}"
 
 
-def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, expansion: Expansion) -> Iterator[Entry]:
+def build_stand_ins(
+    whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, limit: ExpansionLimit
+) -> Iterator[Entry]:
     """Yield Jobs and PodGroups that need the same capacity as the Pod sets of an object. Raises InputError.
 
     `whole` is the custom object, `kind` has the paths of its fields, and `name` begins the names of the results.
@@ -63,9 +67,12 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, ex
     # A copy repeats all Pod sets, as each replica of a LeaderWorkerSet does.
     copies = whole.number(kind.copies, default=1)
     pod_sets = [pod_set for pod_set in sets if copies * pod_set.pod_count != 0]
-    jobs = StandInJobs(whole, kind, pod_sets, name, copies, expansion)
+    jobs = StandInJobs(whole, kind, pod_sets, name, copies, limit)
+    whole.origin.caveats += jobs.label_caveats
     for position, pod_set in enumerate(pod_sets):
         jobs.add_pod_set(position, pod_set)
+    if jobs.has_exclusive_topology:
+        whole.origin.exclusive = True
 
     templates_declare_gang = any(_declares_gang_with_minimum(job) for job in jobs.without_topology)
     gang_annotations = {} if templates_declare_gang else _gang_annotations(jobs.without_topology)
@@ -136,7 +143,7 @@ class _EntryWithGroup(NamedTuple):
     pod_group: Entry | None = None
 
 
-def linked(entries: Sequence[Entry], foreign: Sequence[Entry], names: Names) -> list[Entry]:
+def insert_pod_groups(entries: Sequence[Entry], foreign: Sequence[Entry], names: UniqueNames) -> list[Entry]:
     """Return the entries, with each PodGroup that they need inserted before its first member.
 
     `foreign` has the PodGroups of other projects in the input. Those that an entry names are added, and the server
@@ -144,7 +151,8 @@ def linked(entries: Sequence[Entry], foreign: Sequence[Entry], names: Names) -> 
     PodGroup. This also changes the origins: it adds caveats, and marks those whose PodGroup is sent as `translated`.
     """
     foreign_by_name = {(group.origin.namespace, group.origin.source.name): group for group in foreign}
-    note_separate_runs(entries, foreign_by_name)
+    for origin, caveat in caveats_of_shared_gang_names(entries, foreign_by_name):
+        origin.caveats.append(caveat)
 
     result: list[Entry] = []
     added_groups: set[tuple[str, str]] = set()
@@ -153,6 +161,8 @@ def linked(entries: Sequence[Entry], foreign: Sequence[Entry], names: Names) -> 
             entry.origin.caveats.append("the topology of Kueue's slices")
         member, pod_group = _link_to_group(entry, foreign_by_name, names)
         if pod_group is not None:
+            # A new PodGroup has the origin of its member. Another project's PodGroup has an origin of its own.
+            pod_group.origin.translated = True
             group_key = entry.origin.namespace, text(pod_group.manifest, "metadata", "name")
             if group_key not in added_groups:
                 added_groups.add(group_key)
@@ -161,7 +171,9 @@ def linked(entries: Sequence[Entry], foreign: Sequence[Entry], names: Names) -> 
     return result
 
 
-def _link_to_group(entry: Entry, foreign_by_name: Mapping[tuple[str, str], Entry], names: Names) -> _EntryWithGroup:
+def _link_to_group(
+    entry: Entry, foreign_by_name: Mapping[tuple[str, str], Entry], names: UniqueNames
+) -> _EntryWithGroup:
     link = gang_of(entry.manifest)
     if link is None:
         return _link_to_kueue_gang(entry, names)
@@ -181,7 +193,6 @@ def _link_to_declared_gang(entry: Entry, link: GangLink, pod_group: Entry | None
     if pod_group is not None:
         # The number is read only to validate it: a bad value raises InputError with the file and line.
         Scope(pod_group.manifest, (), pod_group.origin).number("spec.minMember", default=1)
-        pod_group.origin.translated = True  # marks the PodGroup as used, so that it is not counted as skipped
     return _EntryWithGroup(_with_kueue_topology_for_berth(entry), pod_group)
 
 
@@ -199,7 +210,7 @@ def _with_kueue_topology_for_berth(entry: Entry) -> Entry:
     return replace(entry, manifest=put(entry.manifest, path, {TOPOLOGY_KEY: topology_key, **annotations}))
 
 
-def _link_to_kueue_gang(entry: Entry, names: Names) -> _EntryWithGroup:
+def _link_to_kueue_gang(entry: Entry, names: UniqueNames) -> _EntryWithGroup:
     """Give the entry a new PodGroup if Kueue must place its Pods in one topology domain."""
     annotations = _pod_annotations(entry)
     topology_key = text(annotations, KUEUE_REQUIRED_TOPOLOGY)
@@ -224,8 +235,6 @@ def _link_to_kueue_gang(entry: Entry, names: Names) -> _EntryWithGroup:
 def _new_pod_group(name: str, minimum: int, topology_key: str, first_member: Entry) -> Entry:
     """Return a PodGroup with the namespace and the PriorityClass of its first member."""
     origin = first_member.origin
-    origin.translated = True  # other manifests now stand in for the user's object
-
     spec: JSON = {"schedulingPolicy": {"gang": {"minCount": minimum}}}
     if topology_key:
         spec["schedulingConstraints"] = {"topology": [{"key": topology_key}]}

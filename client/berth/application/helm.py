@@ -5,6 +5,13 @@
 1. `read_release` parses Helm's output.
 2. `berth.embedded.try_release` sends each object to the API server as a dry run, which gives a `TriedObject`.
 3. `of_upgrade` returns the objects to simulate, with warnings about what a simulation cannot see.
+
+Step 3 leaves out what the API server refuses and what the upgrade deletes. Of the rest it simulates:
+
+- each new or changed object. A custom object counts as unchanged if its kind lists the fields that affect placement,
+  and none of them changes;
+- unchanged objects that others may refer to, such as a claim, or the runtime of a changed TrainJob;
+- unchanged workloads of the API group `apps` that are in no gang, because their last rollout may be unfinished.
 """
 
 from collections import Counter
@@ -167,10 +174,10 @@ def _parse_after_leading_text(fault: Fault, source_name: str) -> list[Document |
 def of_upgrade(tried: Sequence[TriedObject], namespace: str, kinds: str) -> Application:
     """Return the objects of an upgrade that there are to simulate. Raises InputError.
 
-    Refused and deleted objects are left out. So are unchanged objects, unless others may refer to them or their
-    rollout may be unfinished. An unchanged object adds no caveat. `kinds` is a file that describes more kinds, or "".
+    An unchanged object adds no caveat. `kinds` is a file that describes more kinds, or "".
     """
-    accepted = _accepted_objects(tried, load(kinds))
+    rules = load(kinds)
+    accepted = [_ignoring_irrelevant_change(each, rules) for each in tried if not each.refusal and not each.is_dropped]
     simulated = _objects_to_simulate(accepted)
     application = of_manifests([each.body for each in simulated], namespace=namespace, kinds=kinds)
     _clear_caveats_of_unchanged(application, simulated)
@@ -182,17 +189,9 @@ def of_upgrade(tried: Sequence[TriedObject], namespace: str, kinds: str) -> Appl
     return replace(application, skipped=skipped, warnings=warnings)
 
 
-def _accepted_objects(tried: Sequence[TriedObject], rules: Rules) -> list[TriedObject]:
-    """Return the objects that exist after the upgrade. A change that cannot affect placement counts as none."""
-    accepted = []
-    for each in tried:
-        if each.refusal or each.is_dropped:
-            continue
-        if _keeps_placement(each, rules):
-            accepted.append(replace(each, is_unchanged=True))
-        else:
-            accepted.append(each)
-    return accepted
+def _ignoring_irrelevant_change(tried: TriedObject, rules: Rules) -> TriedObject:
+    """Return the object, marked as unchanged if its change cannot affect placement."""
+    return replace(tried, is_unchanged=True) if _keeps_placement(tried, rules) else tried
 
 
 def _keeps_placement(tried: TriedObject, rules: Rules) -> bool:

@@ -17,8 +17,7 @@ HOOK: Final = "helm.sh/hook"
 class TriedObject:
     """An object of a release after a dry run. `body` is what the API server would store, or else the manifest.
 
-    `refusal` and `doubt` say that the upgrade will or may fail. The other texts only inform: `note` says that the dry
-    run proved nothing, `remarks` quote the API server, and `notes` are Berth's caveats.
+    `refusal` and `doubt` say that the upgrade will or may fail. The other texts only inform the user.
     """
 
     body: JSON
@@ -27,23 +26,23 @@ class TriedObject:
     """Why the upgrade would certainly fail at this object, or empty."""
     doubt: str = ""
     """A failure that is not certain, as when Helm first changes the object's CRD or deletes its namesake."""
-    note: str = ""
+    why_unvalidated: str = ""
     """Why a dry run could not validate the object. Harmless upgrades have such objects too, so this is no warning."""
     is_new: bool = False
     is_dropped: bool = False
     """Whether Helm deletes the object, because only the previous revision has it. `body` is then the live object."""
     live: JSON = field(default_factory=dict)
     """The object as the cluster has it now; empty if it is new."""
-    remarks: tuple[str, ...] = ()
+    api_warnings: tuple[str, ...] = ()
     """The API server's warnings that stop no upgrade, such as one about a deprecated field."""
-    notes: tuple[str, ...] = ()
-    """Caveats that suggest no failure, such as that a DaemonSet selects no Node yet. Unrelated to `note`."""
+    caveats: tuple[str, ...] = ()
+    """Berth's own findings that suggest no failure, such as that a DaemonSet selects no Node yet."""
 
-    def noting(self, note: str) -> "TriedObject":
-        """Return a copy with one more entry in `notes`."""
-        return replace(self, notes=(*self.notes, note))
+    def with_caveat(self, caveat: str) -> "TriedObject":
+        """Return a copy with one more caveat."""
+        return replace(self, caveats=(*self.caveats, caveat))
 
-    def doubting(self, doubt: str) -> "TriedObject":
+    def with_doubt(self, doubt: str) -> "TriedObject":
         """Return a copy with one more doubt."""
         return replace(self, doubt=f"{self.doubt}; {doubt}" if self.doubt else doubt)
 

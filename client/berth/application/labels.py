@@ -4,8 +4,14 @@ Affinity terms and spread constraints may select by those labels, such as the `j
 simulated as Jobs, and Pods with different labels need a Job each. To keep the Jobs few, a Pod set (the Pods of one
 template) is split by an index only if such a rule of the same object reads a label with that index.
 
-The description of a kind has a pattern for each label, such as `{name}-{set}-{index}`.
-docs/reference/workload-kinds.md explains the placeholders.
+The description of a kind has a pattern for each label, such as `{name}-{set}-{index}`:
+
+- `{name}` is the object's name, `{Set}` the Pod set's, and `{set}` the same in lowercase.
+- `{index}` counts a Pod set's replicas, or the copies if the kind repeats all its Pod sets, as a LeaderWorkerSet does.
+- `{globalIndex}` counts the replicas of all Pod sets, and `{pod}` the Pods of a replica.
+
+So three replicas of two Pods become one Job if no rule reads an index, three Jobs if a rule reads `{index}`, and six if
+one reads `{pod}`. They also become three Jobs if each replica selects Nodes that were labelled for it.
 """
 
 import re
@@ -28,7 +34,7 @@ _MAX_LABEL_LENGTH: Final = 63
 
 
 class Labeller:
-    """Builds the labelled Job specs for one custom object, `whole`. Creating it may add caveats to that object.
+    """Builds the labelled Job specs for one custom object, `whole`.
 
     The Pods of a Pod set are numbered from 0, through all its replicas and copies. With three replicas of two Pods, Pod
     5 has the `{index}` 2 and the `{pod}` 1.
@@ -44,14 +50,17 @@ class Labeller:
 
         strings_in_rules = _strings_in_placement_rules(sets)
         self._labels_read_by_rules = strings_in_rules & kind.labels.keys()
-        unknown_labels = _unknown_operator_labels(strings_in_rules, kind, sets)
-        if unknown_labels:
-            whole.origin.caveats.append(f"the label {min(unknown_labels)}, which its operator may add")
+        self._unknown_labels = _unknown_operator_labels(strings_in_rules, kind, sets)
 
         self._has_too_many_jobs = self._count_split_jobs(copies) > _MAX_JOBS
         """If true, no Pod set is split, and the labels that differ among the Pods of a Job are left out."""
+
+    def caveats(self) -> Iterator[str]:
+        """Yield a caveat for each way in which the Jobs may lack labels that the real Pods have."""
+        if self._unknown_labels:
+            yield f"the label {min(self._unknown_labels)}, which its operator may add"
         if self._has_too_many_jobs:
-            whole.origin.caveats.append(f"the indexes of its Pods, because more than {_MAX_JOBS} differ")
+            yield f"the indexes of its Pods, because more than {_MAX_JOBS} differ"
 
     def job_specs(self, position: int, pod_numbers: range) -> Iterator[JSON]:
         """Yield the specs of the Jobs that stand in for some Pods of the Pod set at `position` in `sets`."""
@@ -80,12 +89,12 @@ class Labeller:
         index, pod_in_replica = divmod(first_pod, pods_per_index)
 
         # A placeholder gets a value only if all Pods of this Job share that value.
-        placeholders = {"name": self._name, "set": pod_set.name, "Set": pod_set.spelling}
+        placeholders = {"name": self._name, "set": pod_set.name, "Set": pod_set.name_as_written}
         if job_size <= pods_per_index:
             placeholders["index"] = str(index)
             placeholders["globalIndex"] = str(self._first_global_index[position] + index)
         if job_size == 1 or pods_per_index == 1:
-            placeholders["pod"] = str(pod_set.first_pod + pod_in_replica)
+            placeholders["pod"] = str(pod_set.first_pod_index + pod_in_replica)
         template = with_labels(pod_set.template, self._fill_in_labels(placeholders))
 
         if self.has_own_nodes(pod_set):

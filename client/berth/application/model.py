@@ -55,16 +55,23 @@ class InputError(ValueError):
 
 @dataclass(eq=False, slots=True)
 class Origin:
-    """An object of the input. `translated` is true if other manifests stand in for it."""
+    """An object of the input. All its entries share this record, and the translation fills it in as it goes."""
 
     source: Object
     namespace: str
     translated: bool = False
+    """Whether the server places something else in the object's stead. That is so for:
+
+    - a custom object, which is sent as Jobs;
+    - a built-in workload that gets a new PodGroup for Kueue's topology;
+    - another project's PodGroup that a workload names, which the server translates itself.
+    """
     exclusive: bool = False
     """Whether each replica of the object wants a topology domain of its own."""
     autoscaled: bool = False
     """Whether a HorizontalPodAutoscaler of the input scales the object."""
     caveats: list[str] = field(default_factory=list)
+    """What the object asks for that the simulation does not consider, such as "the quota of the Kueue queue a"."""
 
     @property
     def name(self) -> tuple[str, str, str]:
@@ -84,16 +91,21 @@ class Origin:
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A manifest that is sent to the server. `template` is where its Pod template is in the original object."""
+    """A manifest that is sent to the server."""
 
     manifest: JSON
     origin: Origin
     template: Path = ()
+    """Where the manifest's Pod template is in the original object."""
     pod_set: str = ""
     """The name of the Pod set of the original object that the manifest stands in for."""
 
     def locate(self, path: Path) -> Path:
-        """Translate a path in the manifest, or in one of its Pods, to a path in the original object."""
+        """Translate a path in the manifest, or in one of its Pods, to a path in the original object.
+
+        If a Job stands in for a RayCluster's head, both `spec.template.spec.containers` (in the Job) and
+        `spec.containers` (in its Pod) become `spec.headGroupSpec.template.spec.containers`.
+        """
         template_path = template_path_of(self.manifest)
         if not template_path:
             return path
@@ -176,13 +188,14 @@ class Application:
         workloads: list[Workload] = []
         workload_by_owner: dict[Origin, Workload] = {}
         for step_entries in _split_into_steps(self.entries):
+            # The steps of one owner, such as the Jobs of a JobSet, form a single workload.
             owner = _owner_of_step(step_entries)
             if owner is None:
                 workloads.append(Workload([step_entries]))
             elif owner in workload_by_owner:
                 workload_by_owner[owner].parts.append(step_entries)
             else:
-                workload = Workload([step_entries], owner, translated=_has_stand_ins(step_entries))
+                workload = Workload([step_entries], owner, translated=_has_translated_origin(step_entries))
                 workload_by_owner[owner] = workload
                 workloads.append(workload)
         return workloads
@@ -270,12 +283,12 @@ def _owner_of_step(step_entries: Sequence[Entry]) -> Origin | None:
         return None
     origin = origins.pop()
     is_single_controller = len(step_entries) == 1 and origin.source.kind not in ("Pod", "Run")
-    if is_single_controller or _has_stand_ins(step_entries):
+    if is_single_controller or _has_translated_origin(step_entries):
         return origin
     return None
 
 
-def _has_stand_ins(step_entries: Sequence[Entry]) -> bool:
+def _has_translated_origin(step_entries: Sequence[Entry]) -> bool:
     return any(entry.origin.translated for entry in step_entries)
 
 

@@ -43,7 +43,7 @@ _WAIT_FOR_MASTER: Final = _container(
 )
 
 
-def completed(body: JSON) -> Any:
+def with_operators_additions(body: JSON) -> Any:
     """Return the object with the additions of its operator. An invalid part is left for the caller to report."""
     match api_group(body), text(body, "kind"):
         case "ray.io", "RayCluster":

@@ -1,8 +1,14 @@
 """Finds the Pod templates of a custom object and their counts, by the description of its kind or else by guessing.
 
-A *Pod set* is the Pods that share one template, such as the workers of a RayCluster. `described` finds the Pod sets by
-a `KindRule`, most of whose fields are dotted paths into the object, such as `spec.workerGroupSpecs`. For a kind without
-such a rule, `guessed` searches the object for anything that has containers.
+A *Pod set* is the Pods that share one template, such as the workers of a RayCluster.
+
+- `read_by_rule` finds the Pod sets by a `KindRule`, most of whose fields are dotted paths into the object, such as
+  `spec.workerGroupSpecs`. `find_typos` reports fields that nearly match those paths.
+- For a kind without a rule, `guess` searches the object for anything that has containers. `suggests_pods` says whether
+  an object in which it finds none may create Pods all the same.
+
+A `Scope` is a part of the user's object, together with its path for messages. `whole` is the entire object. An
+`element` is the part that describes one Pod set: an entry of the list or map at `rule.each`, or else the entire object.
 """
 
 from collections.abc import Iterator
@@ -25,18 +31,20 @@ _NO_TEMPLATE: Final = "must be a Pod template with a spec"
 
 @dataclass(frozen=True, slots=True)
 class PodSet:
-    """`replicas` times `size` Pods of one template. `parent` is the object that has the template in its spec."""
+    """`replicas` times `size` Pods of one template. Three Jobs of a JobSet with two Pods each are 3 times 2."""
 
     name: str
+    """In lowercase, such as `worker`."""
     template: JSON
     path: Path
     """Where the template is in the input object, for messages."""
     replicas: int
     size: int = 1
     parent: Any = None
-    spelling: str = ""
-    """The Pod set's name as the object spells it. `name` is in lowercase."""
-    first_pod: int = 0
+    """The object that has the template in its spec, such as a Job of a JobSet."""
+    name_as_written: str = ""
+    """The name as the object spells it, such as `Worker`."""
+    first_pod_index: int = 0
     """The index of the set's first Pod within a replica. It is 1 for the workers of a LeaderWorkerSet."""
 
     @property
@@ -45,14 +53,13 @@ class PodSet:
         return self.replicas * self.size
 
 
-def described(whole: Scope, kind: KindRule) -> Iterator[PodSet]:
-    """Yield the Pod sets of an object of a known kind. Raises InputError."""
-    whole.note(kind.caveats)
+def read_by_rule(whole: Scope, kind: KindRule) -> Iterator[PodSet]:
+    """Yield the Pod sets of an object of a known kind, and add their caveats to its origin. Raises InputError."""
+    whole.add_caveats_of_set_fields(kind.caveats)
     for rule in kind.pod_sets:
-        # `rule.each` leads to a list or a map that has one Pod set in each element.
         for element in whole.elements(rule.each):
             if _is_enabled(element, rule):
-                element.note(rule.caveats)
+                element.add_caveats_of_set_fields(rule.caveats)
                 yield _read_pod_set(element, rule, kind)
 
 
@@ -80,8 +87,8 @@ def _read_pod_set(element: Scope, rule: PodSetRule, kind: KindRule) -> PodSet:
         # The offset is -1 for the workers of a LeaderWorkerSet, because the stated size includes the leader.
         size=max(stated_size + rule.size_offset, 0),
         parent=parent,
-        spelling=name,
-        first_pod=max(-rule.size_offset, 0),
+        name_as_written=name,
+        first_pod_index=max(-rule.size_offset, 0),
     )
 
 
@@ -126,13 +133,13 @@ def _read_template(element: Scope, rule: PodSetRule, kind: KindRule) -> Scope:
     if rule.default_template:
         return Scope(rule.default_template, element.path, element.origin)
     if rule.pod_fields:
-        _note_ignored_fields(element, rule, kind)
+        _add_caveat_of_ignored_fields(element, rule, kind)
         return Scope(_template_from_pod_fields(element, rule), element.path, element.origin)
     last_possible_path = rule.template[-1]
     raise element.at(last_possible_path).error(_NO_TEMPLATE)
 
 
-def _note_ignored_fields(element: Scope, rule: PodSetRule, kind: KindRule) -> None:
+def _add_caveat_of_ignored_fields(element: Scope, rule: PodSetRule, kind: KindRule) -> None:
     """Add a caveat for the fields at `podFields` that are neither part of a Pod nor named in the description."""
     if "spec" in kind.caveats:  # a caveat about the whole spec covers these fields too
         return
@@ -167,12 +174,12 @@ def _build_template(fields: JSON, resources: Any) -> JSON:
     return {"spec": spec | {"containers": containers}}
 
 
-def typos(whole: Scope, kind: KindRule) -> Findings:
+def find_typos(whole: Scope, kind: KindRule) -> Findings:
     """Find the fields outside the Pod templates that were probably meant to be ones that Berth reads."""
-    yield from whole.located(near_misses(whole.value, kind.paths))
+    yield from whole.with_full_paths(near_misses(whole.value, kind.paths))
     for rule in kind.pod_sets:
         for element in whole.elements(rule.each):
-            yield from element.located(_typos_in_element(element, rule))
+            yield from element.with_full_paths(_typos_in_element(element, rule))
 
 
 def _typos_in_element(element: Scope, rule: PodSetRule) -> Findings:
@@ -184,7 +191,7 @@ def _typos_in_element(element: Scope, rule: PodSetRule) -> Findings:
         yield from beside_template(element.value, tuple(last_possible_path.split(".")))
 
 
-def guessed(value: Any, path: Path, replicas: int = 1) -> Iterator[PodSet]:
+def guess(value: Any, path: Path, replicas: int = 1) -> Iterator[PodSet]:
     """Yield a Pod set for all that looks like a Pod template or a Pod spec, at any depth.
 
     Its count is the product of the counts above it: `replicas: 2` around a pool with `count: 3` gives six Pods.
@@ -202,7 +209,7 @@ def guessed(value: Any, path: Path, replicas: int = 1) -> Iterator[PodSet]:
         return
     for key in keys_or_indexes(value):
         if isinstance(value[key], dict | list) and key != "status":
-            yield from guessed(value[key], (*path, key), total_replicas)
+            yield from guess(value[key], (*path, key), total_replicas)
 
 
 def _is_pod_template(value: Any) -> bool:

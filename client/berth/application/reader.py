@@ -1,9 +1,18 @@
 """Sorts the objects of the input into workloads, objects that affect placement, and objects that are skipped.
 
-For example, a Deployment is a workload, a claim affects placement, and a ConfigMap is skipped. A custom object such as
-a JobSet is translated into Jobs and PodGroups. `_Reader._add` makes that choice for each object.
+`_Reader._add` makes that choice for each object:
 
-An `Origin` is an object in the user's file, and collects its caveats. An `Entry` is a manifest for the server.
+- A kind that the server can place, such as a Deployment, is sent as it is.
+- A custom kind with a description (a `KindRule`), such as a JobSet, is translated into Jobs and PodGroups.
+- A TrainJob is first turned into a JobSet.
+- A kind that affects placement, such as a claim, is *applied*: the simulation adds it to the cluster.
+- A PodGroup of another project, such as Volcano, is sent only if a workload names it.
+- For any other kind, the Pods are guessed from its templates. Without templates it is *left out* with a warning if it
+  may create Pods all the same, or else *skipped* and only counted, as a ConfigMap is.
+
+An `Origin` is an object in the user's file, and collects its caveats. A `Scope` is a part of it, with its path for
+messages; `whole` is the Scope of the object being sorted, which may be embedded in another. An `Entry` is a manifest
+for the server.
 """
 
 import unicodedata
@@ -18,7 +27,7 @@ from berth import items
 from berth.application import gangs, operators, pod_sets, queues, trainer
 from berth.application.autoscalers import InputAutoscalers
 from berth.application.embedded_objects import find_embedded_objects
-from berth.application.expansion import Expansion
+from berth.application.expansion import ExpansionLimit
 from berth.application.fields import POD_TEMPLATE, Findings, near_misses, type_of, unknown_fields
 from berth.application.kinds import KindRule, Rules, load
 from berth.application.model import Application, Entry, InputError, Origin
@@ -122,9 +131,9 @@ class _Reader:
         self._warnings: list[str] = []
         self._left_out: list[Origin] = []
 
-        self._stand_in_names = gangs.Names()
-        self._limit_of_jobs = Expansion()
-        self._limit_of_job_sets = Expansion()
+        self._stand_in_names = gangs.UniqueNames()
+        self._limit_of_jobs = ExpansionLimit()
+        self._limit_of_job_sets = ExpansionLimit()
         """Limits the JobSets of TrainJobs. Each repeats all of its runtime, also the parts that become no Job."""
 
     def read(self) -> Application:
@@ -132,12 +141,12 @@ class _Reader:
         self._add_all_objects()
         if not self._entries:  # without a workload, the user must be asking about the runtimes themselves
             self._add_default_train_jobs()
-        self._note_queues()
+        self._add_queue_caveats()
 
         autoscalers = InputAutoscalers(self._origins)
         scaled_entries = [autoscalers.scale(entry) for entry in self._entries]
-        entries = gangs.linked(scaled_entries, self._foreign_groups, self._stand_in_names)
-        self._skip_unused_foreign_groups()
+        entries = gangs.insert_pod_groups(scaled_entries, self._foreign_groups, self._stand_in_names)
+        self._count_unused_foreign_groups_as_skipped()
 
         entries_to_send = [*entries, *self._applied]
         _check_conversion_to_protobuf(entries_to_send)
@@ -170,12 +179,12 @@ class _Reader:
             raise whole.error("is nested too deeply")
 
         self._warn(origin, unknown_fields(body, whole.path, type_of(body)))
-        self._warn(origin, whole.located(near_misses(body, _PATHS_CHECKED_FOR_TYPOS.get(kind, ()))))
+        self._warn(origin, whole.with_full_paths(near_misses(body, _PATHS_CHECKED_FOR_TYPOS.get(kind, ()))))
 
         rule = self._rules.get((group, kind))
         if rule is not None:
-            with_operators_additions = replace(whole, value=operators.completed(body))
-            self._add_described_kind(with_operators_additions, rule, name, depth)
+            completed = replace(whole, value=operators.with_operators_additions(body))
+            self._add_described_kind(completed, rule, name, depth)
         elif group == trainer.GROUP and kind == "TrainJob":
             self._add_train_job(whole, name, depth)
         elif group in _NATIVE_API_GROUPS and kind in _PLACEABLE_KINDS:
@@ -191,11 +200,11 @@ class _Reader:
     def _add_described_kind(self, whole: Scope, rule: KindRule, name: str, depth: int) -> None:
         """Add a custom object whose kind has a description: first the objects that it embeds, then its own Pod sets."""
         entry_count_before = len(self._entries)
-        self._warn(whole.origin, pod_sets.typos(whole, rule))
+        self._warn(whole.origin, pod_sets.find_typos(whole, rule))
         if rule.embeds:
             for inner_name, inner in find_embedded_objects(whole, rule.embeds, name):
                 self._add(inner, inner_name, depth + 1)
-        self._add_stand_ins(whole, rule, list(pod_sets.described(whole, rule)), name)
+        self._add_stand_ins(whole, rule, list(pod_sets.read_by_rule(whole, rule)), name)
 
         kind_creates_pods = rule.pod_sets or rule.embeds
         if not kind_creates_pods:
@@ -208,7 +217,7 @@ class _Reader:
         """Add a TrainJob as the JobSet that Kubeflow Trainer would create for it."""
         runtimes = [runtime.source.body for runtime in self._trainer_runtimes]
         job_set, is_gang = trainer.job_set(train_job, runtimes)
-        self._limit_of_job_sets.add(train_job, job_set)
+        self._limit_of_job_sets.count_manifest(train_job, job_set)
         train_job.origin.caveats += queues.queue_caveats(job_set)
 
         rule = msgspec.structs.replace(self._rules["jobset.x-k8s.io", "JobSet"], gang=is_gang)
@@ -224,7 +233,7 @@ class _Reader:
             self._skipped[kind] += 1
             return
 
-        guessed_sets = list(pod_sets.guessed(whole.value, whole.path))
+        guessed_sets = list(pod_sets.guess(whole.value, whole.path))
         if guessed_sets:
             origin.caveats.append(f"the kind {kind} is unknown, so its Pod counts are guessed; describe it in --kinds")
             self._add_stand_ins(whole, KindRule(group=group, kind=kind), guessed_sets, name)
@@ -237,7 +246,7 @@ class _Reader:
         """Add the Jobs and PodGroups that stand in for the Pod sets, and warn of unknown fields in their templates."""
         whole.origin.translated = True
         unique_name = self._stand_in_names.unique(whole.origin.namespace, name)
-        self._entries += gangs.expanded(whole, rule, sets, unique_name, self._limit_of_jobs)
+        self._entries += gangs.build_stand_ins(whole, rule, sets, unique_name, self._limit_of_jobs)
         for pod_set in sets:
             template = {key: value for key, value in pod_set.template.items() if key not in _POD_ONLY_FIELDS}
             self._warn(whole.origin, unknown_fields(template, pod_set.path, POD_TEMPLATE))
@@ -251,15 +260,15 @@ class _Reader:
             self._add_train_job(Scope(train_job, (), runtime), source.name, depth=0)
             self._skipped[source.kind] -= 1  # `_add_all_objects` has counted the runtime as skipped
 
-    def _note_queues(self) -> None:
+    def _add_queue_caveats(self) -> None:
         """Add a caveat for each queue of another project, such as Kueue, in which a workload will wait."""
         input_queues = [origin.source.body for origin in self._origins if origin.source.kind in ("Queue", "LocalQueue")]
         for origin in _distinct_origins([*self._entries, *self._foreign_groups]):
             origin.caveats += queues.caveats_of_named_or_default_queues(origin.source.body, input_queues)
 
-    def _skip_unused_foreign_groups(self) -> None:
+    def _count_unused_foreign_groups_as_skipped(self) -> None:
         for group in self._foreign_groups:
-            is_used = group.origin.translated  # `gangs.linked` sets this if a workload names the group
+            is_used = group.origin.translated  # `gangs.insert_pod_groups` sets this if a workload names the group
             if not is_used:
                 self._skipped[group.origin.source.kind] += 1
 

@@ -52,14 +52,14 @@ class Scope:
             raise field.error("must be a list or a map")
         return [Scope(get(field.value, key), (*field.path, key), self.origin) for key in keys_or_indexes(field.value)]
 
-    def located(self, findings: Findings) -> Findings:
+    def with_full_paths(self, findings: Findings) -> Findings:
         """Yield the same findings, with paths that start at the input object and not at this part."""
         for relative_path, problem in findings:
             field = self.at(".".join(str(key) for key in relative_path))
             yield field.path, problem
 
-    def note(self, caveats: dict[str, str]) -> None:
-        """Record the caveat of each field that is set. `caveats` has the text of a caveat by the field's path."""
-        for path, caveat in caveats.items():
+    def add_caveats_of_set_fields(self, caveat_by_path: dict[str, str]) -> None:
+        """Add a caveat to the input object for each of these dotted paths that is set in this part."""
+        for path, caveat in caveat_by_path.items():
             if self.at(path).value:
                 self.origin.caveats.append(caveat)

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from berth.application.expansion import Expansion
+from berth.application.expansion import ExpansionLimit
 from berth.application.kinds import Exclusive, KindRule
 from berth.application.labels import Labeller, cut_to_label_value, with_labels
 from berth.application.model import Entry
@@ -53,20 +53,24 @@ class StandInJobs:
     """Collects the Jobs of the custom object `whole`. The names of its Jobs and gangs begin with `name`.
 
     `copies` is how often the object repeats all its Pod sets, as a LeaderWorkerSet does for each of its replicas.
+
+    Call `add_pod_set` for each Pod set, and then read the result from the public attributes.
     """
 
     def __init__(
-        self, whole: Scope, kind: KindRule, pod_sets: Sequence[PodSet], name: str, copies: int, expansion: Expansion
+        self, whole: Scope, kind: KindRule, pod_sets: Sequence[PodSet], name: str, copies: int, limit: ExpansionLimit
     ) -> None:
         self._whole = whole
         self._kind = kind
         self._name = name
         self._copies = copies
-        self._expansion = expansion
+        self._limit = limit
         self._labeller = Labeller(whole, kind, pod_sets, name, copies)
         self.gangs: dict[str, TopologyGang] = {}
         """The Jobs that need a topology, by the name of their gang."""
         self.without_topology: list[Entry] = []
+        self.has_exclusive_topology = False
+        self.label_caveats = list(self._labeller.caveats())
 
     def add_pod_set(self, position: int, pod_set: PodSet) -> None:
         """Add the Jobs of a Pod set, which is at `position` in `pod_sets`. Raises InputError if they are too many."""
@@ -76,7 +80,7 @@ class StandInJobs:
             return
 
         if plan.is_exclusive:
-            self._whole.origin.exclusive = True
+            self.has_exclusive_topology = True
         for gang_number in range(plan.gang_count):
             self._add_jobs_of_gang(position, pod_set, plan, gang_number)
 
@@ -116,7 +120,7 @@ class StandInJobs:
         specs = self._labeller.job_specs(position, all_pods)
         template = self._scope_of_template(pod_set)
         for job in self._build_jobs(self._name_of_pod_set(position, pod_set), pod_set, specs):
-            self._expansion.add(template, job.manifest)
+            self._limit.count_manifest(template, job.manifest)
             self.without_topology.append(job)
 
     def _add_jobs_of_gang(self, position: int, pod_set: PodSet, plan: _GangPlan, gang_number: int) -> None:
@@ -124,7 +128,7 @@ class StandInJobs:
         gang_name = f"{self._name}-{plan.shared_name}-{gang_number}" if plan.shared_name else job_name
         template = self._scope_of_template(pod_set)
         if gang_name not in self.gangs:
-            self._expansion.add_gang(template)
+            self._limit.count_gang(template)
 
         first_pod = gang_number * plan.pods_per_gang
         specs = self._labeller.job_specs(position, range(first_pod, first_pod + plan.pods_per_gang))
@@ -134,7 +138,7 @@ class StandInJobs:
 
         for job in self._build_jobs(job_name, pod_set, specs):
             # The Job will also contain the name of its gang, so that name counts toward the size of the request.
-            self._expansion.add(template, [job.manifest, gang_name])
+            self._limit.count_manifest(template, [job.manifest, gang_name])
             gang = self.gangs.setdefault(gang_name, TopologyGang(plan.topology_key))
             gang.jobs.append(job)
 

@@ -2,6 +2,13 @@
 
 A runtime (a TrainingRuntime or a ClusterTrainingRuntime) has the template of a JobSet. A TrainJob names a runtime, and
 overrides the number and the resources of the training Pods. Trainer calls each of those Pods a *node*.
+
+The JobSet lists *replicated Jobs*, of which one is the *trainer*. Which Job has the nodes depends on the runtime's
+`mlPolicy`. For a TrainJob with `numNodes: 4`:
+
+- Without MPI, the trainer gets 4 Pods and the TrainJob's resources.
+- With MPI, the trainer is the launcher, and the Job named `node` gets the 4 Pods and the resources.
+- With MPI and `runLauncherAsNode`, the launcher is one of the nodes. `node` gets 3 Pods, and both get the resources.
 """
 
 from collections.abc import Sequence
@@ -34,9 +41,9 @@ def job_set(train_job: Scope, runtimes: Sequence[Any]) -> tuple[JSON, bool]:
     runtime = _find_runtime(train_job, runtimes)
     template = _patched_template(runtime, train_job)
 
-    # `note` adds the caveat of each of these fields that is set.
-    train_job.note(_CAVEAT_BY_FIELD)
-    Scope(runtime, (), train_job.origin).note({"spec.scheduling": "the scheduling policy of its runtime"})
+    train_job.add_caveats_of_set_fields(_CAVEAT_BY_FIELD)
+    runtime_scope = Scope(runtime, (), train_job.origin)  # the TrainJob gets the runtime's caveats too
+    runtime_scope.add_caveats_of_set_fields({"spec.scheduling": "the scheduling policy of its runtime"})
 
     ml_policy = Scope(get(runtime, "spec", "mlPolicy"), (), train_job.origin)
     replicated_jobs = sequence(template, "spec", "replicatedJobs")
@@ -82,11 +89,7 @@ def _find_trainer(replicated_jobs: Sequence[Any]) -> Any:
 
 
 def _apply_overrides(replicated_job: Any, train_job: Scope, ml_policy: Scope, *, is_trainer: bool) -> Any:
-    """Give one replicated Job of the runtime the count and the resources that the TrainJob asks for.
-
-    With MPI, the trainer is the launcher, and the Job named `node` has the nodes. With `runLauncherAsNode`, the
-    launcher counts as one of the nodes.
-    """
+    """Give one replicated Job of the runtime the count and the resources that the TrainJob asks for."""
     if not isinstance(replicated_job, dict):
         return replicated_job
     is_mpi = ml_policy.at("mpi").value is not None

@@ -45,7 +45,11 @@ class RequestedChanges:
         return changes
 
     def _additions(self, auto_count: int) -> list[pb.ClusterChange]:
-        """Return the additions with that of `auto` last, which is where the search for its number looks for it."""
+        """Return the additions, with that of `auto` last.
+
+        The response lists the additions in the same order, and `fewest_added` reads the last one to learn which
+        candidate the server has copied for `auto`.
+        """
         fixed = [spec for spec in self.add if not spec.is_auto]
         automatic = [spec for spec in self.add if spec.is_auto]
         changes = [whatif.add(self._key_of(spec), spec.count, spec.capacity) for spec in fixed]

@@ -99,7 +99,7 @@ async def _describe_one(client: "Client", session: Session, subject: tuple[str, 
 
 
 async def _describe_item(client: "Client", session: Session, kind: str, name: str) -> list[str]:
-    from berth.cli.explanation import explained  # noqa: PLC0415 - imports gRPC
+    from berth.cli.explanation import explain_subject  # noqa: PLC0415 - imports gRPC
 
     namespace = session.settings.namespace
     list_items = client.list_pods if kind == "pod" else client.list_runs
@@ -109,7 +109,7 @@ async def _describe_item(client: "Client", session: Session, kind: str, name: st
     if not matching_rows:
         raise ServerError("UNKNOWN_ITEM", f"there is no {kind.capitalize()} {namespace}/{name}")
 
-    explanation = await explained(client, session, session.item_ref(kind.capitalize(), name))
+    explanation = await explain_subject(client, session, session.item_ref(kind.capitalize(), name))
     fields = _fields_of_item(matching_rows[0], kind, current_time)
     return [*_format_fields(fields), "", *explanation.lines]
 
@@ -138,7 +138,7 @@ async def _describe_group(client: "Client", session: Session, subject: tuple[str
     plan = await client.plan_group(group)
 
     lines = _format_fields(_fields_of_group(group, current_time))
-    lines += ["", *group_text.paragraph(plan, most=None)]
+    lines += ["", *group_text.paragraph(plan, max_domains=None)]
     members = group_text.members_table(plan)
     if members.rows:
         lines += ["", *members.lines()]

@@ -1,10 +1,13 @@
 """Makes the calls behind `berth why`, and joins the responses into one `Explanation`.
 
-- `explained` is for one Pod, Run or group.
+- `explain_subject` is for one Pod, Run or group.
 - `explain_bare_name` is for a bare name, whose kind must be found first.
 - `explain_pending_items` is for a workload, or for everything that is Pending.
 
-If the subject does not fit, a further call previews whether preemption would help.
+A member of a group is placed only with its group, so `group_explanation` explains it by the plan of the whole group.
+
+If the subject does not fit, a further call previews whether preemption would help. The server's first answer may have a
+caveat that it ignores preemption. Once there is a preview, `drop_caveat_if_previewed` removes that from the answer.
 
 This module imports gRPC, so verbs import it only when they are about to call a server.
 """
@@ -42,7 +45,7 @@ _WORKLOAD_KINDS: Final = ("Deployment", "StatefulSet", "DaemonSet", "Job", "Cron
 """The kinds of workload that a bare name may mean."""
 
 
-async def explained(
+async def explain_subject(
     client: Client,
     session: Session,
     what: pb.Item | groups.Named | PlanGroupRequest,
@@ -111,8 +114,8 @@ async def explain_bare_name(client: Client, session: Session, name: str, profile
                 client, session, namespace, selector="", workload=workload, profile=profile
             )
         if kind == ANY_GROUP:
-            return await explained(client, session, (kind, name), profile)
-        return await explained(client, session, session.item_ref(kind, name), profile)
+            return await explain_subject(client, session, (kind, name), profile)
+        return await explain_subject(client, session, session.item_ref(kind, name), profile)
 
     return await try_each_kind(client, session, name, ("Run", "Pod", ANY_GROUP), explain_as, _WORKLOAD_KINDS)
 

@@ -1,7 +1,14 @@
 """Makes the calls behind `berth why` for a group, or for a member of a group.
 
-A dry run of PlanGroup says whether the group fits, but has no cause and no remedies. For a group in the cluster, these
-come from Explain for one of its members. For a group in manifests, they come from a simulation.
+A dry run of PlanGroup, the *plan*, says whether the group fits, but has no cause and no remedies. Where these come from
+depends on the subject:
+
+- `explain_group_in_manifests`: from a simulation of the group.
+- `explain_named_group`: from Explain for one waiting member. If no member waits for Berth, it quotes what other
+  programs report about a Pending Pod. It also explains a *stalled* workload, which has yet to create members.
+- `explain_member`: from Explain for that member, and from a simulation if the member is a manifest.
+
+Each of them adds a *preview* of preemption if the group does not fit in full.
 
 This module imports gRPC, so verbs import it only when they are about to call a server.
 """
@@ -61,9 +68,9 @@ async def explain_group_in_manifests(
 ) -> Explanation:
     """Explain a group that is given as manifests."""
     plan = await groups.plan_dry_run(client, session, tree, profile)
-    preview = await _preview_if_capacity_lacks(client, session, tree, plan, profile)
+    preview = await _preview_unless_all_fit(client, session, tree, plan, profile)
     advice = await _simulate_advice(client, tree, plan, profile)
-    return _join_parts(plan, advice, preview)
+    return _explanation_of_plan(plan, advice, preview)
 
 
 async def explain_named_group(client: Client, session: Session, group: groups.Named, profile: str) -> Explanation:
@@ -75,20 +82,20 @@ async def explain_named_group(client: Client, session: Session, group: groups.Na
         if error.reason != "UNKNOWN_ITEM" and not is_not_watched(error):
             raise
         # A gang that labels declare does not exist before its first Pod, but its workload may.
-        of_workload = await _explain_stalled_workload(client, session, name)
-        if of_workload is not None:
-            return of_workload
+        workload_explanation = await _explain_stalled_workload(client, session, name)
+        if workload_explanation is not None:
+            return workload_explanation
         if kind == ANY_GROUP and "Pod" in watched_kinds(await client.server_info()):
             raise _undeclared_group_error(session, name, error) from None
         raise
 
-    of_group = await _explain_plan_of_named_group(client, session, group, plan, profile)
-    of_workload = await _explain_stalled_workload(client, session, name)
-    if of_workload is None:
-        return of_group
-    new_lines = [line for line in of_workload.lines if line not in of_group.lines]
-    data = of_group.data | {"stalled": of_workload.data["stalled"]}
-    return replace(of_group, lines=[*new_lines, *of_group.lines], data=data)
+    group_explanation = await _explain_plan_of_named_group(client, session, group, plan, profile)
+    workload_explanation = await _explain_stalled_workload(client, session, name)
+    if workload_explanation is None:
+        return group_explanation
+    new_lines = [line for line in workload_explanation.lines if line not in group_explanation.lines]
+    data = group_explanation.data | {"stalled": workload_explanation.data["stalled"]}
+    return replace(group_explanation, lines=[*new_lines, *group_explanation.lines], data=data)
 
 
 def _undeclared_group_error(session: Session, name: str, error: Exception) -> ServerError:
@@ -111,11 +118,11 @@ async def _explain_stalled_workload(client: Client, session: Session, group_name
 async def _explain_plan_of_named_group(
     client: Client, session: Session, group: groups.Named, plan: PlanGroupResponse, profile: str
 ) -> Explanation:
-    preview = await _preview_if_capacity_lacks(client, session, group, plan, profile)
+    preview = await _preview_unless_all_fit(client, session, group, plan, profile)
     member = _choose_waiting_member(plan)
     if member is None:
         _, group_name = group
-        return _join_parts(plan, await _quote_reports_on_pending_pod(client, session, group_name), preview)
+        return _explanation_of_plan(plan, await _quote_reports_on_pending_pod(client, session, group_name), preview)
 
     # All members share one queue entry and their remedies, so any member has those of the group.
     item = session.item_ref(member.kind, member.item.name)
@@ -127,7 +134,7 @@ async def _explain_plan_of_named_group(
     if member_answer.cause.reason == "MemberOfGroup":
         # The lines of the plan already start with the message of this cause, so only its facts are new.
         plan_lines += indented(member_answer.cause.facts)
-        member_answer.ClearField("cause")
+        member_answer.ClearField("cause")  # or `_surround_with_member_answer` would repeat it
     lines = list(_surround_with_member_answer(plan_lines, preview, member_answer, item))
     return Explanation(lines, data, verdict_of(plan), preview=preview)
 
@@ -164,7 +171,7 @@ async def explain_member(
     """Explain a member by the plan of its group. `answer` is the response of Explain for the member alone."""
     tree = as_member(item)
     plan = await client.plan_group(tree, profile=profile)
-    preview = await _preview_if_capacity_lacks(client, session, tree, plan, profile)
+    preview = await _preview_unless_all_fit(client, session, tree, plan, profile)
     advice = _PlanAdvice()
     if isinstance(tree, PlanGroupRequest):  # the member is a manifest, which `as_member` has made an inline group
         advice = await _simulate_advice(client, tree, plan, profile)
@@ -202,7 +209,7 @@ def _find_member(plan: PlanGroupResponse, item: Item) -> MemberResult | None:
     return None
 
 
-async def _preview_if_capacity_lacks(
+async def _preview_unless_all_fit(
     client: Client, session: Session, group: previews.Preemptor, plan: PlanGroupResponse, profile: str
 ) -> PreviewPreemptionResponse | None:
     """Preview a preemption if the tree, or a member beyond its minimum, does not fit."""
@@ -230,7 +237,9 @@ async def _simulate_advice(
     return _PlanAdvice(before=cause, after=remedies, json_fields=json_fields)
 
 
-def _join_parts(plan: PlanGroupResponse, advice: _PlanAdvice, preview: PreviewPreemptionResponse | None) -> Explanation:
+def _explanation_of_plan(
+    plan: PlanGroupResponse, advice: _PlanAdvice, preview: PreviewPreemptionResponse | None
+) -> Explanation:
     plan_lines = list(group_text.paragraph(plan))
     lines = advice.around(plan_lines) + preview_lines(preview)
     data = to_json_dict(plan) | preview_fields(preview) | advice.json_fields

@@ -2,6 +2,12 @@
 
 A tree is a root group with its descendants, and its members are Runs or Pods. A domain is one value of a topology
 label, such as one rack. A nearest miss describes how close a group came to fitting.
+
+`verdict` gives one line. `paragraph` gives the text of `berth why`, in this order:
+
+1. `outcome`: where the tree would go, or else what it lacks in each domain, with a hint at the obstacle.
+2. `needs`: the minimum, and how many members wait.
+3. `caveats`: the constraints that Berth did not evaluate.
 """
 
 from collections.abc import Iterator
@@ -13,7 +19,7 @@ from berth.cli.table import Table
 from berth.v1 import group_service_pb2 as pb
 from berth.v1.resources_pb2 import Diagnosis
 
-MOST_DOMAINS: Final = 5
+DEFAULT_MAX_DOMAINS: Final = 5
 """The number of topology domains that `why` shows. `describe` shows all."""
 _CLAIM_PLUGINS: Final = ("DynamicResources", "VolumeBinding", "NodeVolumes")
 
@@ -57,24 +63,24 @@ def where(group: pb.GroupResult) -> str:
     return f" in {_format_domain(group, group.domain)}" if group.domain else ""
 
 
-def paragraph(plan: pb.PlanGroupResponse, *, most: int | None = MOST_DOMAINS) -> Iterator[str]:
+def paragraph(plan: pb.PlanGroupResponse, *, max_domains: int | None = DEFAULT_MAX_DOMAINS) -> Iterator[str]:
     """Yield the lines of `berth why` for a tree: the outcome, its minimum, and any constraints not evaluated.
 
-    `most` limits how many topology domains are listed. None lists all.
+    `max_domains` limits how many topology domains are listed. None lists all.
     """
     if not plan.HasField("root"):
         yield verdict(plan)
         return
-    yield from outcome(plan, most=most)
+    yield from outcome(plan, max_domains=max_domains)
     yield needs(plan.root)
     yield from caveats(plan)
 
 
-def outcome(plan: pb.PlanGroupResponse, *, most: int | None) -> Iterator[str]:
-    """Yield where the tree would go, or what it lacks in each domain, closest fit first, up to `most` domains."""
+def outcome(plan: pb.PlanGroupResponse, *, max_domains: int | None) -> Iterator[str]:
+    """Yield where the tree would go, or what it lacks in each domain, closest fit first, up to `max_domains`."""
     root = plan.root
     if root.HasField("nearest_miss"):
-        yield from _explain_nearest_miss(root, most)
+        yield from _explain_nearest_miss(root, max_domains)
     elif is_blocked(plan):
         yield f"{plan.reason}: {plan.message}"
         yield from indented(_explain_failure_without_nearest_miss(plan))
@@ -113,11 +119,11 @@ def _member_row(group: pb.GroupResult, member: pb.MemberResult) -> list[str]:
     return [_member_title(member), group.name, group.domain, member.candidate.name, member_verdict]
 
 
-def _explain_nearest_miss(root: pb.GroupResult, most: int | None) -> Iterator[str]:
-    """Yield what the tree lacks in up to `most` domains (None for all), and any hint about what would help."""
+def _explain_nearest_miss(root: pb.GroupResult, max_domains: int | None) -> Iterator[str]:
+    """Yield what the tree lacks in up to `max_domains` domains (None for all), and any hint about what would help."""
     if root.domains:
         yield f"No {_topology_name(root)} fits: {len(root.domains)} considered"
-        yield from indented(_misses_by_domain(root, most))
+        yield from indented(_misses_by_domain(root, max_domains))
     else:
         yield f"The group does not fit: {root.nearest_miss.message}"
 
@@ -131,16 +137,16 @@ def _explain_nearest_miss(root: pb.GroupResult, most: int | None) -> Iterator[st
         yield from _capacity_hint(root)
 
 
-def _misses_by_domain(root: pb.GroupResult, most: int | None) -> Iterator[str]:
+def _misses_by_domain(root: pb.GroupResult, max_domains: int | None) -> Iterator[str]:
     # The domains that lack the fewest members come first, and those without such a count last.
     with_count = [domain for domain in root.domains if domain.nearest_miss.members]
     without_count = [domain for domain in root.domains if not domain.nearest_miss.members]
     ranked = sorted(with_count, key=lambda domain: domain.nearest_miss.members) + without_count
 
-    for domain in ranked[:most]:
+    for domain in ranked[:max_domains]:
         yield domain.nearest_miss.message or f"{_format_domain(root, domain.value)}: {domain.message}"
-    if most is not None and len(ranked) > most:
-        yield f"and {len(ranked) - most} more"
+    if max_domains is not None and len(ranked) > max_domains:
+        yield f"and {len(ranked) - max_domains} more"
 
 
 def _obstacle_other_than_capacity(root: pb.GroupResult) -> str:

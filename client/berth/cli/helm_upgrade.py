@@ -127,31 +127,31 @@ def _print_force_replace_note(release: helm.HelmRelease) -> None:
 
 
 def _print_unvalidated(tried: Sequence[TriedObject]) -> None:
-    """Print why a dry run could not validate an object (its `note`). Objects with the same reason share a line."""
+    """Print why a dry run could not validate an object. Objects with the same reason share a line."""
     titles_by_reason: dict[str, list[str]] = {}
     for resource in tried:
-        if resource.note:
-            titles_by_reason.setdefault(resource.note, []).append(resource.title)
+        if resource.why_unvalidated:
+            titles_by_reason.setdefault(resource.why_unvalidated, []).append(resource.title)
     for reason, titles in titles_by_reason.items():
         click.echo(printable(f"note: could not validate {', '.join(titles)}: {reason}"), err=True)
 
 
 def _print_api_warnings(tried: Sequence[TriedObject]) -> None:
-    """Print the API server's warnings about each object (its `remarks`), such as one about a deprecated field."""
+    """Print the API server's warnings about each object, such as one about a deprecated field."""
     for resource in tried:
-        for warning in resource.remarks:
+        for warning in resource.api_warnings:
             click.echo(printable(f"note: {resource.title}: the API server warns: {warning}"), err=True)
 
 
 def _print_caveats(tried: Sequence[TriedObject]) -> None:
-    """Print what else the user should know about an object (its `notes`), although it predicts no failure.
+    """Print what else the user should know about an object, although it predicts no failure.
 
     Objects with the same caveat share a line.
     """
-    all_caveats = [caveat for resource in tried for caveat in resource.notes]
+    all_caveats = [caveat for resource in tried for caveat in resource.caveats]
     distinct_caveats = dict.fromkeys(all_caveats)
     for caveat in distinct_caveats:
-        titles = ", ".join(resource.title for resource in tried if caveat in resource.notes)
+        titles = ", ".join(resource.title for resource in tried if caveat in resource.caveats)
         click.echo(printable(f"note: {titles}: {caveat}"), err=True)
 
 

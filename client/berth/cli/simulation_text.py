@@ -118,7 +118,7 @@ def _blocked_group_lines(result: pb.SimulationResult, *, wide: bool) -> Iterator
         yield "The next copy does not fit."
     else:
         yield group_text.needs(result.group.root, "It")
-    yield from group_text.outcome(result.group, most=None if wide else group_text.MOST_DOMAINS)
+    yield from group_text.outcome(result.group, max_domains=None if wide else group_text.DEFAULT_MAX_DOMAINS)
     yield from group_text.caveats(result.group)
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from berth.application import Application
 from berth.cli import inputs
-from berth.cli.explanation import explained
+from berth.cli.explanation import explain_subject
 from berth.cli.explanation_parts import Explanation
 from berth.cli.item_text import caveat
 from berth.cli.manifests import needs_simulation, only_item_or_tree, subjects_of
@@ -45,13 +45,13 @@ class _ManifestExplainer:
             return _explanation_of_report(await self._simulate(client))
         if needs_simulation(self.application):
             report = await self._simulate(client)
-            first_pod = await explained(client, self.session, self.subject, self.profile)
+            first_pod = await explain_subject(client, self.session, self.subject, self.profile)
             return _explanation_of_report(report, first_pod)
         return await self._explain_in_full(client, self.subject)
 
     async def _explain_in_full(self, client: Client, subject: Item | PlanGroupRequest) -> Explanation:
         try:
-            explanation = await explained(client, self.session, subject, self.profile)
+            explanation = await explain_subject(client, self.session, subject, self.profile)
         except InvalidArgumentError as error:
             raise inputs.with_file_and_line(self.application, error) from None
 

@@ -88,7 +88,7 @@ class ObjectExplainer:
         return _join_explanations(explanations), errors
 
     async def _explain_one(self, client: "Client", argument: Argument) -> "Explanation":
-        from berth.cli.explanation import explain_bare_name, explained  # noqa: PLC0415 - imports gRPC
+        from berth.cli.explanation import explain_bare_name, explain_subject  # noqa: PLC0415 - imports gRPC
 
         kind, name = argument
         if subjects.is_workload(argument):
@@ -96,7 +96,7 @@ class ObjectExplainer:
         if kind == options.ANY_KIND:
             return await explain_bare_name(client, self.session, name, self.profile)
         group_or_item = argument if options.is_group(argument) else self.session.item_ref(kind, name)
-        return await explained(client, self.session, group_or_item, self.profile)
+        return await explain_subject(client, self.session, group_or_item, self.profile)
 
     async def _explain_workload(self, client: "Client", argument: Argument) -> "Explanation":
         kind, name = argument

@@ -5,7 +5,7 @@ The wording comes from `berth why`, so that the browser and the terminal agree.
 
 from dataclasses import dataclass
 
-from berth.cli.explanation import explained
+from berth.cli.explanation import explain_subject
 from berth.cli.session import Session
 from berth.cli.verdicts import is_negative
 from berth.client import Client
@@ -35,7 +35,7 @@ class ItemAnswer:
 
 async def read(client: Client, session: Session, item: Item, profile: str, rows: int) -> ItemAnswer:
     """Explain the item, with the plugins' results for `rows` candidates."""
-    explanation = await explained(client, session, item, profile, matrix_rows=rows)
+    explanation = await explain_subject(client, session, item, profile, matrix_rows=rows)
     assert explanation.answer is not None  # only the explanation of a group or a workload has none
     # The preview has a section of its own.
     blocks = [block for block in outline(explanation.lines) if block.role != "preview"]

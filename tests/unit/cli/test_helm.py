@@ -70,7 +70,7 @@ def test_an_unchanged_custom_resource_may_have_the_name_of_a_built_in_kind():
 @pytest.mark.parametrize(("cpu", "method", "want"), [("1", "ssa", (0, False, False)), ("3", "", (3, True, True))])
 def test_the_answer_names_its_limits(tmp_path, monkeypatch, cpu, method, want):
     """The release renames its Deployment."""
-    new = TriedObject(release(cpu=cpu, name="new"), note="a reason").noting("a limit")
+    new = TriedObject(release(cpu=cpu, name="new"), why_unvalidated="a reason").with_caveat("a limit")
     tried = [new, TriedObject(release(), is_dropped=True)]
     monkeypatch.setattr(helm_upgrade, "try_release", AsyncMock(return_value=tried))
     read = helm_upgrade.read

@@ -8,7 +8,7 @@ from typing import Final
 
 from berth import listing
 from berth.cli import columns, group_text, groups
-from berth.cli.explanation import explained
+from berth.cli.explanation import explain_subject
 from berth.cli.failures import is_not_watched, skip_if_unavailable
 from berth.errors import InvalidArgumentError
 from berth.ui.cluster_map import Inventory, Map, map_of
@@ -73,7 +73,7 @@ async def show(source: Source, query: Query) -> Page:
     reading = await source.read(cache_key, lambda: _read_tree(source, namespace, kind_and_name))
 
     tree = reading.value
-    blocks = outline(tree.lines or group_text.paragraph(tree.plan, most=_MAX_DOMAINS_IN_TEXT))
+    blocks = outline(tree.lines or group_text.paragraph(tree.plan, max_domains=_MAX_DOMAINS_IN_TEXT))
     values = {
         "tree": tree,
         "plan": tree.plan,
@@ -93,7 +93,7 @@ async def _read_tree(source: Source, namespace: str, kind_and_name: groups.Named
     tree = Tree(plan)
 
     if plan.outcome != pb.GROUP_OUTCOME_FITS:
-        explanation = await explained(source.client, session, kind_and_name)
+        explanation = await explain_subject(source.client, session, kind_and_name)
         tree.lines = explanation.lines
         tree.preview = explanation.preview
 

@@ -71,7 +71,7 @@ class RefusedPod(Frozen):
 
     def _report_missing_right(self) -> TriedObject:
         fix = f"allow this account to create Pods in namespace {self._namespace}, which a dry run needs"
-        return self.workload.doubting(f"its Pods were not checked against Pod Security, policies and webhooks; {fix}")
+        return self.workload.with_doubt(f"its Pods were not checked against Pod Security, policies and webhooks; {fix}")
 
     async def _report_full_quota(self) -> TriedObject:
         """Quotas come last in admission, so all else has passed. The forecast knows what the old Pods give back."""
@@ -84,7 +84,7 @@ class RefusedPod(Frozen):
         account = text(self.pod, "spec", "serviceAccountName") or "default"
         if not self._new_namespace_has_account(account):
             problem = "which neither the release nor the new namespace has"
-            workload = workload.doubting(f"its Pods need ServiceAccount {account}, {problem}")
+            workload = workload.with_doubt(f"its Pods need ServiceAccount {account}, {problem}")
 
         gap = "the namespace is new, so no webhook or policy has seen its Pods"
         stages = [AdmissionStage.MUTATION, AdmissionStage.POLICIES, AdmissionStage.WEBHOOKS]
@@ -122,7 +122,7 @@ class RefusedPod(Frozen):
                 hidden_stages.remove(AdmissionStage.POD_SECURITY)
 
         note = f"until the upgrade has changed {lifting_title}, {_describe_refusal(message)}"
-        workload = replace(self.workload, note=note)
+        workload = replace(self.workload, why_unvalidated=note)
         gap = "a refusal that the upgrade lifts hides what other webhooks and policies do with its Pods"
         return await self.gap_reporter.report_gap(workload, self.pod, self.changes, gap, hidden_stages)
 
@@ -136,11 +136,11 @@ class RefusedPod(Frozen):
         problem = _describe_refusal(message)
         # A policy may have refused only the stand-in. Pod Security would refuse the real Pod too.
         if self.is_stand_in and not helm_messages.is_from_pod_security(message):
-            return self.workload.doubting(f"without the release's new ServiceAccount or class, {problem}")
+            return self.workload.with_doubt(f"without the release's new ServiceAccount or class, {problem}")
 
         may_be_unreachable_webhook = code == HTTPStatus.INTERNAL_SERVER_ERROR
         if may_be_unreachable_webhook or not _upgrade_needs_new_pods(self.workload):
-            return self.workload.doubting(problem)
+            return self.workload.with_doubt(problem)
         return replace(self.workload, refusal=f"{problem}; {self._suggest_fix(problem)}")
 
     def _suggest_fix(self, problem: str) -> str:

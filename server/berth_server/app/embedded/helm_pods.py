@@ -80,7 +80,9 @@ class PodChecks:
         pods_have_problem = bool(checked_with_pod.refusal) or checked_with_pod.doubt != checked_alone.doubt
         if pods_have_problem and await self._is_daemon_set_without_nodes(tried, pod):
             problems = "; ".join(problem for problem in (checked_with_pod.refusal, checked_with_pod.doubt) if problem)
-            return checked_alone.noting(f"it selects no Node and so creates no Pod; once it selects one, {problems}")
+            return checked_alone.with_caveat(
+                f"it selects no Node and so creates no Pod; once it selects one, {problems}"
+            )
         return checked_with_pod
 
     async def _check_workload(self, workload: TriedObject, pod: JSON, changes: list[TriedObject]) -> TriedObject:
@@ -103,10 +105,10 @@ class PodChecks:
                 continue
             exists = await self._client.exists(_path_of(kind, namespace, name))
             if exists is None:
-                workload = workload.doubting(f"its Pods need {title}, which this account may not look up")
+                workload = workload.with_doubt(f"its Pods need {title}, which this account may not look up")
             elif not exists:
                 problem = "which neither the release nor the cluster has; they start only once something creates it"
-                workload = workload.doubting(f"its Pods need {title}, {problem}")
+                workload = workload.with_doubt(f"its Pods need {title}, {problem}")
         return workload
 
     def _report_stricter_admission(self, workload: TriedObject, changes: list[TriedObject]) -> TriedObject:
@@ -115,7 +117,7 @@ class PodChecks:
         for change in changes:
             if may_refuse_more_pods(change, namespace, self._release_objects):
                 doubt = f"a dry run cannot check its Pods against the release's change to {change.title}"
-                return workload.doubting(doubt)
+                return workload.with_doubt(doubt)
         return workload
 
     async def _try_pod(self, workload: TriedObject, pod: JSON, changes: list[TriedObject]) -> TriedObject:
@@ -186,10 +188,10 @@ class PodChecks:
 def _is_admitted_bare_pod(tried: TriedObject) -> bool:
     """Whether the object is itself a Pod, and its dry run as an object of the release has returned the admitted Pod.
 
-    No Pod came back if that dry run stopped at a new ServiceAccount, which leaves a note, or at the name of an earlier
-    hook, which is still in the cluster.
+    No Pod came back if that dry run stopped at a new ServiceAccount, which leaves it unvalidated, or at the name of an
+    earlier hook, which is still in the cluster.
     """
-    return tried.body["kind"] == "Pod" and not tried.note and not tried.live
+    return tried.body["kind"] == "Pod" and not tried.why_unvalidated and not tried.live
 
 
 def _path_of(kind: str, namespace: str, name: str) -> str:

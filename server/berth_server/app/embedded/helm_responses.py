@@ -62,7 +62,7 @@ def interpret_validation(response: Response, manifest: JSON, note_if_not_admitte
     if response.code == HTTPStatus.CONFLICT:  # the name is taken, which is expected
         return add_warnings(TriedObject(manifest), response)
     if response.code in NOT_ADMITTED_CODES:
-        return add_warnings(TriedObject(manifest, note=note_if_not_admitted), response)
+        return add_warnings(TriedObject(manifest, why_unvalidated=note_if_not_admitted), response)
     return replace(interpret_response(response, manifest, live={}), body=manifest)
 
 
@@ -87,9 +87,9 @@ def add_warnings(tried: TriedObject, response: Response) -> TriedObject:
     """Add the API server's warnings. An unknown field is dropped, so the upgrade does not do what the chart says."""
     for warning in warnings_of(response):
         if warning.startswith("unknown field"):
-            tried = tried.doubting(f"the API server drops the {warning}")
+            tried = tried.with_doubt(f"the API server drops the {warning}")
         elif tried.body["kind"] != "Secret":  # a policy's warning may quote the Secret's data
-            tried = replace(tried, remarks=(*tried.remarks, warning))
+            tried = replace(tried, api_warnings=(*tried.api_warnings, warning))
     return tried
 
 
@@ -104,7 +104,7 @@ def doubt_unusual_node_ports(tried: TriedObject) -> TriedObject:
     for port in _node_ports_of(tried.body):
         if port not in live_ports and port not in _DEFAULT_NODE_PORTS:
             problem = "is outside the default range 30000-32767, and a dry run does not check the cluster's range"
-            tried = tried.doubting(f"nodePort {port} {problem}")
+            tried = tried.with_doubt(f"nodePort {port} {problem}")
     return tried
 
 

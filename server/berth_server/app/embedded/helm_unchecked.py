@@ -53,16 +53,16 @@ class GapReporter:
         known = await self._rules.after(changes)
         concerned_titles = _titles_of_checks_for(pod, labels, known.rules, stages)
         if concerned_titles:
-            return workload.doubting(f"{gap}; that concerns {_join_unique(concerned_titles)}")
+            return workload.with_doubt(f"{gap}; that concerns {_join_unique(concerned_titles)}")
 
         # No rule is known to apply, but one may be among the resources that the account may not list.
         forbidden = known.forbidden_resources(stages)
         if AdmissionStage.POD_SECURITY in stages and labels is None:
             forbidden.append("namespaces")
         if forbidden:
-            return workload.doubting(f"{gap}; {_ask_for_right_to_list(forbidden)}")
+            return workload.with_doubt(f"{gap}; {_ask_for_right_to_list(forbidden)}")
 
-        return workload.noting(f"{gap}; Berth found none that could change the result")
+        return workload.with_caveat(f"{gap}; Berth found none that could change the result")
 
     async def may_lose_mutating_rule(self, pod: JSON, changes: Sequence[TriedObject]) -> bool:
         """Whether the release may end a rule that mutates the Pod today.
@@ -151,12 +151,12 @@ class GapReporter:
 
         gap = f"a dry run cannot check it with the new labels of {namespace.title}"
         if switched_titles:
-            return tried.doubting(f"{gap}; that concerns {_join_unique(switched_titles)}")
+            return tried.with_doubt(f"{gap}; that concerns {_join_unique(switched_titles)}")
         forbidden = known.forbidden_resources(list(AdmissionStage))
         if forbidden:
-            return tried.doubting(f"{gap}; {_ask_for_right_to_list(forbidden)}")
+            return tried.with_doubt(f"{gap}; {_ask_for_right_to_list(forbidden)}")
         if webhook_titles:
-            return tried.noting(f"{gap}; they turn on nothing, but {_join_unique(webhook_titles)} may read them")
+            return tried.with_caveat(f"{gap}; they turn on nothing, but {_join_unique(webhook_titles)} may read them")
         return tried
 
     async def _labels_during_dry_run(self, namespace: TriedObject) -> JSON:

@@ -118,7 +118,7 @@ class HelmUpgrade:
     def _report_unserved_kind(self, manifest: JSON) -> TriedObject:
         # An install first creates the CRDs in the chart's folder crds/.
         if self._earlier_changes.include_crd_of(manifest) or self._is_install:
-            return TriedObject(manifest, note="the CRD is not installed yet")
+            return TriedObject(manifest, why_unvalidated="the CRD is not installed yet")
         return TriedObject(manifest, refusal=f"the cluster has no such kind in {manifest['apiVersion']}")
 
     # --- New objects and hooks ---
@@ -128,7 +128,7 @@ class HelmUpgrade:
         if response.code == HTTPStatus.NOT_FOUND and self._creates_namespace(self._namespace_of(manifest)):
             return await self._validate_in_default_namespace(manifest)
         if response.code in NOT_ADMITTED_CODES and self._earlier_changes.affect_admission_of(manifest):
-            return TriedObject(manifest, note=describe_temporary_refusal(response, manifest))
+            return TriedObject(manifest, why_unvalidated=describe_temporary_refusal(response, manifest))
         return interpret_response(response, manifest, live={})
 
     def _creates_namespace(self, name: str) -> bool:
@@ -234,10 +234,10 @@ class HelmUpgrade:
     def _placeholder_for_hidden_secrets(self, count_in_last_revision: int) -> TriedObject:
         """Return one result for all hidden Secrets. They count as unchanged, with a doubt if their number differs."""
         body = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "(hidden)"}}
-        placeholder = TriedObject(body, is_unchanged=True, note="Helm ran with --hide-secret")
+        placeholder = TriedObject(body, is_unchanged=True, why_unvalidated="Helm ran with --hide-secret")
         if self._release.hidden_secrets == count_in_last_revision:
             return placeholder
-        return placeholder.doubting("the upgrade adds or deletes Secrets; leave out --hide-secret to check them")
+        return placeholder.with_doubt("the upgrade adds or deletes Secrets; leave out --hide-secret to check them")
 
     def _namespace_of(self, manifest: JSON) -> str:
         return text(manifest, "metadata", "namespace") or self._release.namespace
@@ -252,7 +252,9 @@ def _allow_for_new_crd(tried: TriedObject, manifest: JSON, live: JSON) -> TriedO
     if tried.refusal:
         return TriedObject(manifest, doubt=f"with its present CRD, {tried.refusal}")
     if tried.doubt:  # the new CRD may know the fields that the present one drops
-        return replace(tried, body=manifest, is_unchanged=False, live=live, doubt="", note="its CRD changes too")
+        return replace(
+            tried, body=manifest, is_unchanged=False, live=live, doubt="", why_unvalidated="its CRD changes too"
+        )
     return replace(tried, live=live)
 
 

@@ -124,7 +124,7 @@ EXCUSED = {
 @pytest.mark.parametrize(("new", "hooks", "code"), EXCUSED.values(), ids=EXCUSED)
 async def test_an_object_that_was_not_validated_has_a_note(upgrade, new, hooks, code):
     _, tried = await upgrade([], new, hooks, {"code": code})
-    assert (bool(tried.note), tried.refusal, tried.doubt) == (True, "", "")
+    assert (bool(tried.why_unvalidated), tried.refusal, tried.doubt) == (True, "", "")
 
 
 PACKED = gzip.compress(b"{}", mtime=0)
@@ -210,7 +210,7 @@ async def test_the_warnings_of_a_changed_object_are_reported(header, is_edited, 
     old = thing("ConfigMap")
     cluster = HelmCluster([old], answer=lambda _: Response(200, msgspec.json.encode(old), warnings=(header,)))
     (tried,) = await cluster.upgrade(revision(2, [old | {"sice": 1} if is_edited else old]))
-    assert (tried.doubt, tried.remarks) == want
+    assert (tried.doubt, tried.api_warnings) == want
 
 
 @pytest.mark.parametrize(

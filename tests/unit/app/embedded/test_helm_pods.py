@@ -22,7 +22,7 @@ def namespace(level):
 
 def verdict(tried):
     (web,) = [one for one in tried if one.title.endswith(" web")]
-    found = {"refusal": web.refusal, "doubt": web.doubt, "note": web.note or web.notes}
+    found = {"refusal": web.refusal, "doubt": web.doubt, "note": web.why_unvalidated or web.caveats}
     return next((name for name, said in found.items() if said), "passes")
 
 

@@ -55,7 +55,7 @@ async def web_after(new, old=(), rules=(), answer=lambda _: None, served=None):
 
 
 def verdict(web):
-    found = {"refusal": web.refusal, "warning": web.doubt, "note": web.note or web.notes}
+    found = {"refusal": web.refusal, "warning": web.doubt, "note": web.why_unvalidated or web.caveats}
     return next((name for name, said in found.items() if said), "passes")
 
 
@@ -310,4 +310,4 @@ DAEMON_SETS = {
 async def test_a_daemon_set_is_refused_only_if_it_selects_a_node(pod, listed, want):
     web = await web_after([app("DaemonSet", pod=pod)], answer=refusing(SECURITY), served={"/nodes": listed})
     assert verdict(web) == want
-    assert "violates PodSecurity" in "".join((web.refusal, *web.notes))
+    assert "violates PodSecurity" in "".join((web.refusal, *web.caveats))
