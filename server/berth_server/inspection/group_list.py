@@ -66,7 +66,7 @@ def _summarize_group(reader: Reader, group: Group, fault_by_root: dict[str, str]
         message=current.message,
         state_age=state_age,
         assigned=sum(count.active for count in counts),
-        reserved=sum(count.coming for count in counts),
+        reserved=sum(count.reserved for count in counts),
         pending=sum(count.waiting for count in counts),
         created_at=created_at,
     )
@@ -99,9 +99,9 @@ def _state_from_members(reader: Reader, group: Group, scheduled_once: OwnConditi
     """Return the state of a group in a valid tree."""
     count = headcount(reader.state, group)
     has_bound_members = count.active > 0
-    has_reserved_or_pending_members = count.coming > 0 or count.waiting > 0
-    has_minimum = count.enough  # members that have succeeded count too
-    has_minimum_with_reservations = count.enough_soon
+    has_reserved_or_pending_members = count.reserved > 0 or count.waiting > 0
+    has_minimum = count.has_minimum  # members that have succeeded count too
+    has_minimum_with_reservations = count.has_minimum_soon
     was_scheduled = scheduled_once.status == TRUE
 
     has_live_members = has_bound_members or has_reserved_or_pending_members
@@ -113,7 +113,8 @@ def _state_from_members(reader: Reader, group: Group, scheduled_once: OwnConditi
         # A gang with 3 of its 4 members bound has either lost one, or has never been complete.
         state = GroupState.DEGRADED if was_scheduled else GroupState.PARTIALLY_BOUND
         parts = "members" if group.kind == POD_GROUP else "groups"
-        return _StateWithMessage(state, f"{count.there} of the {count.minimum} {parts} that it needs are scheduled")
+        message = f"{count.scheduled} of the {count.minimum} {parts} that it needs are scheduled"
+        return _StateWithMessage(state, message)
     return _state_without_bound_members(reader, group, scheduled_once)
 
 

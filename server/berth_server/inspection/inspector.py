@@ -85,14 +85,14 @@ class Inspector(Inspection):
 
     @override
     async def explain(self, request: ExplainRequest) -> ExplainResult:
-        answer = await self._pending_explainer.explain_one(request)
+        answer = await self._pending_explainer.explain_item(request)
         return await self._reports.of_item(request, answer)
 
     @override
     async def explain_pending(self, request: ExplainPendingRequest) -> ExplainPendingResult:
         workload = workload_for(self._service.state, request.namespace, request.workload)
         request = replace(request, workload=workload)
-        answer = await self._pending_explainer.explain(request)
+        answer = await self._pending_explainer.explain_pending(request)
         answer = await self._reports.of_pending(request, answer)
 
         blind_spots = list(scope.blind_spots(self._service, request.namespace, has_items=answer.selected > 0))

@@ -12,7 +12,7 @@ from berth_server.app.dump_records import RECORDS
 from berth_server.config.file import Config
 from berth_server.inspection import gauges
 from berth_server.inspection.replay import dump
-from berth_server.inspection.replay.restore import Restored
+from berth_server.inspection.replay.restore import load_dump
 from berth_server.objects.timestamps import instant
 from berth_server.placement.preemption.search.result import NoPreemption
 from berth_server.rpc.codec.responses import encoded
@@ -102,7 +102,7 @@ async def test_a_dump_has_the_wait_and_gives_the_same_preview(stage, reason, tex
     taken = await dump.take(harness.service, Config(), None, redact=False)
     written = "".join([chunk async for chunk in dump.write(taken, RECORDS)])
     other = await Preempting().start()
-    Restored(other.service, dump.read(written.encode(), RECORDS))
+    load_dump(other.service, dump.read(written.encode(), RECORDS))
     row = await row_of(other)
     assert (row.wait_reason, text in row.message) == (reason, True)
     assert list(other.service.state.holds.records()) == list(harness.service.state.holds.records())

@@ -14,7 +14,7 @@ from berth_server.config.file_parser import parse_config
 from berth_server.config.queue import QueueConfig
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.inspection.replay import dump
-from berth_server.inspection.replay.restore import Restored
+from berth_server.inspection.replay.restore import load_dump
 from berth_server.objects.steps import STEP_SECONDS
 from berth_server.placement.standing.progress import REVIEW_SECONDS
 from berth_server.placement.standing.rules import PERIOD_SECONDS
@@ -356,7 +356,7 @@ async def test_a_dump_has_the_reservation(members):
     taken = await dump.take(harness.service, Config(), None, redact=False)
     text = "".join([chunk async for chunk in dump.write(taken, RECORDS)])
     other = await stage()
-    Restored(other.service, dump.read(text.encode(), RECORDS))
+    load_dump(other.service, dump.read(text.encode(), RECORDS))
     assert list(other.service.state.holds.standings) == list(harness.service.state.holds.standings) != []
 
 

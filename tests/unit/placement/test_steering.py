@@ -13,7 +13,7 @@ from berth_server.config.file import Config
 from berth_server.config.queue import QueueConfig
 from berth_server.framework.standing import StandingReservations
 from berth_server.inspection.replay import dump
-from berth_server.inspection.replay.restore import Restored
+from berth_server.inspection.replay.restore import load_dump
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.standing.rules import PERIOD_SECONDS
@@ -349,7 +349,7 @@ async def test_a_dump_has_the_soft_form():
     taken = await dump.take(harness.service, Config(), None, redact=False)
     text = "".join([chunk async for chunk in dump.write(taken, RECORDS)])
     other = await stage()
-    Restored(other.service, dump.read(text.encode(), RECORDS))
+    load_dump(other.service, dump.read(text.encode(), RECORDS))
     assert other.service.state.holds.all_standings == harness.service.state.holds.all_standings != ()
 
 

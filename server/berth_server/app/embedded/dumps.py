@@ -39,7 +39,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.inspection.inspector import Inspector
 from berth_server.inspection.replay.dump import Dump, DumpError, Header, read
 from berth_server.inspection.replay.replay import Replayed, replay
-from berth_server.inspection.replay.restore import Restored
+from berth_server.inspection.replay.restore import load_dump
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.writer import StatusWriter
@@ -77,7 +77,7 @@ def restored_parts(
             user_config = _with_dumped_profiles(user_config, header.config.profiles)
         parts = _build_empty_parts(header, user_config, StoppedClock(header.wall, header.monotonic), log)
         prepared_dump = _prepare_for_new_plugins(dump, parts.service.kinds) if user_config else dump
-        _load_into_service(parts.service, prepared_dump)
+        load_dump(parts.service, prepared_dump)
 
     if header.redacted:
         parts.service.reader.manifest_caveats = (_REDACTION_CAVEAT,)
@@ -106,10 +106,6 @@ async def replay_file(
         prepared_dump = _prepare_for_new_plugins(dump, service.kinds) if user_config else dump
         replayed_decisions = await replay(service, clock, prepared_dump, progress)
         return [_decision_as_data(replayed) for replayed in replayed_decisions]
-
-
-def _load_into_service(service: PlacementService, dump: Dump) -> None:
-    Restored(service, dump)  # the constructor loads the state; only a replay needs the object, to rewind
 
 
 def _prepare_for_new_plugins(dump: Dump, kinds: Kinds) -> Dump:

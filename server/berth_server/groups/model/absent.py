@@ -27,7 +27,7 @@ from berth_server.objects.workload import direct_owner, owner_of, revision_name
 from berth_server.state.cluster import ClusterState
 
 
-def is_operated(item: Item) -> bool:
+def has_non_job_controller(item: Item) -> bool:
     """Return True for a Pod whose controller is not a Job, such as a Pod of a StatefulSet or of a RayCluster."""
     if item.kind != BasePod.kind or not item.owners:
         return False
@@ -43,10 +43,10 @@ def count_absent(
     """
     if len(live) >= group.minimum:
         return 0
-    if not any(map(is_operated, live)):
+    if not any(map(has_non_job_controller, live)):
         return 0  # only a controller other than a Job can leave members absent
     waiting = [item for item in live if not item.assigned]
-    if not all(map(is_operated, waiting)):
+    if not all(map(has_non_job_controller, waiting)):
         return 0  # a waiting Pod of a Job, or one without a controller, needs the whole minimum
 
     if _proves_start(group, live, waiting):

@@ -8,6 +8,7 @@ the root, and `assemble` returns one of three results for it:
 - `ReadyTree`, which `groups.algorithm` can evaluate.
 
 Several gang runs, such as two Jobs of a CronJob, can overlap in one PodGroup. A tree is built for one run at a time.
+The `Roster` has the members, sorted by their state, and gives that run's *wave*: the members that must start together.
 
 Every traversal has a depth limit, so a cycle of parents cannot cause an endless loop.
 """
@@ -57,7 +58,7 @@ class ReadyTree(Frozen):
     objects: Mapping[str, Group]
     """The tree's groups, by UID."""
     aside: tuple[Item, ...]
-    """The unfinished members that are left out of `tree`, such as terminating or gated members."""
+    """The unfinished members that are left out of `tree`, such as terminating ones and those of other runs."""
     runs: Sequence[Sequence[str]] = ()
     """If runs overlap in a PodGroup: the UIDs of each run's pending members, in the order in which the runs are tried.
 
@@ -111,8 +112,8 @@ def assemble_from(state: ClusterState, root: Group, roster: Roster) -> ReadyTree
         return incomplete
 
     objects = {group.uid: group for group in groups_below(state, root)}
-    tree = _build_subtree(state, root, roster)  # this sets the members of other runs aside
-    aside = tuple(sorted(roster.aside, key=attrgetter("uid")))
+    tree, pending_of_other_runs = _build_subtree(state, root, roster)
+    aside = tuple(sorted([*roster.aside, *pending_of_other_runs], key=attrgetter("uid")))
     return ReadyTree(tree, objects, aside, roster.pending_of_overlapping_runs())
 
 
@@ -129,20 +130,26 @@ def _check_enough_members(state: ClusterState, root: Group, roster: Roster) -> I
     return IncompleteTree(IncompleteReason.WAITING_FOR_MEMBERS, message)
 
 
-def _build_subtree(state: ClusterState, group: Group, roster: Roster) -> Tree:
+def _build_subtree(state: ClusterState, group: Group, roster: Roster) -> tuple[Tree, list[Item]]:
+    """Return the subtree of a group, and the pending members that it leaves out because they belong to other runs."""
     if group.kind == POD_GROUP:
         return _build_leaf(state, group, roster)
-    children = tuple(_build_subtree(state, child, roster) for child in state.groups.children(group))
-    return Composite(group.name, group.minimum, children, group.key, group.uid)
+    children = []
+    pending_of_other_runs = []
+    for child in state.groups.children(group):
+        subtree, left_out = _build_subtree(state, child, roster)
+        children.append(subtree)
+        pending_of_other_runs += left_out
+    return Composite(group.name, group.minimum, tuple(children), group.key, group.uid), pending_of_other_runs
 
 
-def _build_leaf(state: ClusterState, group: Group, roster: Roster) -> Leaf:
-    """Build the leaf for one run of a PodGroup. Pending members of other runs are added to `roster.aside`."""
+def _build_leaf(state: ClusterState, group: Group, roster: Roster) -> tuple[Leaf, list[Item]]:
+    """Return the leaf for one run of a PodGroup, and the pending members of its other runs."""
     members = roster.groups[group.name]
     wave = roster.wave(group)
     uids_of_run = {item.uid for item in wave.live}
     pending = [item for item in members.pending if item.uid in uids_of_run]
-    roster.aside += [item for item in members.pending if item.uid not in uids_of_run]
+    pending_of_other_runs = [item for item in members.pending if item.uid not in uids_of_run]
 
     _sort_by_priority_and_age(pending)
     has_other_runs = len(uids_of_run) < len(members.live)
@@ -155,7 +162,7 @@ def _build_leaf(state: ClusterState, group: Group, roster: Roster) -> Leaf:
     missing_members = max(minimum - len(members.seats) - len(pending), 0)
     succeeded = min(wave.excused, missing_members)
     seats = tuple(sorted(members.seats))
-    return Leaf(
+    leaf = Leaf(
         name=group.name,
         minimum=minimum,
         pending=tuple(pending),
@@ -165,6 +172,7 @@ def _build_leaf(state: ClusterState, group: Group, roster: Roster) -> Leaf:
         succeeded=succeeded,
         required=required,
     )
+    return leaf, pending_of_other_runs
 
 
 def _sort_by_priority_and_age(members: list[Item]) -> None:

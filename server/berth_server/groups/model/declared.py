@@ -7,7 +7,8 @@ Group as a PodGroup without a parent.
 
 The *terms* (minimum, topology key and disruption mode) come from the members and from the PodGroup, if there is one. If
 Berth cannot honour them, the Group gets a *refusal*: a message that names the fix. The gang then waits, and is not
-placed in parts.
+placed in parts. The refusal is dropped if no member waits, or if all waiting members accept to be placed without their
+gang. That consent does not count while a PodGroup or a Job that the members name may still come.
 """
 
 from collections.abc import Collection
@@ -37,24 +38,27 @@ def membership_of(item: Item | None) -> Membership | None:
 
 
 def declared_group(
-    related: RelatedObjects, namespace: str, name: str, run: GangRun, given: Declaration | None = None
+    related: RelatedObjects, namespace: str, name: str, run: GangRun, from_manifest: Declaration | None = None
 ) -> Group:
     """Return the Group, named `name`, that the members of a run declare.
 
     Only the latest run's group has the gang's own name, so the PodGroup is looked up by the name that the members use.
-    `given` is another project's PodGroup from a manifest. It replaces the stored PodGroup.
+    `from_manifest` is another project's PodGroup that has not been applied. It replaces the stored PodGroup.
     """
     members = with_current_templates(related, namespace, _deciding_members(run))
-    sources = _sources_or_default(members, given)
+    sources = _sources_or_default(members, from_manifest)
     source = sources[0]  # if there are several, the group gets a refusal
     gang = members[0].declaration.name if members else name
-    pod_group = given if given and given.source == source else pod_group_terms(related, source, namespace, gang)
+    if from_manifest and from_manifest.source == source:
+        pod_group = from_manifest
+    else:
+        pod_group = pod_group_terms(related, source, namespace, gang)
 
     annotated = newest_terms(members)
     whole_jobs = resolve_min_count_all(related, run, members)
     minimum = max(pod_group.minimum, annotated.minimum, whole_jobs.minimum)  # 0 if nothing states a minimum
 
-    is_pod_group_awaited = _is_pod_group_awaited(related, pod_group, given, source)
+    is_pod_group_awaited = _is_pod_group_awaited(related, pod_group, from_manifest, source)
     refusal = pod_group.refusal or refusal_of_members(members, sources) or whole_jobs.refusal
     if not refusal and (is_pod_group_awaited or minimum == 0):
         refusal = _describe_missing_minimum(source)
@@ -89,20 +93,20 @@ def _deciding_members(run: GangRun) -> list[Membership]:
     return live or run.members
 
 
-def _sources_or_default(members: Collection[Membership], given: Declaration | None) -> list[str]:
-    if given and not members:  # a manifest may have a PodGroup without Pods
-        return [given.source]
+def _sources_or_default(members: Collection[Membership], from_manifest: Declaration | None) -> list[str]:
+    if from_manifest and not members:  # a manifest may have a PodGroup without Pods
+        return [from_manifest.source]
     return sources_of(members) or [LABEL]
 
 
 def _is_pod_group_awaited(
-    related: RelatedObjects, pod_group: Declaration, given: Declaration | None, source: str
+    related: RelatedObjects, pod_group: Declaration, from_manifest: Declaration | None, source: str
 ) -> bool:
     """Return True if the members name a PodGroup that Berth has not seen yet, or cannot read at the moment."""
     is_unseen = not pod_group.minimum and not pod_group.refusal  # a missing PodGroup has empty terms
     if is_unseen and source != LABEL:
         return True
-    is_from_cluster = pod_group is not given  # a PodGroup from a manifest needs no listing
+    is_from_cluster = pod_group is not from_manifest  # a PodGroup from a manifest needs no listing
     return is_from_cluster and is_listing_failing(related, source)
 
 

@@ -53,7 +53,7 @@ def drafted_group(
         gang,
         members,
         terms.minimum,
-        given=_drafted_jobs(added),
+        drafted_jobs=_drafted_jobs(added),
         live_pods=new_pods_by_owner + _count_live_pods(stored, except_names=new_names),
         placed=_placed_uids_by_owner(kept),
         key=terms.key,

@@ -4,11 +4,15 @@ One PodGroup can hold the Pods of several runs, such as last night's and tonight
 minimum by itself. `waves_of` does this:
 
 1. Drop the members that an earlier run has left behind.
-2. If Jobs overlap in the PodGroup, divide the members into runs.
+2. If Jobs overlap in a PodGroup of the Workload API, divide the members into runs. In every other case there is one
+   run: if the members have no owners, if no Job is involved, or if the group is that of a declared gang.
 3. Count each run's wave: its live members, its finished work, and the members that nobody will create.
 4. Sort the waves into the order in which they are tried.
 
-A *live* member has not ended and is not being deleted. The *record* is the PodGroup's list of succeeded members.
+A *live* member has not ended and is not being deleted.
+
+The *record* is the PodGroup's list of succeeded members, which outlasts their deletion. It counts only for a run that
+*owns* it, which means that it is about that run. Last night's four successes must not let tonight's first Pod start.
 
 The cases are in tests/unit/placement/context: test_gang_runs.py, test_operator_runs.py and test_run_identity.py.
 """
@@ -78,7 +82,7 @@ def _wave_of_bare_members(group: Group, pods: _MemberPods) -> Wave:
     past_uids = _uids_of_past_runs(group, pods)
     succeeded = _succeeded_members(group, pods.without_ended(past_uids))
     # If an earlier run has finished, the PodGroup's record is about that run.
-    return count_wave(group, jobs=[], live=pods.live, succeeded=succeeded, use_record=not past_uids)
+    return count_wave(group, jobs=[], live=pods.live, succeeded=succeeded, owns_record=not past_uids)
 
 
 def _waves_of_controllers(state: ClusterState, group: Group, all_pods: _MemberPods) -> list[Wave]:
@@ -96,14 +100,14 @@ def _waves_of_controllers(state: ClusterState, group: Group, all_pods: _MemberPo
     if not _has_jobs(state, group, memberships):
         past_uids = _uids_of_past_runs(group, pods)
         had_earlier_run = is_new_run or bool(past_uids)
-        return [_wave_of_run(state, group, pods.without_ended(past_uids), jobs=[], use_record=not had_earlier_run)]
+        return [_wave_of_run(state, group, pods.without_ended(past_uids), jobs=[], owns_record=not had_earlier_run)]
     if _is_declared_gang(group):  # such a group is one run already
-        return [_wave_of_run(state, group, pods, jobs_of_declared_gang(state, group), use_record=True)]
+        return [_wave_of_run(state, group, pods, jobs_of_declared_gang(state, group), owns_record=True)]
 
     waves = []
     for run in _current_runs(state, group, memberships):
-        use_record = _is_record_about(state, group, run)
-        waves.append(_wave_of_run(state, group, pods.of_controllers(run.members), run.jobs, use_record=use_record))
+        owns_record = _is_record_about(state, group, run)
+        waves.append(_wave_of_run(state, group, pods.of_controllers(run.members), run.jobs, owns_record=owns_record))
     return waves
 
 
@@ -177,7 +181,7 @@ def _current_runs(state: ClusterState, group: Group, memberships: Sequence[Membe
     for run in runs:
         merged.absorb(run)
     repeats_workload = sum(len(run.workloads) for run in runs) > len(merged.workloads)
-    has_unseen_jobs = any(run.is_unseen for run in runs)
+    has_unseen_jobs = any(run.has_only_unseen_jobs for run in runs)
     if group.gang and (repeats_workload or has_unseen_jobs):
         return runs
     return [merged]  # different workloads that name one PodGroup are one gang, as in Kubernetes
@@ -201,10 +205,10 @@ def _is_record_about(state: ClusterState, group: Group, run: GangRun) -> bool:
 
 
 def _wave_of_run(
-    state: ClusterState, group: Group, pods: _MemberPods, jobs: Sequence[JobProgress], *, use_record: bool
+    state: ClusterState, group: Group, pods: _MemberPods, jobs: Sequence[JobProgress], *, owns_record: bool
 ) -> Wave:
-    """Return the wave of one run whose Pods have controllers. `use_record` says that the record is about this run."""
-    wave = count_wave(group, jobs, pods.live, _succeeded_members(group, pods), use_record=use_record)
+    """Return the wave of one run whose Pods have controllers."""
+    wave = count_wave(group, jobs, pods.live, _succeeded_members(group, pods), owns_record=owns_record)
     absent = count_absent(state, group, jobs, pods.live, pods.ended)
     if not absent:
         return wave

@@ -96,7 +96,7 @@ class GangRun(Mutable):
     A JobSet creates its Jobs one by one, so Berth may have seen only the first. If the assumption is wrong, the Pods
     only wait, whereas joining another run could start half a gang.
     """
-    is_operated: bool = True
+    has_only_non_job_controllers: bool = True
     """Whether all Pods of the run have controllers, and none of these controllers is a Job."""
     is_active: bool = False
     """Whether the run has a Job that has not ended, or another controller with a live Pod."""
@@ -123,7 +123,7 @@ class GangRun(Mutable):
         self.minimum = max(self.minimum, other.minimum)
         self.wants_all |= other.wants_all
         self.is_presumed_whole |= other.is_presumed_whole
-        self.is_operated &= other.is_operated
+        self.has_only_non_job_controllers &= other.has_only_non_job_controllers
         self.is_active |= other.is_active
         self.domains = other.domains | self.domains  # where both have a key, this run's domain stays
         self.nodes |= other.nodes
@@ -179,11 +179,11 @@ class GangRun(Mutable):
 
         The tasks of a JobSet are left out, because a JobSet has all its tasks itself.
         """
-        if self.is_operated:
+        if self.has_only_non_job_controllers:
             return {member.declaration.task for member in self.members} - {""}
         return {job.task for job in self.jobs if job.task and not job.owner.job_set}
 
     @property
-    def is_unseen(self) -> bool:
+    def has_only_unseen_jobs(self) -> bool:
         """Whether Berth has seen other Jobs of the gang, but no Job of this run. Its Jobs are deleted, or very new."""
         return self.is_presumed_whole and not self.jobs

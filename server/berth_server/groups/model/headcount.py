@@ -1,10 +1,11 @@
 """Counts how much of a group is currently scheduled, for its conditions, its rank in the queue and its binding.
 
-For example, a PodGroup with the minimum 4 has two running Pods, one reserved and one waiting. Then `there` is 2,
-`coming` is 1 and `waiting` is 1.
+For example, a PodGroup with the minimum 4 has two running Pods, one reserved and one waiting. Then `scheduled` is 2,
+`reserved` is 1 and `waiting` is 1.
 
-A member that has succeeded counts as scheduled, as far as `wave` allows. A member that has failed does not, and neither
-does one that is *leaving*: terminating, cancelled, or on a candidate that is gone.
+A member that has succeeded counts as scheduled, unless it would stand in for a Pod that a Job will still run while
+some member is unassigned. A member that has failed does not count, and neither does one that is *leaving*: terminating,
+cancelled, or on a candidate that is gone.
 """
 
 from berth_server.groups.model.find_waves import waves_of
@@ -23,10 +24,10 @@ class Headcount(Frozen):
     """
 
     minimum: int
-    there: int
+    scheduled: int
     """The number of members that are assigned or have succeeded, or of children that have reached their minimum."""
-    coming: int
-    """The amount by which `there` will grow once all reservations are bound."""
+    reserved: int
+    """The amount by which `scheduled` will grow once all reservations are bound."""
     active: int
     """The members of the whole subtree that are assigned, and neither finished nor leaving."""
     waiting: int
@@ -37,27 +38,27 @@ class Headcount(Frozen):
     @property
     def succeeded(self) -> int:
         """For a PodGroup, the number of members that have succeeded."""
-        return self.there - self.active
+        return self.scheduled - self.active
 
     @property
     def size(self) -> int:
         """For a PodGroup, the number of members that count toward its minimum or may do so later."""
-        return self.there + self.coming + self.waiting + self.absent
+        return self.scheduled + self.reserved + self.waiting + self.absent
 
     @property
-    def enough(self) -> bool:
+    def has_minimum(self) -> bool:
         """Whether the group has reached its minimum."""
-        return self.there >= self.minimum
+        return self.scheduled >= self.minimum
 
     @property
-    def enough_soon(self) -> bool:
+    def has_minimum_soon(self) -> bool:
         """Whether the group has reached its minimum, or will reach it once all reservations are bound."""
-        return self.there + self.coming >= self.minimum
+        return self.scheduled + self.reserved >= self.minimum
 
     @property
     def may_bind(self) -> bool:
-        """Like `enough_soon`, but a gang that was scaled below its minimum needs only the members that are left."""
-        return self.there + self.coming + self.absent >= self.minimum
+        """Like `has_minimum_soon`, but a gang that was scaled below its minimum needs only its remaining members."""
+        return self.scheduled + self.reserved + self.absent >= self.minimum
 
 
 def headcount(state: ClusterState, group: Group) -> Headcount:
@@ -70,23 +71,23 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
 
 def _count_members(state: ClusterState, group: Group) -> Headcount:
     wave = next_wave(state, group)  # `wave.live` has the members that are neither finished nor leaving
-    scheduled = [item for item in wave.live if item.holds_capacity or item.uid in state.reserved]
-    assigned = sum(1 for item in scheduled if item.holds_capacity)
+    seated = [item for item in wave.live if item.holds_capacity or item.uid in state.reserved]
+    assigned = sum(1 for item in seated if item.holds_capacity)
     succeeded = _count_succeeded(wave, assigned)
 
     # With Volcano's minTaskMember, spare workers do not make up for a missing master. So raise the minimum by what the
     # tasks lack.
     minimum = group.minimum
-    lacking_by_task = lacking_members_by_task(group, scheduled) - wave.excused_by_task
+    lacking_by_task = lacking_members_by_task(group, seated) - wave.excused_by_task
     if lacking_by_task:
-        minimum = max(minimum, len(scheduled) + succeeded + lacking_by_task.total())
+        minimum = max(minimum, len(seated) + succeeded + lacking_by_task.total())
 
     return Headcount(
         minimum=minimum,
-        there=assigned + succeeded,
-        coming=len(scheduled) - assigned,
+        scheduled=assigned + succeeded,
+        reserved=len(seated) - assigned,
         active=assigned,
-        waiting=len(wave.live) - len(scheduled),
+        waiting=len(wave.live) - len(seated),
         absent=wave.absent,
     )
 
@@ -110,14 +111,14 @@ def next_wave(state: ClusterState, group: Group) -> Wave:
 
 def _count_children(group: Group, children: list[Headcount]) -> Headcount:
     """Return the Headcount of a composite from those of its children."""
-    complete = [child for child in children if child.enough]
-    complete_soon = [child for child in children if child.enough_soon]
+    complete = [child for child in children if child.has_minimum]
+    complete_soon = [child for child in children if child.has_minimum_soon]
     # A child that reaches its minimum only with its absent members counts as absent itself.
-    shrunk = [child for child in children if child.may_bind and not child.enough_soon]
+    shrunk = [child for child in children if child.may_bind and not child.has_minimum_soon]
     return Headcount(
         minimum=group.minimum,
-        there=len(complete),
-        coming=len(complete_soon) - len(complete),
+        scheduled=len(complete),
+        reserved=len(complete_soon) - len(complete),
         active=sum(child.active for child in children),
         waiting=sum(child.waiting for child in children),
         absent=len(shrunk),

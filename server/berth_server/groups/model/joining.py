@@ -37,7 +37,7 @@ def joins_run(part: GangRun, run: GangRun) -> bool:
         return False  # rule 1
     if _are_independent(part, run):
         return False  # rules 2 to 4
-    if part.jobs and run.is_unseen:
+    if part.jobs and run.has_only_unseen_jobs:
         return False  # rule 5
     if run.is_active:
         return True  # rule 6
@@ -82,7 +82,7 @@ def _are_independent(part: GangRun, run: GangRun) -> bool:
 
 
 def _have_minimum_each(part: GangRun, run: GangRun) -> bool:
-    involves_jobs_or_bare_pods = not (part.is_operated and run.is_operated)
+    involves_jobs_or_bare_pods = not (part.has_only_non_job_controllers and run.has_only_non_job_controllers)
     if involves_jobs_or_bare_pods:
         return part.is_whole and run.is_whole  # rule 2
     if part.has_enough_replicas and run.has_enough_replicas:

@@ -25,10 +25,35 @@ def gone_owners(state: ClusterState, namespace: str, members: Sequence[Membershi
     """Return the controllers, other than Jobs, that are deleted or replaced, or whose own owner is.
 
     Their Pods only wait for the garbage collector. `members` must include the oldest member of each controller.
+
+    Berth does not watch every kind. But two objects with one `Kind/name` cannot both exist, so the older one is gone.
     """
     owners = _controllers_oldest_first(members)
-    check = _ControllerCheck(state, namespace, owners)
-    return {owner for owner in reversed(owners) if check.is_gone(owner)}
+    stored_by_owner = {owner: owner.stored(state.related, namespace) for owner in owners}  # None if it is not seen
+    seen_kinds = {owner.kind for owner in owners if stored_by_owner[owner]}
+
+    gone = set()
+    newest_uid_by_title: dict[str, str] = {}
+    for owner in reversed(owners):  # newest first, so the first UID under each title is the newest
+        stored = stored_by_owner[owner]
+        if owner.kind == BasePod.kind:  # as a Spark driver owns its executors
+            is_gone = owner.uid not in state.items
+        elif not stored and _would_have_seen(owner, seen_kinds):
+            is_gone = True
+        elif not stored:
+            newest_uid = newest_uid_by_title.setdefault(owner.title, owner.uid)
+            is_gone = owner.uid != newest_uid
+        elif stored.parent is None:
+            is_gone = False
+        elif stored.parent.kind == BasePod.kind:  # the leader of a LeaderWorkerSet owns the StatefulSet of its workers
+            is_gone = stored.parent.uid not in state.items
+        else:  # such as a ReplicaSet, whose Deployment Berth does not watch
+            parent = stored.parent
+            newest_uid = newest_uid_by_title.setdefault(f"{parent.kind}/{parent.name}", parent.uid)
+            is_gone = parent.uid != newest_uid
+        if is_gone:
+            gone.add(owner)
+    return gone
 
 
 def _controllers_oldest_first(members: Sequence[Membership]) -> list[GangOwner]:
@@ -38,43 +63,10 @@ def _controllers_oldest_first(members: Sequence[Membership]) -> list[GangOwner]:
     return list(dict.fromkeys(owners))
 
 
-class _ControllerCheck:
-    """Checks whether controllers still exist.
-
-    It must be asked about the newest controller first, because of several with one name only the newest exists.
-    """
-
-    def __init__(self, state: ClusterState, namespace: str, owners: Sequence[GangOwner]) -> None:
-        self._state = state
-        self._stored = {owner: owner.stored(state.related, namespace) for owner in owners}
-        """What the watch has shown of each controller, or None."""
-        self._seen_kinds = {owner.kind for owner in owners if self._stored[owner]}
-        self._newest_uid_by_title: dict[str, str] = {}
-
-    def is_gone(self, owner: GangOwner) -> bool:
-        if owner.kind == BasePod.kind:  # as a Spark driver owns its executors
-            return owner.uid not in self._state.items
-        stored = self._stored[owner]
-        if not stored:
-            return self._would_have_seen(owner) or self._has_newer_namesake(owner.title, owner.uid)
-
-        parent = stored.parent
-        if parent is None:
-            return False
-        if parent.kind == BasePod.kind:  # the leader of a LeaderWorkerSet owns the StatefulSet of its workers
-            return parent.uid not in self._state.items
-        # Berth does not watch Deployments, but two of one name cannot both exist.
-        return self._has_newer_namesake(f"{parent.kind}/{parent.name}", parent.uid)
-
-    def _would_have_seen(self, owner: GangOwner) -> bool:
-        """Whether the watch would show this controller if it existed, because it has shown another of the same kind."""
-        # NAMESAKE marks a kind that only shares the name of a watched kind, as OpenKruise's StatefulSet does.
-        return owner.kind in self._seen_kinds and not owner.uid.startswith(NAMESAKE)
-
-    def _has_newer_namesake(self, title: str, uid: str) -> bool:
-        """Whether another UID was met first under this `Kind/name`. If none was, this UID is noted as the newest."""
-        newest_uid = self._newest_uid_by_title.setdefault(title, uid)
-        return newest_uid != uid
+def _would_have_seen(owner: GangOwner, seen_kinds: set[str]) -> bool:
+    """Whether the watch would show this controller if it existed, because it has shown another of the same kind."""
+    # NAMESAKE marks a kind that only shares the name of a watched kind, as OpenKruise's StatefulSet does.
+    return owner.kind in seen_kinds and not owner.uid.startswith(NAMESAKE)
 
 
 def uids_of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
@@ -82,6 +74,9 @@ def uids_of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
 
     A run has finished when all its Pods have ended, and its minimum has succeeded. Until then a new Pod is a retry. The
     Pods are read in order of age, and after each ended Pod, the loop asks whether the next Pod begins a new run.
+
+    For example, the minimum is 2. Pods a and b have succeeded at 10:05, and c is created at 10:06. The result is a and
+    b. If b had failed, c would be its retry, and the result would be empty.
     """
     # Creation times are whole seconds. Within one second, the Pods that have ended count as older.
     oldest_first = sorted(pods, key=lambda pod: (pod.arrival, pod.stage is not Stage.TERMINAL, pod.version))

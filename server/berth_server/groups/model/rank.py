@@ -33,7 +33,7 @@ def rank_of(state: ClusterState, kinds: Kinds, root: Group) -> Rank:
     scheduled = [item for item in members if counted_seat(state, item) is not None]
     if not scheduled:
         return Rank.FRESH
-    has_minimum_once_reservations_are_bound = headcount(state, root).enough_soon
+    has_minimum_once_reservations_are_bound = headcount(state, root).has_minimum_soon
     if has_minimum_once_reservations_are_bound:
         return Rank.FRESH
     has_unstarted_member = any(

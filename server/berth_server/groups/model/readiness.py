@@ -8,7 +8,7 @@ started does without its absent members.
 from collections.abc import Callable
 from typing import Final, NamedTuple, Protocol
 
-from berth_server.groups.model.absent import is_operated
+from berth_server.groups.model.absent import has_non_job_controller
 from berth_server.groups.model.declared import field_of_minimum
 from berth_server.groups.model.wave import Wave, lacking_members_by_task
 from berth_server.objects.declarations import TASK
@@ -85,7 +85,7 @@ def _field_to_lower(state: ClusterState, group: Group) -> str:
         item = state.items[uid]
         if not is_waiting(item):
             continue
-        if not is_operated(item):  # it has no controller, or a Job
+        if not has_non_job_controller(item):
             return ""
         waiting.append(item)
     if not waiting:

@@ -30,7 +30,7 @@ def runs_of(
     gang: str,
     members: Iterable[Membership],
     minimum: int,
-    given: Mapping[GangOwner, JobProgress] | None = None,
+    drafted_jobs: Mapping[GangOwner, JobProgress] | None = None,
     *,
     live_pods: Mapping[GangOwner, int],
     placed: Mapping[GangOwner, Collection[str]],
@@ -44,7 +44,7 @@ def runs_of(
         gang: The name that the members use.
         members: The gang's members, or a sample that leaves out similar ones.
         minimum: The minimum of the gang's PodGroup, or 0 if it has none.
-        given: Jobs from manifests, which replace the stored Jobs.
+        drafted_jobs: Jobs from manifests, which replace the stored Jobs.
         live_pods: The number of live Pods of each controller, which a sample does not show.
         placed: For each controller, the UIDs of its live Pods that have a Node.
         key: The topology key of the gang's PodGroup, or "" if it has none.
@@ -53,7 +53,7 @@ def runs_of(
     for member in members:
         members_by_owner[member.owner].append(member)
     job_by_owner = _find_jobs(state, namespace, gang, members_by_owner)
-    job_by_owner.update(given or {})
+    job_by_owner.update(drafted_jobs or {})
     sees_jobs = any(job_by_owner.values())
 
     # Controllers of one start, such as the Jobs of a JobSet, form one part.
@@ -66,7 +66,7 @@ def runs_of(
         if not owner.is_job:
             part.replicas = max(owner.replicas(state.related, namespace), live_pods.get(owner, 0))
         if len(placed) > 1 and owner in placed:  # with a single placed controller, no domains need comparing
-            _note_domain(state, part, placed[owner], key)
+            part.domains, part.nodes = _find_domain(state, part.members, placed[owner], key)
         (start,) = part.starts
         part_by_start[start].absorb(part)
 
@@ -99,7 +99,7 @@ def _describe_job(job: JobProgress, members: list[Membership], group_minimum: in
         jobs=[job],
         starts=[job.owner.start],
         size=job.size,
-        is_operated=False,
+        has_only_non_job_controllers=False,
         is_active=job.ended is None,
         created=job.created,
         last_job_ended=job.ended,
@@ -118,7 +118,7 @@ def _describe_from_pods(owner: GangOwner, members: list[Membership], group_minim
     part = GangRun(
         members,
         starts=[owner.start],
-        is_operated=has_controller and not owner.is_job,
+        has_only_non_job_controllers=has_controller and not owner.is_job,
         is_active=any(member.is_live for member in members),
         created=min(member.arrival for member in members),
     )
@@ -143,22 +143,28 @@ def _apply_declarations(part: GangRun, owner: GangOwner, declarations: list[Decl
         part.is_presumed_whole = True  # the JobSet's other Jobs may not exist yet, so its size is unknown
 
 
-def _note_domain(state: ClusterState, part: GangRun, placed_uids: Collection[str], key_of_group: str) -> None:
-    """Set `part.domains` for one controller. Its Pods share a domain, so the first Pod whose Node is known shows it."""
-    keys_of_pods = (member.declaration.key for member in part.members if member.is_live)
+def _find_domain(
+    state: ClusterState, members: Sequence[Membership], placed_uids: Collection[str], key_of_group: str
+) -> tuple[dict[str, str], set[str]]:
+    """Return one controller's topology domain as {key: domain}, or {}, and the names of the Nodes read to find it.
+
+    The controller's Pods share a domain, so the first Pod whose Node is known shows it.
+    """
+    node_names: set[str] = set()
+    keys_of_pods = (member.declaration.key for member in members if member.is_live)
     key = key_of_group or max(keys_of_pods, default="")
     if not key:
-        return
+        return {}, node_names
     for uid in sorted(placed_uids):
         pod = state.items.get(uid)
         if pod is None:
             continue
-        part.nodes.add(pod.assigned_name)
+        node_names.add(pod.assigned_name)
         node = state.candidate_named(pod.pool, pod.assigned_name)
         domain = None if node is None else topology_value(node, key, state.related)
         if domain:
-            part.domains[key] = domain
-            return
+            return {key: domain}, node_names
+    return {}, node_names
 
 
 def _join_into_runs(parts: Iterable[GangRun]) -> list[GangRun]:

@@ -13,7 +13,7 @@ This module counts the wave of one gang run. `find_waves` says which members bel
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from berth_server.groups.model.absent import is_operated
+from berth_server.groups.model.absent import has_non_job_controller
 from berth_server.groups.model.runs import jobs_naming
 from berth_server.groups.model.succeeded import count_succeeded, record_of
 from berth_server.objects.frozen import Frozen
@@ -50,8 +50,7 @@ class Wave(Frozen):
         A Job says how many Pods it owes. An operator does not: its first replacement Pod may be the only one, or the
         first of three. So the queue holds such a wave back until its Pods stop arriving.
         """
-        # A Pod is operated if it has a controller other than a Job.
-        waiting = [item for item in self.live if not item.assigned and is_operated(item)]
+        waiting = [item for item in self.live if not item.assigned and has_non_job_controller(item)]
         if not waiting or self.size < minimum:
             return False
         if len(self.live) < minimum:
@@ -74,15 +73,15 @@ class Wave(Frozen):
 
 
 def count_wave(
-    group: Group, jobs: Sequence[JobProgress], live: Sequence[Item], succeeded: Sequence[Item], *, use_record: bool
+    group: Group, jobs: Sequence[JobProgress], live: Sequence[Item], succeeded: Sequence[Item], *, owns_record: bool
 ) -> Wave:
     """Count the done and the excused members of one run, from the run's Jobs and members.
 
-    A PodGroup keeps a record of its succeeded members, which may be deleted. `use_record` says that it is about this
-    run, and not about an earlier one.
+    A PodGroup keeps a record of its succeeded members, because they may be deleted. `owns_record` says that the record
+    is about this run, and not about an earlier one.
     """
     done = len(succeeded)
-    if use_record and record_of(group).count:
+    if owns_record and record_of(group).count:
         done = count_succeeded(group, {item.name for item in succeeded}, {item.name for item in live})
     excused_by_task = _count_excused_by_task(group, jobs, succeeded)
     if not jobs:

@@ -78,7 +78,7 @@ def _conditions_of_subtree(
     count = headcount(state, group)
     stored = read_conditions(group.conditions)
     condition_type = condition_types[group.kind]
-    is_scheduled = are_ancestors_scheduled and count.enough
+    is_scheduled = are_ancestors_scheduled and count.has_minimum
     was_scheduled = condition_type in stored and stored[condition_type].status == TRUE
 
     conditions = []
@@ -105,16 +105,15 @@ def _min_count_condition(
 
     `has_condition` is True if the group already has this condition.
     """
-    if count.enough:
+    if count.has_minimum:
         return OwnCondition(MIN_COUNT_SATISFIED, TRUE, SATISFIED)
-    if count.enough_soon:
+    if count.has_minimum_soon:
         return None  # reservations are about to complete the minimum
     if not count.active and not has_condition:
         return None  # the group has never had a scheduled member
     if not count.active and not count.waiting:
         return None  # no member runs or waits any more
     what = "members" if group.kind == POD_GROUP else "groups"
-    scheduled = count.there  # succeeded members count too
-    message = f"{scheduled} of {count.minimum} required {what} are scheduled"
+    message = f"{count.scheduled} of {count.minimum} required {what} are scheduled"
     reason = BELOW_MIN_COUNT if was_scheduled else PARTIALLY_BOUND
     return OwnCondition(MIN_COUNT_SATISFIED, FALSE, reason, message)

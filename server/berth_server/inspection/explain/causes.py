@@ -8,6 +8,10 @@ The first of these that applies wins:
 4. The item fits, and waits for something else, such as a volume, another scheduler or the queue.
 
 The search starts from an evaluation, so it works for the items of every scheduler. The queue is asked only in case 4.
+
+A member's cause depends on its whole tree, and evaluating a tree takes awaits. But an item's `Evaluation` is valid only
+until the next await. So the tree is evaluated first, by `cache_tree_of`, and the synchronous steps read it from the
+cache. `shared_cause` does both. Before `full_cause`, the caller must await `cache_tree_of` for an item of the cluster.
 """
 
 from collections.abc import Hashable
@@ -46,10 +50,10 @@ class CauseFinder:
         self._rejection_by_class: dict[Hashable, WaitCause | None] = {}
         """Why the items of each class fit nowhere, or None if they fit."""
         self._tree_by_gang_run: dict[Hashable, EvaluatedTree | None] = {}
-        """The value is None if the tree could not be evaluated."""
+        """Filled by `cache_tree_of`. The value is None if the tree could not be evaluated."""
 
-    async def prepare(self, item: Item) -> None:
-        """Do the slow work for an item of the cluster, such as evaluating its group. `full_cause` needs that."""
+    async def cache_tree_of(self, item: Item) -> None:
+        """Warm up the reader for an item of the cluster. If the item is a member, evaluate its tree and cache that."""
         reader = self._reader
         # A settled item cannot be scheduled as it is: it is assigned or invalid, for example.
         if reader.kind(item).eligibility.settled(item) or item.uid in reader.state.reserved:
@@ -65,7 +69,7 @@ class CauseFinder:
 
     async def shared_cause(self, item: Item) -> WaitCause:
         """Return the cause of a pending item of the cluster, with only the facts that are true of its whole class."""
-        await self.prepare(item)
+        await self.cache_tree_of(item)
         evaluation = self._evaluate(item)
         own_cause = cause_in_own_state(evaluation)
         if own_cause is not None:
@@ -138,7 +142,7 @@ class CauseFinder:
 
     def _cause_if_tried_now(self, evaluation: Evaluation, rejection: WaitCause | None) -> WaitCause:
         tree = self._tree_by_gang_run.get(gang_run_key(evaluation.item))
-        if tree is None:
+        if tree is None:  # the item has no group, or its tree was not evaluated
             return rejection or self._fitting_causes.find(evaluation)
 
         wait = self._cause_of_member(evaluation, rejection, tree)

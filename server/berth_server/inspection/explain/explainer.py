@@ -111,7 +111,7 @@ class Explainer:
         item = await self._reader.locate_for_cycle(request.item, request.read)
         if not isinstance(request.item, ExistingItem):
             return item, None
-        await causes.prepare(item)
+        await causes.cache_tree_of(item)
         place = await self.queue.place_of(item)
         # The state may have changed during the awaits, so look the item up again.
         return self._reader.find(request.item), place

@@ -6,7 +6,11 @@ ExplainPending is what `berth why` shows for a workload, a namespace or the clus
 2. Group the items by cause, such as 200 Pods with "insufficient cpu" and 3 with a missing claim.
 3. Explain the oldest item of each cause in full, with remedies, as the example for the others.
 
-The same is done for the Pods that are not ready, and for those that have restarted.
+The same is done for the Pods that are not ready, and for those that have restarted. The answer also names what is
+*stalled*: workloads whose Pods were never created, and running Pods with a pending resize.
+
+Explain is step 3 alone, for one item. In both calls the `Explainer` builds an item's answer, and an `Advisor`, which
+lives for one call, adds the root cause and the remedies.
 """
 
 from collections import Counter
@@ -62,13 +66,13 @@ class PendingExplainer:
         # A simulator of its own, so that an explanation does not wait for the long simulations of other callers.
         self._simulator = Simulator(service.reader)
 
-    async def explain_one(self, request: ExplainRequest) -> ExplainResult:
+    async def explain_item(self, request: ExplainRequest) -> ExplainResult:
         """Implement Explain."""
         advisor = self._new_advisor(request, search.WORK_FOR_ONE_REQUEST)
         explained = await self._explainer.explain(request, advisor.causes)
         return await advisor.add_advice(explained, request.item)
 
-    async def explain(self, request: ExplainPendingRequest) -> ExplainPendingResult:
+    async def explain_pending(self, request: ExplainPendingRequest) -> ExplainPendingResult:
         """Group the pending items of every scheduler by cause, and then the other Pods that are not ready."""
         self._reader.engines_of(request.read.profile)  # raises for an unknown profile
         await self._reader.require_view(request.read)

@@ -1,10 +1,15 @@
 """Finds the remedies for a pending item of Explain, such as "3 more Nodes like n1".
 
-Every search has the same three steps:
+There are three searches: for terminating items to wait for (`find_waiting`), for changes to the item or the cluster
+(`find_changes`), and for a way to finish a rollout that a volume blocks (`find_end_of_rollout`). Each has three steps:
 
 1. Collect the item's *pending set*: all items that wait together with it, and that a remedy must place too.
 2. Propose changes.
-3. Prove the proposals by simulation, from the least harmful one on.
+3. Prove the proposals by simulation, from the least harmful one on. If the item's controller would react to a change by
+   creating or deleting Pods, the proof is a *rehearsal*, which plays that controller on a copy of the cluster.
+
+The finder also words two kinds of facts that go with the remedies: what the item's controller has to do with its wait,
+and what an autoscaler will do for a group with a topology key.
 """
 
 from collections.abc import Callable, Hashable
@@ -67,8 +72,7 @@ class RemedyFinder:
 
     async def find_waiting(self, goal: Goal) -> search.Remedies:
         """Return the remedy "wait for these terminating items" if their end is enough, or else no remedy."""
-        state_without_them = await self._pending_sets.scan_once()
-        terminating = self._pending_sets.terminating_items
+        terminating, state_without_them = await self._pending_sets.index_items_once()
         if not terminating:
             return search.Remedies()
 
@@ -80,7 +84,7 @@ class RemedyFinder:
 
     async def find_changes(self, goal: Goal) -> search.Remedies:
         """Return proven changes with which an item that does not fit now would fit."""
-        await self._pending_sets.scan_once()
+        await self._pending_sets.index_items_once()  # so that the pending set includes the replicas
         census = await self.rollouts.census_to_rehearse(goal.item)
         rollout = await self.rollouts.read_rollout(census)
         if rollout is not None:
@@ -146,7 +150,7 @@ class RemedyFinder:
             pending_set=pending_set,
             effort=effort,
             effort_for_rehearsals=self._effort_for_rehearsals,
-            is_local=_can_only_go_where_cluster_changes(pending_set, proposed.cycle),
+            needs_only_changed_candidates=_can_only_go_where_cluster_changes(pending_set, proposed.cycle),
         )
         return await search.find_remedies(proposed.ladders, prover.prove)
 

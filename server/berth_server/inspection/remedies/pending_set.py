@@ -69,34 +69,40 @@ class PendingSet(Frozen):
         return all(member.template == self.item.template for member in self.members)
 
 
+class TerminatingItems(NamedTuple):
+    """The items that hold capacity and are being deleted."""
+
+    items: list[Item]
+    state_without_them: Trial
+
+
 class PendingSetFinder:
-    """Builds the pending sets of one call. It knows of replicas and terminating items only after `scan_once`."""
+    """Builds the pending sets of one call. Until `index_items_once` has run, it finds no replicas of an item."""
 
     def __init__(self, reader: Reader, read: ReadOptions, pause: ShortSteps) -> None:
         self._reader = reader
         self._read = read
         self._pause = pause
-        self.terminating_items: list[Item] = []
-        self._state_without_terminating: Trial | None = None
-        """None until the scan has run."""
+        self._terminating: TerminatingItems | None = None
+        """None until the items are indexed."""
         self._replicas: defaultdict[Hashable, list[Item]] = defaultdict(list)
         """The pending items that have an owner and no group, by (namespace, `Kind/name` of the direct owner)."""
 
-    async def scan_once(self) -> Trial:
-        """Find the terminating items and the pending replicas. Return the state without the terminating items."""
-        if self._state_without_terminating is not None:
-            return self._state_without_terminating
+    async def index_items_once(self) -> TerminatingItems:
+        """Index the pending replicas for `find`, and return the terminating items, which the same scan finds."""
+        if self._terminating is not None:
+            return self._terminating
 
         all_items = list(self._reader.state.items.values())
         items = await self._pause.filtered(all_items, _is_terminating_or_unassigned)
-        self.terminating_items = search.terminating_items(items)
+        terminating = search.terminating_items(items)
         for item in items:
             if item.stage is Stage.PENDING and item.owners and not item.group:
                 self._replicas[item.namespace, revision_name(item)].append(item)
 
-        terminating_uids = [item.uid for item in self.terminating_items]
-        self._state_without_terminating = Trial(self._reader.state, terminating_uids)
-        return self._state_without_terminating
+        state_without_them = Trial(self._reader.state, [item.uid for item in terminating])
+        self._terminating = TerminatingItems(terminating, state_without_them)
+        return self._terminating
 
     async def find(self, goal: Goal, rollout: CurrentRollout | None = None) -> PendingSet | None:
         """Return all that must fit together with the goal's item, or None if its group cannot be evaluated."""

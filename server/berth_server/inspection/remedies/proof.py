@@ -48,7 +48,7 @@ class PendingProver(Frozen):
     pending_set: PendingSet
     effort: search.Effort
     effort_for_rehearsals: search.Effort
-    is_local: bool
+    needs_only_changed_candidates: bool
     """Whether the items can only go where the cluster changes, so that a fork needs just the changed candidates."""
 
     async def prove(self, proposal: Proposal) -> Remedy | None:
@@ -70,12 +70,12 @@ class PendingProver(Frozen):
         """Return a prover for the DaemonSet's pending Pods on all Nodes, which share the template that is edited."""
         item = self.pending_set.item
         all_pods = self.pending_sets.gang_of_replicas(item, revision_name(item))
-        return replace(self, pending_set=replace(self.pending_set, tree=all_pods), is_local=False)
+        return replace(self, pending_set=replace(self.pending_set, tree=all_pods), needs_only_changed_candidates=False)
 
     async def prove_as_given(self, proposal: Proposal) -> Remedy | None:
         """Try the proposal on exactly this pending set. Raises PlacementError and LimitReachedError."""
         rollout = self.pending_set.rollout
-        if rollout is not None and rollout.acts_on(proposal):
+        if rollout is not None and rollout.needs_rehearsal(proposal):
             return await self._prove_by_rehearsal(rollout, proposal)
 
         candidate_names = await self._place_after_change(proposal)
@@ -100,13 +100,13 @@ class PendingProver(Frozen):
         if changes_cluster:
             return await self._place_on_fork(proposal)
 
-        evaluation_count = 1 if self.is_local else len(self.pending_set.members)
+        evaluation_count = 1 if self.needs_only_changed_candidates else len(self.pending_set.members)
         self.effort.spend(len(self.reader.state.candidates) * evaluation_count)
         return await place_on_trial(self.reader, self.pending_set, proposal, self.read.profile, self.pause)
 
     async def _place_on_fork(self, proposal: Proposal) -> list[str] | None:
         only_uids = None
-        if self.is_local and not proposal.related:
+        if self.needs_only_changed_candidates and not proposal.related:
             only_uids = self._uids_of_involved_candidates(proposal)
         async with self._changed_fork(proposal, self.effort, only_uids) as simulation:
             return await place_on_trial(simulation.reader, self.pending_set, proposal, self.read.profile, self.pause)

@@ -1,8 +1,8 @@
 """The state of a Deployment's or a StatefulSet's rollout, as far as remedies depend on it.
 
 That the Pending Pods would fit after a change proves little if their controller then creates or deletes Pods. For
-example, lower requests start a rollout, in which new Pods must fit beside the old ones. `CurrentRollout.acts_on` says
-whether a proposed change is of that sort, and so needs a rehearsal.
+example, lower requests start a rollout, in which new Pods must fit beside the old ones. A change of that sort needs a
+*rehearsal*, which plays the controller on a copy of the cluster: see `CurrentRollout.needs_rehearsal`.
 
 A Pod is *outdated* if it has an earlier template than the controller's current one.
 """
@@ -180,8 +180,8 @@ class CurrentRollout:
         if self.is_updating and not self._model.policy.is_paused:
             yield Ladder(parts=[NO_CHANGE], propose=lambda _parts: NO_CHANGE)
 
-    def acts_on(self, proposal: Proposal) -> bool:
-        """Whether the controller would create or delete Pods after the change, so that it needs a rehearsal."""
+    def needs_rehearsal(self, proposal: Proposal) -> bool:
+        """Whether the controller would create or delete Pods after the change."""
         if self._model.policy.is_paused:
             return False
         # A change of a claim, or a wait for terminating Pods, is tried on the Pending Pods alone.

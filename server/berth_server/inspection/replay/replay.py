@@ -3,6 +3,12 @@
 Live scheduling caches results for items with equal scheduling inputs. A replay runs every plugin instead, so it also
 tests that cache. Each state is restored from the undo log and nothing is reserved, so a decision that comes out
 differently does not affect the other decisions.
+
+How much can be repeated depends on the decision:
+
+- One that was made on a single snapshot, for an item or a tree, is repeated whole.
+- Of a tree that was placed while the state changed, each placement is only run through the filters.
+- Of a preemption, only the priorities of the victims are checked, and that the preemptor fits without them.
 """
 
 from collections import defaultdict
@@ -21,7 +27,7 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Placed
 from berth_server.inspection.replay.dump import Dump
-from berth_server.inspection.replay.restore import Restored
+from berth_server.inspection.replay.restore import StateRewinder, load_dump
 from berth_server.objects.clock import StoppedClock
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
@@ -73,14 +79,15 @@ async def replay(
 
     Raises PlacementError INVALID_FIELD if `service` lacks a profile that was used.
     """
-    restored = Restored(service, dump)
+    load_dump(service, dump)
+    rewinder = StateRewinder(service, dump)
     # The undo log only leads backwards, so the newest step comes first.
     steps = sorted(_plan_steps(dump), key=lambda step: step.generation, reverse=True)
     results: dict[str, Result] = {}
     for done_count, step in enumerate(steps):
         progress(done_count, len(steps))
         decision = step.decision
-        restored.rewind(step.generation)
+        rewinder.rewind(step.generation)
         clock.set(decision.wall, decision.monotonic)
         result_so_far = results.get(decision.id, decision.result)
         results[decision.id] = await _run_step(service, step, result_so_far)

@@ -13,8 +13,42 @@ from berth_server.state.freshness import Pulse
 from berth_server.state.journal import Table
 
 
-class Restored:
-    """A dump's state, loaded into `service`. Plugins read it just as they read a live state."""
+def load_dump(service: PlacementService, dump: Dump) -> None:
+    """Load a dump into an empty service. Plugins read its state just as they read a live state."""
+    _load_state(service, dump)
+    _load_queue(service, dump)
+    service.decisions.restore(dump.decisions)
+    service.state.take_events()  # drops the events, so that loading wakes nothing in the queue
+    service.state.generation = dump.header.generation
+
+
+def _load_state(service: PlacementService, dump: Dump) -> None:
+    for related in dump.related:
+        service.state.put_related(related)
+    for candidate, availability in dump.candidates:
+        _put_candidate(service, candidate, availability)
+    for group in dump.groups:
+        service.state.put_group(group)
+    for item in dump.items:
+        service.state.put_item(item)
+        service.cycle.rivals.follow(None, item)  # notes it as new, if it is a pending Pod of another scheduler
+    for reservation in dump.reservations:
+        service.reservations.restore(reservation)
+    for holder, assumed in dump.assumed:
+        service.state.assume(holder, assumed)
+
+
+def _load_queue(service: PlacementService, dump: Dump) -> None:
+    state = service.state
+    for entry in dump.queue:
+        # The queue was listed after the state was captured, so it may contain newer items.
+        is_in_state = entry.key.uid in state.items or state.groups.get(entry.key.uid) is not None
+        if is_in_state:
+            service.queue.restore(entry)
+
+
+class StateRewinder:
+    """Takes the state of a service back in time, with the undo log of the dump that `load_dump` has put there."""
 
     def __init__(self, service: PlacementService, dump: Dump) -> None:
         self._service = service
@@ -24,35 +58,6 @@ class Restored:
 
         A deletion removes the item before its reservation, so undoing it yields the reservation first.
         """
-        self._load_state(dump)
-        self._load_queue(dump)
-        service.decisions.restore(dump.decisions)
-        service.state.take_events()  # drops the events, so that loading wakes nothing in the queue
-        service.state.generation = dump.header.generation
-
-    def _load_state(self, dump: Dump) -> None:
-        service = self._service
-        for related in dump.related:
-            service.state.put_related(related)
-        for candidate, availability in dump.candidates:
-            self._put_candidate(candidate, availability)
-        for group in dump.groups:
-            service.state.put_group(group)
-        for item in dump.items:
-            service.state.put_item(item)
-            service.cycle.rivals.follow(None, item)  # notes it as new, if it is a pending Pod of another scheduler
-        for reservation in dump.reservations:
-            service.reservations.restore(reservation)
-        for holder, assumed in dump.assumed:
-            service.state.assume(holder, assumed)
-
-    def _load_queue(self, dump: Dump) -> None:
-        state = self._service.state
-        for entry in dump.queue:
-            # The queue was listed after the state was captured, so it may contain newer items.
-            is_in_state = entry.key.uid in state.items or state.groups.get(entry.key.uid) is not None
-            if is_in_state:
-                self._service.queue.restore(entry)
 
     def rewind(self, generation: int) -> None:
         """Undo every change since `generation`, which the undo log must still cover. The queue is not rewound."""
@@ -78,7 +83,7 @@ class Restored:
                 state.put_related(value)
             case Table.CANDIDATES:
                 candidate, availability = value
-                self._put_candidate(candidate, availability)
+                _put_candidate(self._service, candidate, availability)
             case Table.GROUPS:
                 state.put_group(value)
             case Table.ITEMS:
@@ -87,11 +92,6 @@ class Restored:
                 self._put_reservation(key, value)
             case Table.ASSUMED:
                 state.assume(key, value)
-
-    def _put_candidate(self, candidate: Candidate, availability: int) -> None:
-        """Store a candidate with the code of availability from the dump, without evaluating its heartbeat again."""
-        pulse = _pulse_for(candidate, availability)
-        self._service.state.put_candidate(candidate, monotonic=0.0, wall=0, pulse=pulse)
 
     def _put_item(self, item: Item) -> None:
         self._service.state.put_item(item)
@@ -121,6 +121,12 @@ class Restored:
                 state.unreserve(key)
             case Table.ASSUMED:
                 state.assume(key, ())
+
+
+def _put_candidate(service: PlacementService, candidate: Candidate, availability: int) -> None:
+    """Store a candidate with the code of availability from the dump, without evaluating its heartbeat again."""
+    pulse = _pulse_for(candidate, availability)
+    service.state.put_candidate(candidate, monotonic=0.0, wall=0, pulse=pulse)
 
 
 def _pulse_for(candidate: Candidate, availability: int) -> Pulse:

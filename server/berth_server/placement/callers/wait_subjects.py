@@ -138,9 +138,9 @@ class WaitSubjects:
             return False  # the tree is invalid
 
         count = headcount(state, root)
-        if count.enough:
+        if count.has_minimum:
             return True  # its assigned members reach the minimum
         # A gang that was scaled below its minimum needs only the members that are left.
         has_all_needed_members = count.may_bind
-        some_are_only_reserved = bool(count.coming)
+        some_are_only_reserved = bool(count.reserved)
         return has_all_needed_members and not some_are_only_reserved

@@ -59,7 +59,7 @@ def why_left_to_caller(reader: Reader, subjects: Sequence[Item | Group], *, only
     if root is None or not _is_partly_bound(reader, root):
         return Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(WAITING_FOR_CALLER,))
     count = headcount(reader.state, root)
-    message += f", while {root.title} is bound in part ({count.there} of {count.minimum})"
+    message += f", while {root.title} is bound in part ({count.scheduled} of {count.minimum})"
     message += "; remove the label to let Berth place the rest"
     return Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(WAITING_FOR_CALLER, PARTLY_BOUND))
 

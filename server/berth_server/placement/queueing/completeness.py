@@ -11,7 +11,7 @@ together. There are two such cases:
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from berth_server.groups.model.absent import is_operated
+from berth_server.groups.model.absent import has_non_job_controller
 from berth_server.groups.model.assembly import IncompleteReason, InvalidTree, members_below, root_of
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import next_wave
@@ -72,7 +72,7 @@ class TreeCompleteness:
         if _group_if_live(before) == _group_if_live(after):
             return
         for item in (before, after):
-            if item is None or not item.group or not is_operated(item):
+            if item is None or not item.group or not has_non_job_controller(item):
                 continue
             name = (item.namespace, item.group)
             # Only a waiting member extends the wait. Running members that keep ending must not extend it forever.
@@ -125,7 +125,7 @@ class TreeCompleteness:
         """Whether some of a PodGroup's members wait, but not all, and those that wait belong to an operator."""
         waiting_uids = self._waiting.uids_in(leaf)
         waits_in_part = 0 < len(waiting_uids) < self._state.groups.size(leaf)
-        return waits_in_part and all(is_operated(self._state.items[uid]) for uid in waiting_uids)
+        return waits_in_part and all(has_non_job_controller(self._state.items[uid]) for uid in waiting_uids)
 
     def _why_more_may_arrive(self, top: Group) -> str:
         """Return a message if a part of a wave could start while the rest is being created, or else ""."""

@@ -64,7 +64,7 @@ JOB = related_job(job_progress("Job/j", 4, done=3, owed=3))
         pytest.param(
             gang_group(),
             [*running("a"), *pods("b"), *pods("cd", phase="Succeeded"), *running("e", terminating=True)],
-            Headcount(4, there=3, coming=0, active=1, waiting=1),
+            Headcount(4, scheduled=3, reserved=0, active=1, waiting=1),
             id="successes count, and a member that leaves does not",
         ),
         pytest.param(
@@ -100,8 +100,8 @@ def test_a_composite_counts_its_children():
 
 @pytest.mark.parametrize(("minimum", "want"), [(3, "111"), (4, "011"), (5, "011"), (6, "001"), (9, "001"), (10, "000")])
 def test_what_a_headcount_allows(minimum, want):
-    count = Headcount(minimum, there=3, coming=2, active=1, waiting=8, absent=4)
-    assert (count.enough, count.enough_soon, count.may_bind) == tuple(digit == "1" for digit in want)
+    count = Headcount(minimum, scheduled=3, reserved=2, active=1, waiting=8, absent=4)
+    assert (count.has_minimum, count.has_minimum_soon, count.may_bind) == tuple(digit == "1" for digit in want)
     assert (count.succeeded, count.size) == (2, 17)
 
 

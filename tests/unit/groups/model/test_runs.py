@@ -139,7 +139,7 @@ def test_a_run_adds_up_its_controllers():
     first.domains = {"rack": "a"}
     first.nodes = {"n1"}
     first.wants_all = first.is_presumed_whole = first.is_active = True
-    first.is_operated = False
+    first.has_only_non_job_controllers = False
     first.copy_of = "Ray/a"
     second = GangRun([2], [2], [WorkloadStart("Job/b", "")], size=2, replicas=3, minimum=3, created=8, last_job_ended=8)
     second.domains = {"rack": "b", "zone": "z"}
