@@ -163,7 +163,7 @@ ALLOWED = {
     "client/berth/application/fields.py": ["read_bytes"],
     "client/berth/revision.py": ["read_text"],
     "client/berth/ui/rendering.py": ["read_text"],
-    "client/berth/ui/server.py": ["read_text"],
+    "client/berth/ui/server.py": ["read_text", "read_text"],
     # One call locks a folder, and the other only writes.
     "server/berth_server/kube/client/kubeconfig_writer.py": ["open", "open"],
     # OpenSSL takes only paths. Each of these files has passed `read_bytes` first.

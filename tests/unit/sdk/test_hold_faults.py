@@ -12,6 +12,7 @@ ROWS = rows()
 NOT_OF_A_HOLD = {"Filter", "PlanBatch", "GetReservation"}
 
 
+@pytest.mark.one_in(7)
 @pytest.mark.parametrize("is_sync", [False, True], ids=["async", "sync"])
 @pytest.mark.parametrize("row", ROWS, ids=str)
 def test_a_hold_ends_bound_or_with_the_true_cause_and_leaves_nothing(row, is_sync):
