@@ -13,6 +13,7 @@ What the stores are built from:
 - `informer`: the list and watch of one resource.
 - `lister`: the single list of one resource, for a snapshot.
 - `write_sender`, `write_timeout`: the request of one write, and how much time the API server gets for it.
+- `protobuf_patch`: changes an object in protobuf, for a write that must keep all other bytes.
 
 Writing:
 

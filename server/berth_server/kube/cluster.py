@@ -4,7 +4,8 @@ Lists and watches go to one `Informer` for each kind. Writes are built here and 
 the timeout and turns a failure into a KubeError.
 
 Writes are not retried here, because only the caller knows which other writes are in flight. If the connection closes
-during a write, the outcome is unknown and the caller must resolve it.
+during a write, the outcome is unknown and the caller must resolve it. One write has a second form: if the API
+server refuses an ExactPatch as invalid, the change is sent again as an update in protobuf.
 """
 
 from collections.abc import AsyncIterator, Mapping
@@ -21,10 +22,10 @@ from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGI
 from berth_server.kube.client.discovery import minor_version
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer
+from berth_server.kube.protobuf_patch import PROTOBUF_TYPE, patch_protobuf
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.write_sender import WriteSender
 from berth_server.kube.write_timeout import WriteTimeout
-from berth_server.objects import wire
 from berth_server.objects.clock import Clock
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.repair import decode_served
@@ -34,15 +35,6 @@ from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
 _NO_SUBRESOURCE: Final = ""
-
-# An object in protobuf is these magic bytes and then an envelope, which has the object in one of its fields. A path
-# lists the field numbers that lead from the envelope to a value.
-_PROTOBUF: Final = "application/vnd.kubernetes.protobuf"
-_PROTOBUF_MAGIC: Final = b"k8s\0"
-_OBJECT_FIELD: Final = 2
-_METADATA_FIELD: Final = 1
-_UID_PATH: Final = (_OBJECT_FIELD, _METADATA_FIELD, 5)
-_RESOURCE_VERSION_PATH: Final = (_OBJECT_FIELD, _METADATA_FIELD, 6)
 
 
 class _Written(msgspec.Struct):
@@ -185,12 +177,12 @@ class KubernetesStore(Store):
         the API server may refuse as a change. An update in protobuf keeps the bytes.
         """
         path = self._scheme.api(write.kind).path(write.namespace, write.name)
-        stored = await self._connection.request("GET", path, accept=_PROTOBUF)
+        stored = await self._connection.request("GET", path, accept=PROTOBUF_TYPE)
         if stored.code != HTTPStatus.OK:
             raise read_failure(stored.code, stored.body, stored.retry_after)
 
-        patched = _patch_protobuf(stored.body, write)
-        return await self._sender.send("PUT", ref, write.subresource, patched, _PROTOBUF)
+        patched = patch_protobuf(stored.body, write)
+        return await self._sender.send("PUT", ref, write.subresource, patched, PROTOBUF_TYPE)
 
 
 def _preconditions(write: ObjectWrite) -> dict[str, str]:
@@ -203,15 +195,6 @@ def _preconditions(write: ObjectWrite) -> dict[str, str]:
 
 def _identity_in(answer: Response) -> Identity:
     return decode_served(_written_decoder, answer.body).metadata
-
-
-def _patch_protobuf(stored: bytes, write: ExactPatch) -> bytes:
-    """Return the stored object with the patch and its preconditions. All other bytes stay as they are."""
-    envelope = stored.removeprefix(_PROTOBUF_MAGIC)
-    envelope = wire.replaced(envelope, (_OBJECT_FIELD, *write.path), write.values)
-    envelope = wire.replaced(envelope, _UID_PATH, [write.uid.encode()])
-    envelope = wire.replaced(envelope, _RESOURCE_VERSION_PATH, [str(write.version).encode()])
-    return _PROTOBUF_MAGIC + envelope
 
 
 def _binding_manifest(ref: ObjectRef, target: str, **preconditions: str) -> dict[str, Any]:

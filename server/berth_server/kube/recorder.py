@@ -2,6 +2,17 @@
 
 Recording never blocks: Events wait in bounded queues, and only what overflows them is dropped. Warnings with the same
 object, reason and note (apart from its numbers) form a series: one Event with a count, updated at most once a minute.
+
+The way of an Event:
+
+1. `record` counts a warning in its series. It queues the Event unless that is already queued or in flight, or is an
+   update that comes too soon.
+2. `run` takes Events from the queues in the order of `_Queue`. While the binds are busy, an Event waits for up to
+   YIELD_SECONDS, unless it reports a disruption.
+3. `_deliver` sends it. After a transient failure, the Event goes to the queue of retries.
+
+For example, a Pod is rejected at 0 s, 20 s and 70 s. The first creates the Event, the second is only counted, and the
+third patches the Event's count to 3.
 """
 
 import asyncio
@@ -31,6 +42,7 @@ PER_SECOND: Final = 200.0
 MAX_QUEUED: Final = 12_000
 """The size of each queue. It holds a burst of 10,000 items, and the Events of their groups."""
 MAX_SERIES: Final = MAX_QUEUED
+"""The most series that are remembered."""
 YIELD_SECONDS: Final = 30.0
 """How long an Event waits for a pause in the binds."""
 RETRY_SECONDS: Final = 5.0
@@ -99,7 +111,7 @@ class EventRecorder(Recorder):
         self._metrics = metrics
         self._now = now
         self._monotonic = monotonic
-        self._busy = busy
+        self._are_binds_busy = busy
         self._series: OrderedDict[_SeriesKey, OutgoingEvent] = OrderedDict()
         """The Event of each recent series. The series that was seen longest ago comes first."""
         self._queues = {queue: deque[OutgoingEvent]() for queue in _Queue}
@@ -125,13 +137,13 @@ class EventRecorder(Recorder):
             last_seen=now,
         )
         if event_type == "Warning":
-            event = self._join_series(event, now)
+            event = self._count_in_series(event, now)
 
         if _needs_sending(event, now):
             event.queued_at = now
             self._enqueue(event, queue)
 
-    def _join_series(self, occurrence: OutgoingEvent, now: float) -> OutgoingEvent:
+    def _count_in_series(self, occurrence: OutgoingEvent, now: float) -> OutgoingEvent:
         """Count an occurrence, and return the Event of its series. That is the occurrence itself if it is the first."""
         key = _SeriesKey(occurrence.regarding.uid, occurrence.reason, without_counts(occurrence.note))
         event = self._series.pop(key, None)
@@ -197,7 +209,7 @@ class EventRecorder(Recorder):
     def _take_next(self) -> OutgoingEvent | None:
         """Remove and return the next Event that may be sent now, or None if all must wait."""
         now = self._monotonic()
-        is_busy = self._busy()
+        is_busy = self._are_binds_busy()
         for queue, events in self._queues.items():
             if not events:
                 continue
@@ -244,6 +256,7 @@ class EventRecorder(Recorder):
 
 
 def _needs_sending(event: OutgoingEvent, now: float) -> bool:
+    """Whether to queue the Event now. A series that the API server already has is updated only every REPEAT_SECONDS."""
     if event.is_pending:
         return False
     if event.is_created:

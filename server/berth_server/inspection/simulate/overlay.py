@@ -14,7 +14,7 @@ import msgspec
 
 from berth_server.api.requests import HypotheticalItem
 from berth_server.api.simulation import Step, StepName, StepResult
-from berth_server.kinds.pod.simulation.changes import applied_over
+from berth_server.kinds.pod.simulation.manifest_changes import applied_over
 from berth_server.objects.admission import APPLIED, Admitted
 from berth_server.objects.followed import Role
 from berth_server.objects.related import Related, RelatedKey

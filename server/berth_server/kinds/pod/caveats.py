@@ -14,7 +14,7 @@ from berth_server.kinds.pod.model.affinity import PlacedTerm, Term, TermRole
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.related import NAMESPACE
 from berth_server.kinds.pod.volumes.claims import binding_caveats
-from berth_server.kinds.pod.volumes.limits import limit_blockers, limit_caveats
+from berth_server.kinds.pod.volumes.unknown_limits import limit_blockers, limit_caveats
 from berth_server.objects.item import Item
 from berth_server.objects.related import CANDIDATES
 from berth_server.objects.selectors import EVERYTHING, NOTHING

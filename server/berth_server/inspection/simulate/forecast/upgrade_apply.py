@@ -22,7 +22,7 @@ from berth_server.kinds.pod.controllers.initial_models import MAX_REPLICAS
 from berth_server.kinds.pod.controllers.merging import keep_omitted
 from berth_server.kinds.pod.controllers.refusals import refusal_of_update
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.simulation.changes import daemon_candidates
+from berth_server.kinds.pod.simulation.daemon_nodes import daemon_candidates
 from berth_server.objects.template import at
 from berth_server.objects.updates import ReleasePhase, Strategy, UpdatePolicy
 

@@ -93,7 +93,7 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
             # All default constraints have the same selector, and so the same counts.
             pods_per_node = (matching_pods_per_node(selector, item, view),) * len(self._soft_defaults)
         are_built_in = self._soft_defaults is SYSTEM_DEFAULTS
-        soft = SoftSpreads(self._soft_defaults, pods_per_node, needs_every_key=not are_built_in)
+        soft = SoftSpreads(self._soft_defaults, pods_per_node, ignores_nodes_without_key=not are_built_in)
         return _Spreading(needs, spread_filter_codes(needs, item, view), soft)
 
     @override
@@ -135,7 +135,7 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
 
 def _prepare_own_constraints(needs: PodNeeds, item: Item, view: View) -> _Spreading:
     pods_per_node = tuple(matching_pods_per_node(spread.selector, item, view) for spread in needs.preferred_spreads)
-    soft = SoftSpreads(needs.preferred_spreads, pods_per_node, needs_every_key=True)
+    soft = SoftSpreads(needs.preferred_spreads, pods_per_node, ignores_nodes_without_key=True)
     return _Spreading(needs, spread_filter_codes(needs, item, view), soft)
 
 

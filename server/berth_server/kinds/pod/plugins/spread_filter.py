@@ -3,6 +3,11 @@
 With the Pod added, the Node's domain may have at most `maxSkew` more matching Pods than the emptiest domain. With 2, 2
 and 1 Pods in three zones and `maxSkew: 1`, only the third zone is feasible. The number of Pods in the emptiest domain
 is the *global minimum*. It counts as 0 if there are fewer domains than `minDomains`.
+
+Not every Node counts for its domain: see `_Scope`. A Node that lacks the topology key is rejected for that reason.
+
+A waiting Pod that has a hold on a Node counts only while that Node is evaluated, as a nominated Pod does in
+kube-scheduler. With a hold in the third zone above, its Node sees 2, 2 and 2 Pods. All other Nodes see 2, 2 and 1.
 """
 
 from collections import Counter
@@ -69,13 +74,14 @@ def _nodes_above_max_skew(spread: Spread, scope: _Scope, item: Item, view: View)
     minimum = _global_minimum(spread, scope, pods_per_domain)
     pods_in_domain_of_row = domains.spread(pods_per_domain)  # copies each domain's count to its rows
 
-    # As with nominated Pods in kube-scheduler, the owners of holds count only when their own Node is evaluated.
+    # Add the waiting Pods that have a hold, each to its own row only.
     for row, held_pods in _held_pods_by_row(spread, item, view).items():
         if not scope.is_counted[row]:
             continue
         with_held_pods = pods_per_domain.copy()
         with_held_pods[domains.codes[row]] += held_pods
-        # They can also raise the minimum, again for this row alone. Lowering the row's count has the same effect.
+        # They can also raise the minimum for this row. All rows are compared with one minimum below, so the rise is
+        # subtracted from the row's count instead.
         rise_of_minimum = _global_minimum(spread, scope, with_held_pods) - minimum
         pods_in_domain_of_row[row] += held_pods - rise_of_minimum
 

@@ -2,6 +2,12 @@
 
 For each constraint, a Node gets a *penalty*: the number of matching Pods in its domain times log(number of domains +
 2), plus `maxSkew` - 1. The Node with the lowest sum of penalties scores best. The formulas are kube-scheduler's.
+Only the domains of the Nodes that are being scored count for that number. There are three special cases:
+
+- With the hostname as the key, each Node is a domain of its own, so its Pods need no summing.
+- Under the Pod's own constraints or a profile's defaults, a Node that lacks any of the topology keys is *ignored*: it
+  scores 0, and its Pods count for no domain.
+- Under the built-in defaults, such a Node is scored. It only gets no penalty for the key that it lacks.
 """
 
 import math
@@ -34,7 +40,7 @@ class SoftSpreads(Frozen):
     """The Pod's own constraints, or the defaults. The selectors of the defaults are placeholders."""
     pods_per_node: tuple[Int64s, ...]
     """For each constraint, the number of matching Pods on each row."""
-    needs_every_key: bool
+    ignores_nodes_without_key: bool
     """Whether a Node that lacks a topology key is ignored. The built-in defaults skip only the missing key."""
 
     def penalties(self, needs: PodNeeds, view: View, rows: Rows) -> Int64s:
@@ -44,16 +50,16 @@ class SoftSpreads(Frozen):
 
         keys = tuple(spread.topology_key for spread in self.spreads)
         has_all_keys = view.facet(("labelled", keys), lambda _: nodes_with_all_keys(self.spreads, view))
-        if not self.needs_every_key or has_all_keys.all():
-            return self._sum_penalties(needs, view, rows, only_nodes=None)
+        if not self.ignores_nodes_without_key or has_all_keys.all():
+            return self._sum_penalties(needs, view, rows, counted_nodes=None)
 
         is_scored = has_all_keys[rows]
         penalties = np.full(len(rows), _IGNORED, np.int64)
-        penalties[is_scored] = self._sum_penalties(needs, view, rows[is_scored], only_nodes=has_all_keys)
+        penalties[is_scored] = self._sum_penalties(needs, view, rows[is_scored], counted_nodes=has_all_keys)
         return penalties
 
-    def _sum_penalties(self, needs: PodNeeds, view: View, rows: Rows, only_nodes: Mask | None) -> Int64s:
-        """Add up the penalties of all constraints. If `only_nodes` is given, Pods on other Nodes do not count."""
+    def _sum_penalties(self, needs: PodNeeds, view: View, rows: Rows, counted_nodes: Mask | None) -> Int64s:
+        """Add up the penalties of all constraints. Only Pods on `counted_nodes` count; None means all."""
         sums = np.zeros(len(rows), np.float64)
         for spread, pods_per_node in zip(self.spreads, self.pods_per_node, strict=True):
             domains = _scored_domains(view, spread.topology_key)
@@ -61,8 +67,8 @@ class SoftSpreads(Frozen):
                 penalties = _penalties_by_node(spread, pods_per_node, rows)
             else:
                 is_counted = nodes_included_by_policies(spread, needs, view)
-                if only_nodes is not None:
-                    is_counted = is_counted & only_nodes
+                if counted_nodes is not None:
+                    is_counted = is_counted & counted_nodes
                 penalties = _penalties_by_domain(spread, domains, pods_per_node, is_counted, rows)
 
             if domains.has_label is not None:

@@ -1,8 +1,11 @@
-"""Builds the Pods, Nodes and related objects that a simulation adds or changes.
+"""Implements `KindSimulation` for Pods: builds the Pods and Nodes that a simulation adds or changes.
 
-For "what if two Nodes were added?", `PodSimulation.replica` copies an existing Node: such a copy is a *replica*. For a
-drain, `cordoned` closes the Node, and `recreated` gives the successor of each of its Pods. The functions at the end
-rewrite manifests, and find the Nodes of a DaemonSet. All return new objects, and none changes the state.
+- "What if this manifest were applied?" `admit` predicts what the API server would store.
+- "What if two Nodes were added?" `replica_rank` says which existing Node is the best model, and `replica` copies it.
+  Here a *replica* is always such a copy of a Node, and never a Pod of a Deployment.
+- "What if this Node were drained?" `cordoned` closes the Node, and `recreated` gives the successor of each of its Pods.
+
+All methods return new objects, and none changes the state.
 """
 
 from collections.abc import Iterable, Mapping
@@ -11,8 +14,6 @@ from itertools import chain
 from math import ceil
 from typing import Final
 
-import msgspec
-import numpy as np
 from typing_extensions import override
 
 from berth_server.framework.simulation import KindSimulation
@@ -22,19 +23,8 @@ from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.node import NodeFacts, facts_of
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import is_counted, parse_resource_list
-from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.model.taints import (
-    CONTROL_PLANE_KEYS,
-    LASTING,
-    NO_SCHEDULE,
-    UNSCHEDULABLE,
-    Toleration,
-)
-from berth_server.kinds.pod.plugins.nodes import nodes_selected_by, tolerated
-from berth_server.kinds.pod.related import NAMESPACE
+from berth_server.kinds.pod.model.taints import CONTROL_PLANE_KEYS, LASTING, UNSCHEDULABLE
 from berth_server.kinds.pod.simulation.admission.chain import admit, admit_group, admit_related
-from berth_server.kinds.pod.simulation.admission.policies import ResourceQuota, with_usage
-from berth_server.kinds.pod.simulation.admission.values import objects_in_list
 from berth_server.kinds.pod.volumes.capacity import replica_reports
 from berth_server.kinds.pod.volumes.facts import CSI_NODE
 from berth_server.kinds.pod.volumes.templates import with_new_claims
@@ -44,15 +34,10 @@ from berth_server.objects.faults import Faults
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
-from berth_server.objects.template import JSON, at
 from berth_server.state.indexes import Indexes
-from berth_server.state.view import View
 
-_REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 NAME_LABELS: Final = ("/hostname", "/node", "/nodename", "/nodeid")
 """The endings of labels that can hold a Node's name. Drivers of local storage select a Node by such a label."""
-_BOUND_ONCE: Final = ("PersistentVolumeClaim", "PersistentVolume", "ResourceClaim")
-"""Applying a manifest over an object of these kinds changes neither its binding nor its allocation."""
 
 
 class PodSimulation(KindSimulation):
@@ -96,6 +81,7 @@ class PodSimulation(KindSimulation):
         lasting_taints = tuple(taint for taint in original.taints if taint.role in LASTING)
         facts = NodeFacts(lasting_taints, features=original.features)
 
+        # Wherever a label has the model's name, the new Node needs its own name, or the two would share a domain.
         labels = {HOSTNAME: candidate.name, **(candidate.labels or {})}
         name_labels = _labels_holding_name(labels, candidate.name)
         new_labels = labels | dict.fromkeys(name_labels, name)
@@ -141,72 +127,6 @@ def _is_healthy(node: Candidate) -> bool:
 
 
 def _labels_holding_name(labels: Mapping[str, str], node_name: str) -> dict[str, str]:
-    """Return the labels whose value is the Node's name or host name. A copy needs its own name there."""
+    """Return the labels whose value is the Node's name or host name."""
     names = (node_name, labels[HOSTNAME])
     return {key: value for key, value in labels.items() if key.endswith(NAME_LABELS) and value in names}
-
-
-def routed_manifest(manifest: bytes, scheduler: str) -> bytes:
-    """Return a Pod's manifest with `scheduler` as its schedulerName, as the routing policy would rewrite it."""
-    pod = msgspec.json.decode(manifest)
-    pod["spec"] = {**at(pod, "spec"), "schedulerName": scheduler}
-    return msgspec.json.encode(pod)
-
-
-def pinned_manifest(manifest: bytes) -> bytes:
-    """Turn a Pod's `spec.nodeName` into a node affinity, so that the filters check what that Node's kubelet would.
-
-    No scheduler sees such a Pod. The kubelet checks resources, ports, node affinity and NoExecute taints, and
-    ignores NoSchedule taints, the Pod's affinity to other Pods, and topology spread.
-    """
-    pod = msgspec.json.decode(manifest)
-    pod.pop("status", None)
-    spec = pod["spec"]
-    node_name = spec.pop("nodeName")
-    terms = _terms_restricted_to(node_name, spec)
-    spec["affinity"] = {"nodeAffinity": {_REQUIRED: {"nodeSelectorTerms": terms}}}
-    spec["tolerations"] = [*objects_in_list(spec.get("tolerations")), {"operator": "Exists", "effect": "NoSchedule"}]
-    spec["preemptionPolicy"] = "Never"
-    spec.pop("topologySpreadConstraints", None)
-    return msgspec.json.encode(pod)
-
-
-def _terms_restricted_to(node_name: str, spec: JSON) -> list[JSON]:
-    """Return the terms of the Pod's required node affinity, each with the added condition that it names the Node."""
-    required = at(spec, "affinity", "nodeAffinity", _REQUIRED)
-    terms = objects_in_list(required.get("nodeSelectorTerms"))
-    if not terms:
-        terms = [{}]
-
-    # Terms are ORed, so each term must name the Node.
-    name_condition = {"key": "metadata.name", "operator": "In", "values": [node_name]}
-    return [term | {"matchFields": [*objects_in_list(term.get("matchFields")), name_condition]} for term in terms]
-
-
-def applied_over(new: Related, before: Related) -> Related:
-    """Return the related object `before` as it would be after the manifest `new` is applied over it.
-
-    `kubectl apply` keeps the labels of a Namespace that the manifest does not mention, and the usage of a quota.
-    """
-    if new.kind == NAMESPACE:
-        return replace(new, value={**before.value, **new.value})
-    if new.kind == ResourceQuota.kind:
-        return with_usage(new, before)
-    return before if new.kind in _BOUND_ONCE else new
-
-
-def daemon_candidates(item: Item, view: View, *, is_running: bool = False) -> list[int]:
-    """Return the rows of the candidates on which a DaemonSet would create the item, or keep one that `is_running`.
-
-    The DaemonSet controller considers only the node selector, node affinity and taints.
-    """
-    if item.kind != POD:
-        return list(range(len(view.columns)))  # only Pods have such rules
-    needs = needs_of(item)
-    tolerations = needs.tolerations
-    if is_running:
-        # A NoSchedule taint prevents a new Pod, but removes none that runs.
-        tolerations = (Toleration(key="", operator="Exists", value="", effect=NO_SCHEDULE), *tolerations)
-    is_eligible = nodes_selected_by(view, needs) & tolerated(view, tolerations)
-    rows: list[int] = np.flatnonzero(is_eligible).tolist()
-    return rows

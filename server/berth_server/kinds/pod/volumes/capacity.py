@@ -5,6 +5,10 @@ reports alone, so ten claims of 60 GiB all fit a report of 100 GiB. Berth also s
 claims that are still being provisioned, and the volumes that are newer than the report.
 
 Several reports can select one Node. A claim is *charged* to the first of them, by name, that has enough left.
+A report has two limits: its `capacity` for all volumes together, and its `maximumVolumeSize` for a single volume.
+
+`ClassCapacity` does the check. Two functions serve other callers: `no_longer_new` says when a new volume stops being
+subtracted, and `replica_reports` gives a Node that a simulation adds the reports of the Node that it copies.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -57,8 +61,8 @@ class _Reports(Frozen):
     """intp[K, N]: entry [k, row] is the k-th report that selects the row, or NO_REPORT."""
     capacity: Int64s
     """The free bytes of each report, or NOT_STATED if the driver does not state them."""
-    largest: Int64s
-    """The largest volume that can be provisioned."""
+    max_volume_size: Int64s
+    """The largest single volume that can be provisioned."""
     renewed: list[int]
     """The wall time of the driver's last write, or _UNKNOWN_TIME."""
 
@@ -81,7 +85,7 @@ class ClassCapacity:
 
         # Entry [k, row] of these three arrays belongs to the k-th report that selects the row.
         self._capacity = reports.capacity[reports.of_row]
-        self._largest = reports.largest[reports.of_row]
+        self._max_volume_size = reports.max_volume_size[reports.of_row]
         self._used = used_per_report[reports.of_row]
         self.last_charged_capacity = np.zeros(len(view.columns), np.int64)
         """For the score: the capacity of the report that was charged last on each row, or 0 if it states none."""
@@ -91,7 +95,7 @@ class ClassCapacity:
         largest: Int64s = self._largest_claims().max(axis=0, initial=0)
         return largest
 
-    def take(self, size: int, rows: Mask) -> Mask:
+    def charge(self, size: int, rows: Mask) -> Mask:
         """Charge a claim of `size` bytes on `rows`, and return the rows on which it does not fit."""
         unserved = rows.copy()
         # Each round tries the next report of all rows at once.
@@ -104,9 +108,9 @@ class ClassCapacity:
 
     def _largest_claims(self) -> Int64s:
         """Return the largest claim that each report of each row still takes."""
-        remaining = np.minimum(self._largest, self._capacity - self._used)
+        remaining = np.minimum(self._max_volume_size, self._capacity - self._used)
         # As in kube-scheduler, only `maximumVolumeSize` limits the first claim, even if `capacity` is smaller.
-        return np.where(self._used > 0, remaining, self._largest)
+        return np.where(self._used > 0, remaining, self._max_volume_size)
 
 
 def no_longer_new(related: Related) -> tuple[int, Related] | None:
@@ -146,12 +150,13 @@ def replica_reports(name_labels: Mapping[str, str], name: str, related: Iterable
 
 def _charge_unreported(reports: _Reports, used: Int64s, row: int, storage: Unreported) -> None:
     """Add another Pod's storage to `used`, for one of the reports of its Node that still show it as free."""
-    numbers: list[int] = reports.of_row[:, row].tolist()
+    report_numbers: list[int] = reports.of_row[:, row].tolist()
     if storage.created is not None:
-        numbers = [number for number in numbers if _predates_volume(reports.renewed[number], storage.created)]
-    if not numbers:
+        created = storage.created
+        report_numbers = [number for number in report_numbers if _predates_volume(reports.renewed[number], created)]
+    if not report_numbers:
         return
-    charged = _choose_report(reports, numbers, used, storage.size)
+    charged = _choose_report(reports, report_numbers, used, storage.size)
     used[charged] = min(used.item(charged) + storage.size, MAX_UNITS)
 
 
@@ -164,15 +169,15 @@ def _predates_volume(renewed: int, created: int) -> bool:
     return _UNKNOWN_TIME < renewed < created
 
 
-def _choose_report(reports: _Reports, numbers: list[int], used: Int64s, size: int) -> int:
-    """Return the first of the reports `numbers` that has `size` bytes left. If none has, return the first."""
-    if len(numbers) == 1:
-        return numbers[0]
-    for number in numbers:
+def _choose_report(reports: _Reports, report_numbers: list[int], used: Int64s, size: int) -> int:
+    """Return the first of these reports that has `size` bytes left. If none has, return the first."""
+    if len(report_numbers) == 1:
+        return report_numbers[0]
+    for number in report_numbers:
         remaining = reports.capacity[number] - used[number]
-        if size <= min(reports.largest[number], remaining):
+        if size <= min(reports.max_volume_size[number], remaining):
             return number
-    return numbers[0]
+    return report_numbers[0]
 
 
 def _cached_reports(view: View, storage_class: str) -> _Reports:
@@ -186,12 +191,12 @@ def _cached_reports(view: View, storage_class: str) -> _Reports:
 def _build_arrays(view: View, by_name: Mapping[tuple[str, str], CapacityReport]) -> _Reports:
     reports = [by_name[name] for name in sorted(by_name)]
     capacity = [NOT_STATED if report.capacity is None else report.capacity for report in reports]
-    largest = [_largest_volume(report) for report in reports]
+    max_volume_sizes = [_largest_volume(report) for report in reports]
     renewed = [report.renewed for report in reports]
     return _Reports(
         of_row=_reports_by_row(view, reports),
         capacity=np.array([*capacity, 0], np.int64),
-        largest=np.array([*largest, 0], np.int64),
+        max_volume_size=np.array([*max_volume_sizes, 0], np.int64),
         renewed=[*renewed, _UNKNOWN_TIME],
     )
 
@@ -205,11 +210,11 @@ def _largest_volume(report: CapacityReport) -> int:
 
 def _reports_by_row(view: View, reports: Iterable[CapacityReport]) -> Rows:
     """Return `_Reports.of_row`: for each row, the numbers of the reports that select it."""
-    # Entry i of these arrays says that the report numbers[i] selects the row rows[i].
-    numbers, rows = site_row_pairs(view, [report.nodes for report in reports])
+    # Entry i of these arrays says that report_numbers[i] selects the row rows[i].
+    report_numbers, rows = site_row_pairs(view, [report.nodes for report in reports])
     # A stable sort puts the reports of each row side by side, and keeps them in name order.
     order = np.argsort(rows, kind="stable")
-    numbers = numbers[order]
+    report_numbers = report_numbers[order]
     rows = rows[order]
 
     # For the rows [2, 2, 5], the starts are [0, 0, 2] and the places are [0, 1, 0].
@@ -218,5 +223,5 @@ def _reports_by_row(view: View, reports: Iterable[CapacityReport]) -> Rows:
 
     most_reports_per_row = place_in_row.max(initial=0) + 1
     of_row = np.full((most_reports_per_row, len(view.columns)), NO_REPORT, np.intp)
-    of_row[place_in_row, rows] = numbers
+    of_row[place_in_row, rows] = report_numbers
     return of_row

@@ -3,6 +3,12 @@
 The answer differs between Nodes, because a volume's node affinity, its *site*, may select only one zone or one Node.
 A class's free volumes are sorted by size, and a volume's *position* is its index in that order. So the smallest of
 several volumes is the one with the lowest position.
+
+Each site *offers* its smallest suitable volume to each row that reaches the site, and a row takes its smallest offer.
+For example, site "zone a" has the positions 1 and 4, and site "Node n" has position 2. On Node n in zone a, a Pod's
+first claim is offered 1 and 2, and takes 1. Its second claim is offered 4 and 2, and takes 2.
+
+A claim that is tied to one volume already skips this search: see `only_volume` and `pre_bound_volume`.
 """
 
 from collections.abc import Iterable, Sequence
@@ -90,14 +96,14 @@ def smallest_free_volumes(
     """
     suitable_positions = _suitable_positions(free, claim, reserved_names)
 
-    # There is one offer for each pair of a site and a row that reaches the site. It is the position of the site's
-    # smallest suitable volume.
+    # Entry i of these three arrays says that site offer_sites[i] offers the position offers[i] to row offer_rows[i].
     offer_sites, offer_rows = cached(
         view, ("volumes", claim.storage_class), free, lambda: site_row_pairs(view, free.sites)
     )
     offers = _smallest_of_each_site(free, suitable_positions)[offer_sites]
     if earlier:
-        _skip_taken_volumes(offers, offer_rows, earlier, _next_of_same_site(free, suitable_positions))
+        next_position = _next_of_same_site(free, suitable_positions)
+        _advance_offers_past_taken(offers, offer_rows, earlier, next_position)
 
     smallest_offer_by_row = np.full(len(view.columns), _NO_VOLUME, np.intp)
     np.minimum.at(smallest_offer_by_row, offer_rows, offers)
@@ -119,12 +125,15 @@ def _smallest_of_each_site(free: FreeVolumes, positions: Rows) -> Rows:
     return smallest
 
 
-def _skip_taken_volumes(offers: Rows, offer_rows: Rows, earlier: Sequence[VolumeByRow], next_position: Rows) -> None:
+def _advance_offers_past_taken(
+    offers: Rows, offer_rows: Rows, earlier: Sequence[VolumeByRow], next_position: Rows
+) -> None:
     """Where an earlier claim has taken an offered volume on the offer's row, offer the site's next volume instead.
 
     This changes `offers` in place.
     """
     # Offers only move to higher positions. So one pass skips all taken volumes if they come in ascending order.
+    # Line k of `ascending` has, for each row, the k-th lowest position that the earlier claims have taken there.
     ascending = np.sort([volumes.positions for volumes in earlier], axis=0)
     for taken_by_row in ascending:
         is_taken = (offers == taken_by_row[offer_rows]) & (offers != _NO_VOLUME)

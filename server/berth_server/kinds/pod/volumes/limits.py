@@ -1,27 +1,31 @@
 """Finds the Nodes that lack a Pod's CSI driver, or on which the Pod's volumes would exceed a driver's attach limit.
 
 The rules are those of kube-scheduler's NodeVolumeLimits. Each distinct volume on a Node takes one *slot* of its driver.
-The argument `wanted` has the slots of the Pod's volumes, each with whether the volume is in-tree.
+The argument `wanted` maps the slot of each of the Pod's volumes to whether the volume is in-tree. A Pod's *terms*
+(`Item.terms`) include its claims and inline disks, from which `slots_of` finds its slots.
+
+Counting the volumes of every Node for every Pod would be slow. So the limit is checked in two steps:
+
+1. All Nodes get an upper bound: the count that `TakenSlots` has cached, plus the Pod's volumes, plus one for each term
+   that a trial or a hold adds. A Node whose bound is within the limit can take the Pod.
+2. Any other Node is counted exactly if its bound may be too high, and else rejected. For example, a Node has 25 of 25
+   volumes, so its bound is 26. But if a Pod there already uses the wanted volume, the exact count is 25.
 """
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from typing import Final
 
 import numpy as np
 
 from berth_server.kinds.pod.model.node_masks import Mask
-from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.volumes.facts import (
-    CLAIM,
     CSI_NODE,
-    VOLUME,
     NodeDrivers,
     driver_named,
     drivers_on,
 )
 from berth_server.kinds.pod.volumes.index import StorageIndex
-from berth_server.kinds.pod.volumes.objects import CSIDriver, VolumeAttachment
 from berth_server.kinds.pod.volumes.sites import cached
 from berth_server.kinds.pod.volumes.slots import Slot, attached_slots, slots_of
 from berth_server.kinds.pod.volumes.taken_slots import VOLUME_TERMS, TakenSlots
@@ -30,7 +34,6 @@ from berth_server.state.holds import HeldRow
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
-_PLUGIN: Final = "NodeVolumeLimits"
 _NO_LIMIT: Final = 2**62
 _TermsByNode = Mapping[str, Sequence[Hashable]]
 
@@ -65,13 +68,7 @@ def _is_unlimited_everywhere(limit_by_row: Int64s) -> bool:
 
 
 class _AttachLimitCheck:
-    """Compares the volumes on each Node, plus those of one Pod, with the attach limits.
-
-    Counting the volumes of every Node would be slow. So the check starts with an upper bound, which it gets from the
-    state's cached counts. A Node is counted exactly only if the bound exceeds its limit and may be too high there.
-
-    A Pod's claims and inline disks are among its `terms`.
-    """
+    """Compares the volumes on each Node, plus those of one Pod, with the attach limits."""
 
     def __init__(self, view: View, wanted: dict[Slot, bool], limits_by_driver: Mapping[str, Int64s]) -> None:
         self._view = view
@@ -86,10 +83,14 @@ class _AttachLimitCheck:
     def rows_over_limit(self, wanted_counts: Mapping[str, int]) -> Mask:
         """Return the rows that cannot take the Pod. `wanted_counts` has the number of its volumes for each driver."""
         added_terms = self._count_added_terms()
+        self._cached_counts.refresh(self._view)
+
+        # 1. The upper bound.
         is_over_limit = self._rows_with_bound_over_limit(wanted_counts, added_terms)
         if not is_over_limit.any():
             return is_over_limit
 
+        # 2. The exact count.
         removed_terms = _terms_of_removed_pods(self._view)
         held_terms = _terms_of_held_pods(self._holds)
         may_be_overestimated = self._rows_with_inexact_bound(added_terms, removed_terms)
@@ -110,12 +111,16 @@ class _AttachLimitCheck:
         """Assume the worst: each added term is another volume of each driver, and no volume is shared or released."""
         is_over_limit = np.zeros(len(self._view.columns), np.bool_)
         for driver, wanted_count in wanted_counts.items():
-            upper_bound = self._cached_counts.count_by_row(self._view, driver) + added_terms + wanted_count
+            upper_bound = self._cached_counts.count_by_row(driver) + added_terms + wanted_count
             is_over_limit |= upper_bound > self._limits_by_driver[driver]
         return is_over_limit
 
     def _rows_with_inexact_bound(self, added_terms: Int64s, removed_terms: _TermsByNode) -> Mask:
-        """Return the rows on which the view differs from the state, or a Pod already uses a wanted volume."""
+        """Return the rows on which the bound may be too high.
+
+        These are the rows where a trial or a hold adds Pods or takes some away, where a Pod already uses a wanted
+        volume, or where the what-if detaches an unused volume.
+        """
         left_out_terms = self._placed_terms.left_out_by_row(VOLUME_TERMS)
         is_inexact: Mask = (added_terms > 0) | (left_out_terms > 0)
 
@@ -188,38 +193,3 @@ def _lacks_driver(csi_node: NodeDrivers, driver: str) -> bool:
 
 def _attach_limit(csi_node: NodeDrivers, driver: str) -> int:
     return csi_node.limits.get(driver, _NO_LIMIT)
-
-
-def limit_blockers(item: Item, view: View) -> Iterator[str]:
-    """Yield a caveat that keeps the Pod from being bound, if it has CSI volumes and the attach limits are unknown."""
-    kind = _kind_that_hides_limits(view)
-    if kind is not None and _has_csi_volumes(item, view):
-        yield f"{_PLUGIN} (cannot list {kind.lower()}s{view.why_unlisted(kind)})"
-
-
-def _kind_that_hides_limits(view: View) -> str | None:
-    """Return a kind that Berth cannot list, and without which it must not bind a Pod that has CSI volumes."""
-    if view.is_forbidden(CSI_NODE):  # because of a missing right, or because of a failure
-        return CSI_NODE
-    for kind in (CSIDriver.kind, VolumeAttachment.kind, CLAIM, VOLUME):
-        if view.is_unavailable(kind):  # only because of a failure
-            return kind
-    return None
-
-
-def limit_caveats(item: Item, view: View) -> Iterator[str]:
-    """Yield a caveat if Berth lacks the right to list CSIDrivers or VolumeAttachments.
-
-    This caveat does not stop a binding, so that a Berth with an older ClusterRole keeps scheduling.
-    """
-    resources = []
-    for kind in (CSIDriver.kind, VolumeAttachment.kind):
-        lacks_right = view.is_forbidden(kind) and not view.is_unavailable(kind)
-        if lacks_right:
-            resources.append(f"{kind.lower()}s")
-    if resources and _has_csi_volumes(item, view):
-        yield f"{_PLUGIN} (cannot list {' or '.join(resources)})"
-
-
-def _has_csi_volumes(item: Item, view: View) -> bool:
-    return bool(slots_of(view, needs_of(item).terms))

@@ -8,6 +8,14 @@ This is the work of the VolumeBinding plugin. As in kube-scheduler, there are tw
 
 For example, claims of 5 and 20 GiB on a Node with free volumes of 10 and 15 GiB get the volume of 10 GiB and a newly
 provisioned one.
+
+The first pass leaves a claim no free choice in three cases. The first that applies counts:
+
+- Berth has chosen a volume or a Node for the claim already, when it placed another Pod that uses the same claim.
+- The claim has a selected Node: a scheduler has asked the provisioner for a volume there.
+- A volume's `claimRef` names the claim.
+
+Both passes record in `VolumeRejections` the rows that they rule out. The rows that remain are feasible.
 """
 
 from collections.abc import Mapping, Sequence
@@ -85,16 +93,16 @@ class VolumePlan:
         self._assumed: Mapping[ClaimKey, Any] = assumed  # the `value` of each assumption is a VolumeChoice
         self._rejections = VolumeRejections(len(view.columns))
         self.codes = self._rejections.codes
-        """The filter's result for each row."""
+        """The filter's result for each row. This is the array of `_rejections`, so both passes fill it in."""
         self._free_volumes_taken: dict[str, list[VolumeByRow]] = {}
         """By class, the free volumes that the Pod's claims have taken so far, so that two never get the same one."""
-        self._provisioning: dict[str, ClassProvisioning] = {}
+        self._provisioning_by_class: dict[str, ClassProvisioning] = {}
         """By class, the reported capacity that the Pod's claims have used so far."""
 
         smallest_first = sorted(claims, key=lambda claim: claim.facts.request.size)
-        self._matches = [self._match_existing_volume(claim) for claim in smallest_first]
-        for match in self._matches:
-            self._check_provisioning(match)
+        self._matches = [self._match_existing_volume(claim) for claim in smallest_first]  # the first pass
+        for match in self._matches:  # the second pass
+            self._plan_new_volume(match)
 
     # --- The first pass: existing volumes -------------------------------------------------------------------------
 
@@ -105,7 +113,7 @@ class VolumePlan:
 
         selected_node = claim.facts.selected_node
         if selected_node is not None:
-            self._require_selected_node(claim, selected_node)
+            self._reject_all_but_selected_node(claim, selected_node)
             return _ClaimMatch(claim, selected_node=selected_node)
 
         # If a volume's `claimRef` names the claim, the claim gets no other existing volume.
@@ -122,14 +130,14 @@ class VolumePlan:
             text = f"{claim.title} replaces a claim that is still being written"
             self._rejections.reject_for_no_volume(self._all_rows(), text)
         elif choice.node:
-            self._require_selected_node(claim, choice.node)
+            self._reject_all_but_selected_node(claim, choice.node)
         else:
             volumes = only_volume(self._view, choice.volume, self._view.related(VOLUME, "", choice.volume))
             text = f"{claim.title} is being bound to the volume {choice.volume}"
             self._rejections.reject_for_no_volume(volumes.rows_without_volume(), text)
         return _ClaimMatch(claim, volumes, selected_node=choice.node or None, earlier_choice=choice)
 
-    def _require_selected_node(self, claim: WaitingClaim, node: str) -> None:
+    def _reject_all_but_selected_node(self, claim: WaitingClaim, node: str) -> None:
         """Reject all Nodes but the one for which the claim is being provisioned, unless a group shares the claim.
 
         A single Pod can wait until the volume exists, and then see which Nodes reach it. A gang cannot: nobody asks for
@@ -157,8 +165,8 @@ class VolumePlan:
 
     # --- The second pass: new volumes -----------------------------------------------------------------------------
 
-    def _check_provisioning(self, match: _ClaimMatch) -> None:
-        """Reject the rows on which the claim has no existing volume and its class cannot provision one."""
+    def _plan_new_volume(self, match: _ClaimMatch) -> None:
+        """Where the claim has no existing volume, charge a new one to its class, or reject the row if that fails."""
         claim = match.claim
         needs_new_volume = self._all_rows() if match.volumes is None else match.volumes.rows_without_volume()
         if claim.storage_class.provisioner in NO_PROVISIONER:
@@ -166,7 +174,7 @@ class VolumePlan:
             self._rejections.reject_for_no_volume(needs_new_volume, text)
             return
 
-        self._check_allowed_topologies(claim, needs_new_volume)
+        self._reject_outside_allowed_topologies(claim, needs_new_volume)
 
         if match.selected_node is not None:
             # Members of a group may use the claim from other Nodes, but its storage is needed only once.
@@ -174,7 +182,7 @@ class VolumePlan:
         if self._needs_reported_capacity(claim):
             self._charge_reported_capacity(claim, needs_new_volume)
 
-    def _check_allowed_topologies(self, claim: WaitingClaim, rows: Mask) -> None:
+    def _reject_outside_allowed_topologies(self, claim: WaitingClaim, rows: Mask) -> None:
         allowed_topologies = claim.storage_class.nodes
         if allowed_topologies is None:
             return
@@ -192,12 +200,12 @@ class VolumePlan:
     def _charge_reported_capacity(self, claim: WaitingClaim, rows: Mask) -> None:
         """Subtract the claim from the capacity of its class on `rows`, and reject those on which it does not fit."""
         class_name = claim.facts.storage_class
-        if class_name not in self._provisioning:
+        if class_name not in self._provisioning_by_class:
             own_keys = {match.claim.key for match in self._matches}
-            self._provisioning[class_name] = ClassProvisioning(self._view, class_name, self._assumed, own_keys)
-        provisioning = self._provisioning[class_name]
+            self._provisioning_by_class[class_name] = ClassProvisioning(self._view, class_name, self._assumed, own_keys)
+        provisioning = self._provisioning_by_class[class_name]
 
-        available_bytes = provisioning.capacity.available()
+        available_bytes = provisioning.capacity.available()  # before the charge, for the message of a rejection
         lacks_capacity = provisioning.charge(claim.facts.request.size, rows)
         self._rejections.reject_for_capacity(lacks_capacity, claim.title, available_bytes)
 
@@ -225,7 +233,7 @@ class VolumePlan:
     def scores(self, rows: Rows, score_by_utilization: Int64s) -> Int64s:
         """Score each row by the percentage of the storage that the claims would use there."""
         existing = [(match.claim.facts, match.volumes) for match in self._matches if match.volumes is not None]
-        return storage_scores(rows, existing, list(self._provisioning.values()), score_by_utilization)
+        return storage_scores(rows, existing, list(self._provisioning_by_class.values()), score_by_utilization)
 
     def choices(self, row: int) -> Assumptions:
         """Return what each claim gets on a feasible row."""

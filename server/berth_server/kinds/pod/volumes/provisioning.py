@@ -33,7 +33,7 @@ class ClassProvisioning:
 
     def charge(self, size: int, rows: Mask) -> Mask:
         """Charge a claim of `size` bytes on `rows`, and return those of them on which it does not fit."""
-        lacks_capacity = self.capacity.take(size, rows)
+        lacks_capacity = self.capacity.charge(size, rows)
         self.charged_bytes += np.where(rows & ~lacks_capacity, size, 0)
         return lacks_capacity
 

@@ -1,7 +1,14 @@
 """Keeps the number of volumes that each CSI driver has on each Node, for the attach limits in `limits`.
 
-Counting a Node means looking up the claims and volumes of all its Pods. So the counts are cached, and a Node is counted
-again only if its Pods have changed, or a storage object that its count has read.
+Counting a Node means looking up the claims and volumes of all its Pods. So the result is cached at two levels: a
+`_NodeCount` for each Node, and for each driver an array with the counts of all rows. Three things make a Node *stale*,
+which means that its entries in the arrays may be wrong:
+
+- A storage object changes that the Node's count has read. The state calls `apply`, which also drops that count.
+- The Node's Pods change, as the pool's log of changed rows shows. The count is kept if they have the same volumes.
+- The pool renumbers its rows, or its log no longer reaches back far enough. Then every Node is stale.
+
+Nothing is counted until `refresh` or `refresh_in_steps` updates the stale Nodes.
 """
 
 from collections import Counter
@@ -102,24 +109,27 @@ class TakenSlots:
         self._stale_nodes: set[str] = set()
         """The Nodes whose entries in those arrays may be wrong."""
 
-    def count_by_row(self, view: View, driver: str) -> Int64s | int:
+    def refresh(self, view: View) -> None:
+        """Bring all counts up to date. The three queries below answer as of the last refresh."""
+        for _ in self.refresh_in_steps(lambda: view):
+            pass  # run all steps without a pause
+
+    def count_by_row(self, driver: str) -> Int64s | int:
         """Return the number of a driver's volumes on each row, or just 0 if it has none anywhere.
 
         The caller must neither change nor keep the array.
         """
-        for _ in self.refresh_in_steps(lambda: view):
-            pass  # run all steps without a pause
         return self._array_by_driver.get(driver, 0)
 
     def nodes_using(self, slots: Iterable[Slot]) -> list[str]:
-        """Return the Nodes on which a Pod uses one of these volumes, as of the last `count_by_row`."""
+        """Return the Nodes on which a Pod uses one of these volumes."""
         nodes = []
         for slot in slots:
             nodes += self._counts.nodes_with(slot)
         return nodes
 
     def nodes_with_unused_volume(self) -> list[str]:
-        """Return the Nodes with an attached volume that none of their Pods uses, as of the last `count_by_row`."""
+        """Return the Nodes with an attached volume that none of their Pods uses."""
         return self._counts.nodes_with(_HAS_UNUSED_VOLUME)
 
     def apply(self, before: Related | None, after: Related | None) -> None:
@@ -152,7 +162,7 @@ class TakenSlots:
         for node in list(self._stale_nodes):
             view = current_view()
             self._mark_changed_nodes_as_stale(view)
-            if node in self._stale_nodes:
+            if node in self._stale_nodes:  # during a pause, it may have been deleted or refreshed by another caller
                 self._refresh_node(view, node)
                 yield
 

@@ -3,7 +3,14 @@
 A *load* is the pair (largest utilization, sum of utilizations) of a Pod. A Pod that uses 1 of 2 `runs` and 1 of 3 GPUs
 has the load (1/2, 5/6). If all capacities of the pool divide 6, that load is measured as (3, 5).
 
-The load of an extremely overcommitted Pod can overflow int64. Such Pods are compared with each other as Fractions.
+Two measures are special, and sort after all others:
+
+- _OVERFLOW marks a Pod that is so overcommitted that its load might overflow int64. Such Pods are compared with each
+  other as Fractions.
+- INFEASIBLE, which is larger still, marks a Pod that a filter has rejected.
+
+The same formula is written three times: for the usual case in which no row can overflow, for the case in which some
+can, and in `measure_row` for a single row.
 """
 
 import math
@@ -78,20 +85,21 @@ class IntegerLoadOrder(LoadOrder):
     @override
     def measure(self, rows: Rows | slice) -> Measures:
         used = of_rows(self._used, rows)
-        # `_may_overflow` and `_measure_quickly` cannot take an empty array.
+        # `_may_overflow` and `_measure_without_overflow` cannot take an empty array.
         if used.size == 0 or self._may_overflow(used):
             return self._measure_and_mark_overflows(used, rows)
-        return self._measure_quickly(used, rows)
+        return self._measure_without_overflow(used, rows)
 
     def _may_overflow(self, used: Int64s) -> bool:
+        """A cheap, pessimistic test: it compares each resource's highest use with the lowest bound of any row."""
         for resource, requested in enumerate(self._requested):
             most_used = used.item(resource, used[resource].argmax())
             if most_used + requested > self._scale.max_units_on_all_rows.item(resource):
                 return True
         return False
 
-    def _measure_quickly(self, used: Int64s, rows: Rows | slice) -> Measures:
-        """Measure the usual case. This works in place and on one resource at a time, to stay in the CPU cache."""
+    def _measure_without_overflow(self, used: Int64s, rows: Rows | slice) -> Measures:
+        """This works in place and on one resource at a time, to stay in the CPU cache."""
         factors = of_rows(self._scale.factors, rows)
         largest = used[0] + self._requested[0]
         largest *= factors[0]
@@ -105,6 +113,7 @@ class IntegerLoadOrder(LoadOrder):
         return [largest, totals]
 
     def _measure_and_mark_overflows(self, used: Int64s, rows: Rows | slice) -> Measures:
+        """Give the rows that exceed their `max_units` the measures _OVERFLOW, and measure the others as usual."""
         units = self._add_requests(used)
         factors = self._scale.factors[:, rows]
         has_too_many_units = units > self._scale.max_units[:, rows]

@@ -4,8 +4,13 @@ Pods are compared by the utilization of their most utilized resource, then by th
 resources. As in kruntimes, scores are ranks and not ratios: two Pods at 50.0 % and 50.1 % score 100 and 0. Pods with
 equal loads get equal scores.
 
-`score` and `normalize` define the result. The methods from `measure` on are the shortcuts of `framework.fast_paths`,
-which find the best row (the "leader") without ranking all rows.
+`score` and `normalize` define the result, but must sort all rows. The methods from `measure` on are the shortcuts of
+`framework.fast_paths`, which give the same winner without a sort. They work on *measures*: two arrays with the largest
+utilization and the sum of utilizations of each row.
+
+- `measure` computes them for many rows, and `measure_row` for a single one.
+- `leader` picks the best row by this score alone, and `leader_beside` the best row if other scores are added.
+- `comparables` gives them as integers, which can still be compared after the use of other rows has changed.
 """
 
 from collections.abc import Hashable, Mapping, Sequence

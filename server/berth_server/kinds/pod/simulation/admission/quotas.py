@@ -1,7 +1,12 @@
-"""The ResourceQuota admission plugin: which quotas cover a Pod, and what the Pod counts against them.
+"""Predicts what the ResourceQuota admission plugin does with a Pod. It answers three questions.
 
-A `Charge` is what one Pod adds to one limit, such as 2 cpu to `requests.cpu`. The caller sums the charges of all new
-Pods, and compares them with the limit. `quotas` always has ResourceQuotas as JSON, by name.
+1. `quotas_covering`: which quotas apply? A quota can have *scopes*, such as "BestEffort", which must all match.
+   `covers_claim` answers the same for a claim.
+2. `violations`: is the Pod refused, however much is left? A quota on `limits.cpu` makes each container set that limit.
+3. `charges`: what does the Pod add to each limit, such as 2 cpu to `requests.cpu`? The caller sums the charges of all
+   new Pods, and compares them with the limit.
+
+`spec` is always the Pod's spec, and `quotas` has ResourceQuotas as JSON, by name.
 """
 
 from collections.abc import Iterator, Mapping
@@ -112,37 +117,37 @@ def _pod_affinity_terms(spec: JSON) -> Iterator[JSON]:
 # --- what a Pod counts against the quotas ----------------------------------------------------------------------------
 
 
-class _Counted(NamedTuple):
-    """The amount of a Pod that a key of `spec.hard` limits."""
+class _LimitedAmount(NamedTuple):
+    """Names the amount of a Pod that a key of a quota's `spec.hard` limits, such as its cpu requests."""
 
     field: str
     """`requests` or `limits`."""
     resource: str
 
 
-_NOT_ABOUT_PODS: Final = _Counted("requests", "")
-"""For a key such as `services`. No Pod requests a resource without a name."""
+_NOT_ABOUT_PODS: Final = _LimitedAmount("requests", "")
+"""For a key such as `services`. No Pod requests a resource without a name, so it is never charged."""
 
 
 def violations(spec: JSON, quotas: Mapping[str, JSON]) -> Iterator[str]:
     """Yield the reasons for which the quotas would refuse the Pod, however much they have left."""
     for name, quota in quotas.items():
         for key in at(quota, "spec", "hard"):
-            counted = _counted_by(key)
-            for container in _containers_not_stating(counted, spec):
+            limited = _amount_limited_by(key)
+            for container in _containers_not_stating(limited, spec):
                 who = f"container {container.get('name')}"
-                yield f"ResourceQuota {name}: {who} must set resources.{counted.field}.{counted.resource}"
+                yield f"ResourceQuota {name}: {who} must set resources.{limited.field}.{limited.resource}"
 
 
-def _containers_not_stating(counted: _Counted, spec: JSON) -> Iterator[JSON]:
+def _containers_not_stating(limited: _LimitedAmount, spec: JSON) -> Iterator[JSON]:
     """Yield the containers that must state an amount and do not.
 
     If a quota limits cpu or memory, each container must state that amount, unless the Pod states it as a whole.
     """
-    if counted.resource not in (CPU, MEMORY) or counted.resource in at(spec, "resources", counted.field):
+    if limited.resource not in (CPU, MEMORY) or limited.resource in at(spec, "resources", limited.field):
         return
     for container in containers(spec):
-        if counted.resource not in at(container, "resources", counted.field):
+        if limited.resource not in at(container, "resources", limited.field):
             yield container
 
 
@@ -153,16 +158,16 @@ def charges(spec: JSON, namespace: str, quotas: Mapping[str, JSON]) -> Iterator[
     pod_totals = _totals_with_overhead(spec)
     for name, quota in quotas.items():
         for key, hard_quantity in at(quota, "spec", "hard").items():
-            counted = _counted_by(key)
-            amount = pod_totals[counted.field].get(counted.resource)
-            hard = _parse_amount(counted.resource, hard_quantity)
+            limited = _amount_limited_by(key)
+            amount = pod_totals[limited.field].get(limited.resource)
+            hard = _parse_amount(limited.resource, hard_quantity)
             if amount and hard is not None:
-                used = _used_so_far(quota, key, counted)
+                used = _used_so_far(quota, key, limited)
                 yield Charge(
                     quota=f"{namespace}/{name}",
                     limit=key,
                     kind=POD,
-                    resource=counted.resource,
+                    resource=limited.resource,
                     amount=amount,
                     hard=hard,
                     used=used,
@@ -178,9 +183,9 @@ def _totals_with_overhead(spec: JSON) -> dict[str, Amounts]:
     return {"requests": {**requests, PODS: 1}, "limits": add_amounts(limits, limited_overhead)}
 
 
-def _used_so_far(quota: JSON, key: str, counted: _Counted) -> Amount | None:
+def _used_so_far(quota: JSON, key: str, limited: _LimitedAmount) -> Amount | None:
     """Return the usage in the quota's status, or None to have the caller sum the requests of the namespace's Pods."""
-    used = _parse_amount(counted.resource, at(quota, "status", "used").get(key))
+    used = _parse_amount(limited.resource, at(quota, "status", "used").get(key))
     if used is not None:
         return used
 
@@ -188,7 +193,7 @@ def _used_so_far(quota: JSON, key: str, counted: _Counted) -> Amount | None:
     # a quota that covers only some Pods, so these count as unused.
     quota_spec = at(quota, "spec")
     has_scopes = "scopes" in quota_spec or "scopeSelector" in quota_spec
-    if counted.field == "limits" or has_scopes:
+    if limited.field == "limits" or has_scopes:
         return 0
     return None
 
@@ -197,15 +202,15 @@ def _parse_amount(resource: str, quantity: Any) -> Amount | None:
     return parse_quantities({resource: quantity}).get(resource)
 
 
-def _counted_by(key: str) -> _Counted:
+def _amount_limited_by(key: str) -> _LimitedAmount:
     """Return what a key of `spec.hard` counts: `limits.cpu` counts cpu limits, and `memory` memory requests."""
     prefix, _, resource = key.partition(".")
     if prefix == "requests" and resource != "storage":
-        return _Counted("requests", resource)
+        return _LimitedAmount("requests", resource)
     if prefix == "limits" and resource in (CPU, MEMORY, EPHEMERAL_STORAGE):
-        return _Counted("limits", resource)
+        return _LimitedAmount("limits", resource)
     if key in (CPU, MEMORY, EPHEMERAL_STORAGE) or key.startswith("hugepages-"):
-        return _Counted("requests", key)
+        return _LimitedAmount("requests", key)
     if key in (PODS, "count/pods"):
-        return _Counted("requests", PODS)
+        return _LimitedAmount("requests", PODS)
     return _NOT_ABOUT_PODS
