@@ -17,6 +17,7 @@ from berth.cli.table import Table
 if TYPE_CHECKING:
     from berth.client import Client
     from berth.v1 import inspection_service_pb2 as inspection_pb
+    from berth.v1.resources_pb2 import Item
 
 _EXAMPLES = """\b
 Examples:
@@ -83,8 +84,8 @@ class _ExplainPrinter:
     limit: int
     output_format: str
 
-    async def call(self, client: "Client") -> "inspection_pb.ExplainResponse":
-        return await client.explain(self.asked.item, matrix_rows=self.limit, profile=self.profile)
+    async def call(self, client: "Client", item: "Item") -> "inspection_pb.ExplainResponse":
+        return await client.explain(item, matrix_rows=self.limit, profile=self.profile)
 
     def show(self, answer: "inspection_pb.ExplainResponse") -> None:
         if self.output_format in ("json", "yaml"):
@@ -109,10 +110,10 @@ class _HtmlPrinter:
         self._report_module = ui_extra.import_ui_module("report")
         self._item_answer_module = ui_extra.import_ui_module("item_answer")
 
-    async def call(self, client: "Client") -> "inspection_pb.ExplainResponse":
+    async def call(self, client: "Client", item: "Item") -> "inspection_pb.ExplainResponse":
         asked = self._asked
-        item_answer = await self._item_answer_module.read(client, asked.session, asked.item, self._profile, self._limit)
-        self._page = self._report_module.page(self._title(), item_answer)
+        item_answer = await self._item_answer_module.read(client, asked.session, item, self._profile, self._limit)
+        self._page = self._report_module.page(self._title(item), item_answer)
         answer: inspection_pb.ExplainResponse = item_answer.answer
         return answer
 
@@ -120,10 +121,10 @@ class _HtmlPrinter:
         click.echo(self._page.encode())
         _note_hidden_results(answer)
 
-    def _title(self) -> str:
+    def _title(self, item: "Item") -> str:
         if not self._name:
             return "Manifest"
-        kind = "Pod" if self._asked.item.HasField("pod") else "Run"
+        kind = "Pod" if item.HasField("pod") else "Run"
         return f"{kind} {self._asked.session.settings.namespace}/{self._name}"
 
 

@@ -1,6 +1,7 @@
 """What `explain`, `filter` and `score` share: they answer about one Pod or Run, given by name or as a manifest.
 
-A verb builds a `OneItem` from its arguments, and passes its own call and its own printing to `ask`.
+A verb builds a `OneItem` from its arguments, and passes its own call and its own printing to `ask`. A *bare* name,
+such as `web-1`, means the Run of that name, or else the Pod. Only the server knows which exists, so `ask` tries both.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -30,15 +31,12 @@ T = TypeVar("T", bound="Message")
 
 @dataclass(frozen=True, slots=True)
 class OneItem:
-    """The item that a command asks about. `application` is empty if the item was named.
-
-    A `bare_name` means the Run of that name, or else the Pod. `ask` then sets `item` to the one that exists.
-    """
+    """The item that a command asks about."""
 
     session: Session
-    item: "Item"
+    item_or_bare_name: "Item | str"
     application: "Application"
-    bare_name: str = ""
+    """The manifests of -f. Empty if the item was named."""
 
     @classmethod
     def of(cls, session: Session, named: tuple[str, str] | None, files: Sequence[str], kinds_file: str) -> "OneItem":
@@ -53,14 +51,14 @@ class OneItem:
             kind, name = named
             item = session.item_ref(kind, name)
             if kind == ANY_KIND:
-                return cls(session, item, application, bare_name=name)
+                return cls(session, name, application)
 
         # The scope tells `--cluster kubernetes` what it must read.
         return cls(session.with_scope(*subjects_of(item)), item, application)
 
     def ask(
         self,
-        call: "Callable[[Client], Awaitable[T]]",
+        call: "Callable[[Client, Item], Awaitable[T]]",
         show: Callable[[T], None],
         profile: str,
         *,
@@ -69,42 +67,45 @@ class OneItem:
     ) -> None:
         """Make the call, show its answer, and exit with the code of its verdict.
 
-        `call` must read `self.item` each time, because for a bare name it runs once for the Run and, if there is none,
-        again for the Pod.
+        For a bare name, `call` gets the Run and, if there is none, runs again for the Pod.
         """
         from berth.cli.verdicts import verdict_of, verdict_of_item  # noqa: PLC0415 - imports gRPC
 
-        async def get_answer_and_verdict(client: "Client") -> "tuple[T, Verdict]":
-            answer = await self._make_call(client, call)
+        async def get_answer_and_verdict(client: "Client") -> "tuple[Item, T, Verdict]":
+            item, answer = await self._make_call(client, call)
             # The verdict on a member of a group takes a plan of the whole group, which only --exit-code needs.
             if not exit_code:
-                return answer, verdict_of(answer)
-            return answer, await verdict_of_item(client, self.item, answer, profile)
+                return item, answer, verdict_of(answer)
+            return item, answer, await verdict_of_item(client, item, answer, profile)
 
-        answer, verdict = self.session.call(get_answer_and_verdict)
+        item, answer, verdict = self.session.call(get_answer_and_verdict)
         show(answer)
         inputs.warn_of_invalid_fields(self.application, [verdict])
-        inputs.warn_of_refusal(name_of(self.item), verdict)
+        inputs.warn_of_refusal(name_of(item), verdict)
         inputs.exit_if_flags_ask(verdict, to_json_dict(answer), self.application, exit_code=exit_code, strict=strict)
 
-    async def _make_call(self, client: "Client", call: "Callable[[Client], Awaitable[T]]") -> T:
+    async def _make_call(self, client: "Client", call: "Callable[[Client, Item], Awaitable[T]]") -> "tuple[Item, T]":
+        """Return the item that was found, and the answer about it."""
         from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
 
+        subject = self.item_or_bare_name
         try:
-            if self.bare_name:
-                return await self._call_for_run_or_pod(client, call)
-            return await call(client)
+            if isinstance(subject, str):
+                return await self._call_for_run_or_pod(client, call, subject)
+            return subject, await call(client, subject)
         except InvalidArgumentError as error:
             if not self.application.entries:
                 raise  # the item was named, so there is no file to point at
             raise inputs.with_file_and_line(self.application, error) from None
 
-    async def _call_for_run_or_pod(self, client: "Client", call: "Callable[[Client], Awaitable[T]]") -> T:
-        async def call_for_kind(kind: str) -> T:
-            self.item.CopyFrom(self.session.item_ref(kind, self.bare_name))
-            return await call(client)
+    async def _call_for_run_or_pod(
+        self, client: "Client", call: "Callable[[Client, Item], Awaitable[T]]", name: str
+    ) -> "tuple[Item, T]":
+        async def call_for_kind(kind: str) -> "tuple[Item, T]":
+            item = self.session.item_ref(kind, name)
+            return item, await call(client, item)
 
-        return await try_each_kind(client, self.session, self.bare_name, ("Run", "Pod"), call_for_kind)
+        return await try_each_kind(client, self.session, name, ("Run", "Pod"), call_for_kind)
 
 
 def _only_item(application: "Application", files: str) -> "Item":

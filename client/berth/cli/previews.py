@@ -1,5 +1,11 @@
 """Makes the PreviewPreemption calls behind `berth preempt` and `berth why`.
 
+A *preview* says which items would be evicted so that a *preemptor* fits. It is used in three ways:
+
+- `berth preempt` prints it as the whole answer: `preview_of`, or `preview_of_simulation` for larger manifests.
+- `berth why` adds it to the explanation of one item or tree: `summary`.
+- `berth why -f` adds previews to the steps of a simulation that do not fit: `copy_previews`.
+
 This module imports gRPC, so verbs import it only when they are about to call a server.
 """
 
@@ -37,9 +43,9 @@ class Preview:
     verdict: Verdict
 
 
-async def preview_of(client: Client, session: Session, what: Preemptor, profile: str) -> Preview:
+async def preview_of(client: Client, session: Session, preemptor: Preemptor, profile: str) -> Preview:
     """Preview the preemption for one item or tree. Raises ServerError UNKNOWN_ITEM."""
-    answer = await _call_preview(client, session, what, profile)
+    answer = await _call_preview(client, session, preemptor, profile)
     return Preview(preemption_text.lines(answer), _to_json(answer), verdict_of(answer))
 
 
@@ -58,12 +64,12 @@ def preview_of_simulation(report: "SimulationReport") -> Preview:
     return Preview(report.lines(wide=True), data, report.verdict)
 
 
-def add_previews(plain: "SimulationReport", preempting: "SimulationReport") -> None:
-    """Copy the preview of preemption to each step of `plain` that does not fit.
+def copy_previews(*, source: "SimulationReport", destination: "SimulationReport") -> None:
+    """Change `destination` in place: each step that does not fit gets the preview of the same step in `source`.
 
-    Both reports are about the same input. `preempting` was simulated with preemption, and `plain` without.
+    Both reports are about the same input. `source` was simulated with preemption, and `destination` without.
     """
-    for result, with_preemption in zip(plain.answer.results, preempting.answer.results, strict=False):
+    for result, with_preemption in zip(destination.answer.results, source.answer.results, strict=False):
         if not result.fits and preemption_text.is_relevant(with_preemption.preemption):
             result.preemption.CopyFrom(with_preemption.preemption)
             drop_caveat(result.diagnosis)
@@ -75,11 +81,11 @@ def drop_caveat(diagnosis: Diagnosis) -> None:
 
 
 async def summary(
-    client: Client, session: Session, what: Preemptor, profile: str
+    client: Client, session: Session, preemptor: Preemptor, profile: str
 ) -> pb.PreviewPreemptionResponse | None:
     """Return the preview for something that does not fit, or None if it adds nothing to an explanation."""
     try:
-        answer = await _call_preview(client, session, what, profile)
+        answer = await _call_preview(client, session, preemptor, profile)
     except BerthError as error:
         is_older_server = error.code is grpc.StatusCode.UNIMPLEMENTED
         # The item may have been deleted since it was explained, or the server may not accept it for a preview.
@@ -90,12 +96,12 @@ async def summary(
 
 
 async def _call_preview(
-    client: Client, session: Session, what: Preemptor, profile: str
+    client: Client, session: Session, preemptor: Preemptor, profile: str
 ) -> pb.PreviewPreemptionResponse:
-    if not isinstance(what, tuple):
-        return await client.preview_preemption(what, profile=profile)
+    if not isinstance(preemptor, tuple):
+        return await client.preview_preemption(preemptor, profile=profile)
     # `group/NAME` may be a PodGroup or a CompositePodGroup, so `by_name` tries each.
-    return await groups.by_name(session, what, lambda group: client.preview_preemption(group, profile=profile))
+    return await groups.by_name(session, preemptor, lambda group: client.preview_preemption(group, profile=profile))
 
 
 def _to_json(answer: pb.PreviewPreemptionResponse) -> dict[str, Any]:

@@ -64,7 +64,7 @@ def filter_(
     """
     asked = OneItem.of(session, item, files, kinds_file)
 
-    call = partial(_filter_all_pages, item=asked.item, profile=profile, all_plugins=all_plugins)
+    call = partial(_filter_all_pages, profile=profile, all_plugins=all_plugins)
     show = partial(_print_filter_response, output_format=output_format)
     asked.ask(call, show, profile, exit_code=exit_code, strict=strict)
 
@@ -136,8 +136,8 @@ def score(
         candidates = words[1:]
     asked = OneItem.of(session, item, files, kinds_file)
 
-    async def call(client: "Client") -> "placement_pb.ScoreResponse":
-        return await client.score(asked.item, limit=limit, candidates=candidates, profile=profile)
+    async def call(client: "Client", item_to_score: "pb.Item") -> "placement_pb.ScoreResponse":
+        return await client.score(item_to_score, limit=limit, candidates=candidates, profile=profile)
 
     show = partial(_print_score_response, output_format=output_format)
     asked.ask(call, show, profile, exit_code=exit_code, strict=strict)

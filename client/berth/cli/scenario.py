@@ -1,12 +1,21 @@
 """Builds the requests of a simulation from parsed arguments, and makes the Simulate calls.
 
-`berth simulate` uses a `Scenario`, as do the other verbs for larger manifests, and the what-if page. Usually a scenario
-takes one Simulate call. There are further calls in these cases:
+`berth simulate` uses a `Scenario`, as do the other verbs for larger manifests, and the what-if page. A request has
+*steps*, which the server places in order: first one for each existing object that the user has named, then those of the
+manifests. Most workloads are one step. A *translated* workload, such as a JobSet, is sent as other manifests, such as
+Jobs and a PodGroup for their gang, and may take several steps.
+
+Usually a scenario takes one Simulate call. There are further calls in these cases:
 
 - `--add nodes=auto` tries several numbers of Nodes.
-- If the server does not watch PodGroups, gangs that were translated from other kinds are simulated as single Pods.
-- If something does not fit, one call finds out whether tolerating the taints of GPU Nodes would help. Other calls find
-  which Pod sets of a gang fail. A Pod set is the Pods of one template, such as the workers of a RayCluster.
+- If the server does not watch PodGroups, it refuses the request. Translated gangs are then simulated as single Pods.
+- If something does not fit, *follow-up* scenarios look for the reason. One finds out whether tolerating the taints of
+  GPU Nodes would help. Others find which Pod sets of a gang fail. A Pod set is the Pods of one template, such as the
+  workers of a RayCluster.
+
+A *caveat* names something that the simulation has not evaluated. Caveats are appended to an *origin*: the record of one
+object in the user's files, which all manifests made from that object share. The report reads the caveats from there
+when it is formatted, so it also shows those that were added after the call.
 """
 
 from collections.abc import Sequence
@@ -16,7 +25,7 @@ from typing import Final, Literal
 import click
 
 from berth import whatif
-from berth.application import Application
+from berth.application import Application, Workload
 from berth.cli.candidate_specs import CandidateSpec
 from berth.cli.cluster_changes import RequestedChanges, resolve_name
 from berth.cli.failures import is_not_watched
@@ -41,9 +50,22 @@ TAINT_CAVEAT: Final = f"ExtendedResourceToleration, with which it fits; if the c
 class Scenario:
     """What to place, and how to change the cluster first.
 
-    `application` has the manifests, and `names` the existing objects to place before them. The fields from `count` to
-    `preempt`, and `update`, are the options of `berth simulate` with the same names. `remedies` asks the server for
-    changes with which everything would fit.
+    Attributes:
+        session: The connection, and the namespace of the named objects.
+        application: The manifests to place.
+        names: The existing objects to place before the manifests.
+        count: How many new copies of each workload to place. "max" places as many as fit.
+        copies: How often to repeat the whole input. "max" repeats it for as long as it fits.
+        add: The candidates to add. One entry may have the number `auto`: the fewest with which everything fits.
+        resize: The candidates whose capacity to change.
+        cordon: The candidates to cordon.
+        drain: The candidates to cordon, and whose items to place again.
+        without: The candidates, items and groups to remove.
+        preempt: Evict items of lower priority to make things fit.
+        remedies: Ask the server for changes with which everything would fit.
+        update: Let a workload that exists replace its running Pods.
+        is_follow_up: True for a second question about the same input. The first has already warned of invalid fields
+            and looked for the reason why something does not fit, so a follow-up does neither.
     """
 
     session: Session
@@ -59,11 +81,7 @@ class Scenario:
     preempt: bool = False
     remedies: bool = False
     update: bool = False
-    warns: bool = True
-    """Whether to warn of invalid manifests, and to make the further calls that explain why something does not fit.
-
-    False for a second question about the same input, because the first has done both.
-    """
+    is_follow_up: bool = False
 
     def run(self, profile: str) -> SimulationReport:
         """Check the arguments, connect, and simulate. Raises UsageError and CliError."""
@@ -71,8 +89,8 @@ class Scenario:
         translated_title = self._title_of_translated_workload()
         if self.count and translated_title:
             return self._with_count_as_copies(translated_title).run(profile)
-        self._check_additions()
-        self._add_caveats()
+        self._check_auto_additions()
+        self._add_caveats_of_options()
 
         session = self._session_with_scope()
         has_anything_to_place = self.application.entries or self.names or self.drain
@@ -105,20 +123,21 @@ class Scenario:
             )
         return replace(self, count=None, copies=self.count)
 
-    def _check_additions(self) -> None:
+    def _check_auto_additions(self) -> None:
         automatic = [addition for addition in self.add if addition.is_auto]
         asks_for_max = "max" in (self.count, self.copies)
         if len(automatic) > 1 or (automatic and asks_for_max):
             raise click.UsageError("--add: give `auto` once, and not together with `max`")
 
-    def _add_caveats(self) -> None:
-        """Add caveats to the entries of `application`, in place, for what they ask and this scenario does not model."""
+    def _add_caveats_of_options(self) -> None:
+        """Add a caveat to each origin that asks for something that --copies or --drain does not model."""
         entries = self.application.entries
         for entry in entries:
-            # `origin` is the object in the file. It is `exclusive` if each replica wants a domain of its own.
+            # An object is `exclusive` if each of its replicas wants a topology domain of its own.
             if self.copies and entry.origin.exclusive:
                 entry.origin.caveats.append("the exclusive topology between copies, which may share a domain")
         if self.drain and self.application.skipped["PodDisruptionBudget"] and entries:
+            # This is about the whole input, but every caveat needs an origin.
             entries[0].origin.caveats.append("the PodDisruptionBudgets of the input, for the drain")
 
     def _session_with_scope(self) -> Session:
@@ -129,22 +148,24 @@ class Scenario:
         return self.session.with_scope(*subjects_of(*self.names, *manifests), *evicted_kinds)
 
     async def ask(self, client: Client, profile: str) -> SimulationReport:
-        """Like `run`, with an open client and valid arguments."""
+        """Simulate with an open client and checked arguments, and follow up on what does not fit. Raises CliError."""
         try:
             report = await self._simulate_or_search(client, profile)
         except InvalidArgumentError as error:
             if is_not_watched(error):
                 # The server does not watch PodGroups. Try again without the groups that stand in for other gangs.
-                ungrouped = self.application.without_gangs()
+                ungrouped = self.application.without_gangs(with_caveat=True)
                 if len(ungrouped.entries) < len(self.application.entries):
                     return await replace(self, application=ungrouped).ask(client, profile)
             raise with_file_and_line(self.application, error, first_step=len(self.names)) from None
 
-        if report.answer.fits or not self.warns:
+        if report.answer.fits or self.is_follow_up:
             return report
-        await self._add_taint_caveats(client, profile, report)
+
+        for workload in await self._find_workloads_blocked_by_taints(client, profile, report):
+            _add_caveat(workload, TAINT_CAVEAT)
         pod_set_reports = await self._simulate_pod_sets_of_failing_gangs(client, profile, report)
-        return replace(report, without_gang=pod_set_reports)
+        return replace(report, pod_set_reports=pod_set_reports)
 
     @property
     def _has_auto_addition(self) -> bool:
@@ -160,15 +181,18 @@ class Scenario:
         max_added = _MAX_ADDED - sum(addition.count for addition in self.add)
         return await find_fewest_added(simulate_adding, max_added, copies=int(self.copies or 1))
 
-    async def _add_taint_caveats(self, client: Client, profile: str, report: SimulationReport) -> None:
-        """Add a caveat to each workload that fails only for the taints of its extended resources, such as GPUs."""
+    async def _find_workloads_blocked_by_taints(
+        self, client: Client, profile: str, report: SimulationReport
+    ) -> list[Workload]:
+        """Return the workloads that fail only for the taints of their extended resources, such as GPUs."""
         results = self._results_of_manifests(report)
         tolerating_results = await self.fit_if_tolerating(client, profile)
         workloads = self.application.workloads
-        for workload, result, fits_if_tolerating in zip(workloads, results, tolerating_results, strict=False):
-            if fits_if_tolerating and not result.fits:
-                first_step = workload.parts[0]  # each part has the manifests of one step
-                first_step[0].origin.caveats.append(TAINT_CAVEAT)
+        return [
+            workload
+            for workload, result, fits_if_tolerating in zip(workloads, results, tolerating_results, strict=False)
+            if fits_if_tolerating and not result.fits
+        ]
 
     async def fit_if_tolerating(self, client: Client, profile: str) -> list[bool]:
         """Return for each workload whether it fits if it tolerates the taints of its extended resources.
@@ -178,7 +202,7 @@ class Scenario:
         tolerating = self.application.tolerating_extended_resources()
         if tolerating.entries == list(self.application.entries):
             return []
-        scenario = replace(self, application=tolerating, warns=False, remedies=False)
+        scenario = replace(self, application=tolerating, is_follow_up=True, remedies=False)
         report = await scenario.simulate_once(client, profile)
         return [result.fits for result in self._results_of_manifests(report)]
 
@@ -195,15 +219,20 @@ class Scenario:
         for workload, result in zip(self.application.workloads, self._results_of_manifests(report), strict=False):
             # A mixed gang has several Pod sets, such as a head and its workers.
             if workload.has_mixed_gang and result.verdict.code == VERDICT_CODE_UNSCHEDULABLE:
-                entries = [entry for part in workload.parts for entry in part]
-                only_this_workload = replace(self.application, entries=entries)
-                pod_sets = only_this_workload.without_gangs(with_caveat=False)
-                scenario = replace(self, application=pod_sets, names=(), remedies=False, warns=False)
+                pod_sets = self._pod_sets_without_gang(workload)
+                scenario = replace(self, application=pod_sets, names=(), remedies=False, is_follow_up=True)
                 reports[workload.title] = await scenario.simulate_once(client, profile)
         return reports
 
+    def _pod_sets_without_gang(self, workload: Workload) -> Application:
+        """Return the input with no other workload than this one, and without the PodGroups that make it a gang."""
+        entries = [entry for step_entries in workload.parts for entry in step_entries]
+        only_this_workload = replace(self.application, entries=entries)
+        # A caveat would go to the shared origins, and so into the main report, which does evaluate the gang.
+        return only_this_workload.without_gangs(with_caveat=False)
+
     def _results_of_manifests(self, report: SimulationReport) -> list[pb.SimulationResult]:
-        """Return the results that follow those of the named objects, starting with one for each workload."""
+        """Return one result for each workload of the manifests, followed by the results of any drain."""
         return report.results()[len(self.names) :]
 
     async def simulate_once(self, client: Client, profile: str, auto_count: int = 0) -> SimulationReport:
@@ -226,17 +255,17 @@ class Scenario:
         )
 
         is_first_call = auto_count == 0  # a search for `auto` makes further calls, which must not repeat the warnings
-        if self.warns and is_first_call:
+        if is_first_call and not self.is_follow_up:
             manifest_results = answer.results[len(named_steps) :]
             warn_of_invalid_fields(self.application, [result.verdict for result in manifest_results])
         return SimulationReport(
             self.application,
             answer,
-            counting=self.count == "max",
-            copies=bool(self.copies),
-            preempts=self.preempt,
-            updates=self.update,
-            adds=not (self.update or self.count),
+            is_count_max=self.count == "max",
+            repeats_input=bool(self.copies),
+            may_preempt=self.preempt,
+            is_update=self.update,
+            adds_unasked=not (self.update or self.count),
         )
 
     def _requested_changes(self) -> RequestedChanges:
@@ -254,3 +283,9 @@ class Scenario:
             drain=self.drain,
             without=self.without,
         )
+
+
+def _add_caveat(workload: Workload, caveat: str) -> None:
+    """Add a caveat to the workload's first origin. A workload shows the caveats of all its origins."""
+    entries_of_first_step = workload.parts[0]
+    entries_of_first_step[0].origin.caveats.append(caveat)

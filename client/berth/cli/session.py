@@ -1,8 +1,14 @@
 """The connection of one command: opens the client, runs the calls, and converts errors to CliError.
 
-A verb passes an async function to `Session.call`, and that function gets a client. The client talks to a Berth server,
-or to a server that runs inside this process for --cluster, on files or on a snapshot of a real cluster. `target`
-chooses which.
+A verb passes an async function to `Session.call`, and that function gets a client. `target` chooses what that client
+talks to, and two fields of the session record the choice:
+
+    `cluster`      `kubernetes`   the client talks to
+    empty          None           the Berth server at `settings.server`
+    a path         None           a server inside this process, which has read the files
+    "kubernetes"   set            a server inside this process, which has a snapshot of a real cluster
+
+The last case is a *direct read*. The user asks for it, or `kubectl berth` falls back to it for lack of a server.
 
 gRPC is imported inside functions, so a command that fails before its first call does not pay for the import.
 """
@@ -51,7 +57,8 @@ class Kubernetes:
         warn: Called with each warning about data that could not be read; None prints it on standard error.
         as_user: The user to impersonate; empty for the kubeconfig's.
         as_groups: The groups to impersonate.
-        refusal: Why the server at the default address must not answer instead; empty if it may.
+        default_server_objection: Why the server at the default address must not answer instead, for example because
+            it follows another cluster. Empty if it may answer.
     """
 
     kubeconfig: str = ""
@@ -62,7 +69,7 @@ class Kubernetes:
     warn: "Callable[[str], None] | None" = None
     as_user: str = ""
     as_groups: tuple[str, ...] = ()
-    refusal: str = ""
+    default_server_objection: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,8 +115,8 @@ class Session:
         """
         if self.kubernetes is None or not self.kubernetes.is_fallback:
             return self
-        if self.kubernetes.refusal:
-            raise CliError(self.kubernetes.refusal)
+        if self.kubernetes.default_server_objection:
+            raise CliError(self.kubernetes.default_server_objection)
         return replace(self, cluster="", kubernetes=None)
 
     def reworded(self, error: CliError) -> CliError:
@@ -136,8 +143,8 @@ class Session:
 
     def call(self, ask: "Callable[[Client], Awaitable[T]]", progress: Progress | None = None) -> T:
         """Return the result of `ask`, showing progress if it takes long. Raises CliError."""
-        with progress or self._new_progress() as shown:
-            return self._run(ask, shown)
+        with progress or self._new_progress() as shown_progress:
+            return self._run(ask, shown_progress)
 
     def follow(self, show: "Callable[[Client], Awaitable[T]]") -> T | None:
         """Run a command that streams its output. Return its result, or None after Ctrl-C. Raises CliError."""
@@ -241,7 +248,7 @@ class Session:
 
     async def _serve_snapshot(self, source: Kubernetes, stack: AsyncExitStack, progress: Progress) -> str:
         """List the real cluster, serve the snapshot in this process, and return the address of that server."""
-        opened = snapshot(
+        snapshot_server = snapshot(
             source.kubeconfig,
             source.context,
             namespace="" if source.everywhere else self.settings.namespace,
@@ -253,11 +260,11 @@ class Session:
             as_user=source.as_user,
             as_groups=source.as_groups,
         )
-        target, warnings = await stack.enter_async_context(opened)
+        address, warnings = await stack.enter_async_context(snapshot_server)
         warn = source.warn or progress.warn
         for line in warnings:
             warn(printable(line))
-        return target
+        return address
 
     def item_ref(self, kind: str, name: str, uid: str = "") -> "pb.Item":
         """Return a reference to a Pod, or else a Run, in the session's namespace."""
@@ -278,6 +285,7 @@ def _name_of_cluster(info: "GetServerInfoResponse") -> str:
 
 def _claim_first_call() -> bool:
     """Return True only the first time in a command, so that the source of the answers is named once."""
+    # A command may use several sessions, so the mark is kept in click's context, which lasts for the whole command.
     context = click.get_current_context(silent=True)
     if context is None or context.meta.get(__name__):
         return False

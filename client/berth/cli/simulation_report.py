@@ -3,6 +3,17 @@
 The server returns one result for each *step*, and one workload may take several steps. `simulation_sums` adds them up,
 so that a report has one *section* for each workload. The sections are always in this order: the objects that were named
 on the command line, the workloads of the manifests, and the owners of the items that a drain evicts.
+
+The text has these parts:
+
+1. The objects that the API server has refused.
+2. The details of each section. In the *brief* form, for an update or a drain of several workloads, the sections that
+   meet no obstacle share a single line.
+3. The objects that were left out, whether a drain completes, and the changes with which everything would fit.
+4. A table, if there are several sections and the form is not brief.
+5. The *last line*, such as `2 of 3 workloads fit (7 of 9 Pods), 1 with caveats`.
+
+The text for `--count max` ends after the third part.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -52,24 +63,26 @@ class SimulationReport:
     Attributes:
         application: The manifests that were simulated.
         answer: The server's response.
-        counting: True for `--count max`.
-        copies: True if the whole input was repeated.
+        is_count_max: True for `--count max`.
+        repeats_input: True for --copies, which repeats the whole input.
         conclusion: The end of the last line, such as the result of a search for the number of Nodes to add.
-        preempts: True if the placements rely on evictions.
-        adds: True if a workload that exists is placed beside its running Pods, although nobody asked for more copies.
-        updates: True if a workload that exists replaces its running Pods.
+        may_preempt: True for --preempt, with which the placements may rely on evictions.
+        adds_unasked: True if a workload that exists is placed beside its running Pods, although the user has not asked
+            for that with --count. The last line then points to --update.
+        is_update: True if a workload that exists replaces its running Pods.
+        pod_set_reports: By the title of a gang that does not fit, the report of a second simulation, which has placed
+            the gang's Pod sets without the gang. A Pod set is the Pods of one role, such as the workers.
     """
 
     application: Application
     answer: pb.SimulateResponse
-    counting: bool = False
-    copies: bool = False
+    is_count_max: bool = False
+    repeats_input: bool = False
     conclusion: str = ""
-    preempts: bool = False
-    adds: bool = False
-    updates: bool = False
-    without_gang: Mapping[str, "SimulationReport"] = field(default_factory=dict)
-    """By the title of a gang that does not fit, the report on its Pod sets alone."""
+    may_preempt: bool = False
+    adds_unasked: bool = False
+    is_update: bool = False
+    pod_set_reports: Mapping[str, "SimulationReport"] = field(default_factory=dict)
 
     @property
     def verdict(self) -> Verdict:
@@ -83,16 +96,16 @@ class SimulationReport:
     def lines(self, *, wide: bool = False, remedies: bool = False) -> list[str]:
         """Return the whole text: the details of each workload, a table if there are several, and the verdict.
 
-        `remedies` adds each result's own list "It would fit with". The changes with which everything would fit, which
-        come from the method `remedies`, are shown either way.
+        `remedies` adds each result's own list "It would fit with". The changes with which everything would fit are
+        shown either way.
         """
         sections = self._sections()
         has_several = len(sections) > 1
         # An upgrade or a drain has many workloads, and most of them simply complete.
-        is_update_or_drain = self.updates or bool(self.answer.evicted)
+        is_update_or_drain = self.is_update or bool(self.answer.evicted)
         is_brief = is_update_or_drain and has_several and not wide
 
-        output = ["The last copy that was tried:"] if self.copies else []
+        output = ["The last copy that was tried:"] if self.repeats_input else []
         output += [f"{refusal.title}: {refusal.message}" for refusal in self.answer.refused]
         if is_brief:
             output += self._brief_lines(sections, remedies=remedies)
@@ -105,9 +118,9 @@ class SimulationReport:
             output.append(f"{kind} {namespace}/{name}: left out, and may create Pods")
         if _drain_surely_completes(self.answer.evicted):
             output.append("The drain completes")
-        output += self.remedies()
+        output += self.overall_remedy_lines()
 
-        if not self.counting:
+        if not self.is_count_max:
             if has_several and not is_brief:
                 output += ["", *_overview_table(sections).lines(), ""]
             output.append(self._last_line(sections))
@@ -118,7 +131,7 @@ class SimulationReport:
         for section in self._sections():
             yield self._section_lines(section, wide=wide, remedies=remedies)
 
-    def remedies(self) -> list[str]:
+    def overall_remedy_lines(self) -> list[str]:
         """Return the lines about the changes with which everything would fit."""
         namespace = self.answer.results[0].namespace if self.answer.results else ""
         return list(advice_text.remedies(self.answer.remedies, namespace))
@@ -148,6 +161,7 @@ class SimulationReport:
                 result.message = f"see the warning about {result.verdict.invalid_fields[0].field}"
 
     def _sections(self) -> list[_ReportSection]:
+        """Split the results of the steps into sections. The steps that no workload accounts for come first."""
         workloads = self.application.workloads
         manifest_step_count = sum(len(workload.parts) for workload in workloads)  # each part is one step
         named_step_count = len(self.answer.results) - manifest_step_count
@@ -163,12 +177,12 @@ class SimulationReport:
     def _section_of_workload(self, workload: Workload, steps: Sequence[pb.SimulationResult]) -> _ReportSection:
         failing = failing_pod_sets(workload, steps)
         # A gang fails as a whole. The simulation without the gang shows which of its Pod sets is the reason.
-        ungrouped = self.without_gang.get(workload.title)
+        ungrouped = self.pod_set_reports.get(workload.title)
         if ungrouped is not None:
             failing = failing_pod_sets(ungrouped.application.workloads[0], ungrouped.answer.results) or failing
 
         result = sum_of_workload(workload, steps)
-        is_new = self.updates and _has_no_running_pods(result) and not _is_cron_job_or_hook(workload)
+        is_new = self.is_update and _has_no_running_pods(result) and not _is_cron_job_or_hook(workload)
         return _ReportSection(result, failing, is_new=is_new)
 
     def _brief_lines(self, sections: Sequence[_ReportSection], *, remedies: bool) -> list[str]:
@@ -189,7 +203,7 @@ class SimulationReport:
     def _section_lines(self, section: _ReportSection, *, wide: bool, remedies: bool) -> list[str]:
         result = section.result
         # Each failing Pod set has its own explanation. A gang keeps its own too, which says how many members it lacks.
-        if section.failing_pod_sets and result.title not in self.without_gang:
+        if section.failing_pod_sets and result.title not in self.pod_set_reports:
             result = _without_explanation(result)
 
         lines = list(simulation_text.lines(result, wide=wide, remedies=remedies, change=section.change))
@@ -207,10 +221,10 @@ class SimulationReport:
 
     def _totals(self, results: Sequence[pb.SimulationResult]) -> str:
         """Return the start of the last line, such as `2 of 3 workloads fit (7 of 9 Pods)`."""
-        if self.copies:
+        if self.repeats_input:
             return simulation_summary.format_fitting_copies(self.answer.copies, results)
         workloads = simulation_summary.format_fitting_workloads(results)
-        if self.counting:
+        if self.is_count_max:
             return workloads
         return f"{workloads} ({simulation_summary.format_placed_items(results)})"
 
@@ -219,7 +233,7 @@ class SimulationReport:
         results = [section.result for section in sections]
 
         # In any other simulation, the victims come from previews, on which the placements do not rely.
-        relies_on_evictions = self.preempts or self.updates or bool(self.answer.evicted)
+        relies_on_evictions = self.may_preempt or self.is_update or bool(self.answer.evicted)
         victim_count = sum(result.preemption.victim_count for result in results)
         if victim_count and relies_on_evictions:
             yield f"after {counted(victim_count, 'eviction')}"
@@ -240,7 +254,7 @@ class SimulationReport:
     def _notes(self, sections: Sequence[_ReportSection]) -> Iterator[str]:
         """Yield how running Pods were counted, if that may surprise the user, and the conclusion."""
         running_pods = sum(section.result.existing for section in sections)
-        if self.adds and running_pods:
+        if self.adds_unasked and running_pods:
             yield simulation_summary.format_running_pods_note(running_pods)
         new_sections = [section for section in sections if section.is_new]
         if new_sections:
@@ -256,8 +270,8 @@ def _has_no_running_pods(result: pb.SimulationResult) -> bool:
 
 def _is_cron_job_or_hook(workload: Workload) -> bool:
     """Whether the workload is a CronJob, or a hook of Helm or Argo CD, for which having no Pods is normal."""
-    first_manifest = workload.parts[0][0]
-    source = first_manifest.origin.source  # the object as the file has it
+    entries_of_first_step = workload.parts[0]
+    source = entries_of_first_step[0].origin.source  # the object as the file has it
     annotations = mapping(source.body, "metadata", "annotations")
     return source.kind == "CronJob" or "helm.sh/hook" in annotations or "argocd.argoproj.io/hook" in annotations
 

@@ -49,21 +49,22 @@ class Target:
     ) -> Session:
         """Return the command's session. Raises UsageError and CliError.
 
-        The kubectl plugin means the cluster of the kubeconfig. If that has no server, a command that `may_fall_back`
-        reads it directly.
+        The three branches are the three rules at the top of this module. `is_plugin` is True for `kubectl berth`.
+        `may_fall_back` says that the command can read the cluster directly if there is no usable server. `everywhere`
+        says that it covers all namespaces.
         """
         if flag := self._flag_for_direct_read():
             source = self._direct_source(flag, everywhere=everywhere)
             return self._kubeconfig_session(source, environment, timeout)
 
-        if is_plugin and not self._names_source(environment):
+        if is_plugin and not self._has_chosen_source(environment):
             fallback = self._fallback_source(environment, timeout, may_fall_back=may_fall_back, everywhere=everywhere)
             if fallback is not None:
                 return self._kubeconfig_session(fallback, environment, timeout)
 
         return self._server_or_files_session(environment, timeout)
 
-    def _names_source(self, environment: Mapping[str, str]) -> bool:
+    def _has_chosen_source(self, environment: Mapping[str, str]) -> bool:
         """Whether the user has chosen a cluster or a server, by an option, a variable or the configuration file."""
         return bool(self.cluster or self.server or settings.has_configured_server(environment, self.context))
 
@@ -98,18 +99,20 @@ class Target:
 
         Raises CliError if the server there follows another cluster, and the command cannot work without a server.
         """
-        refusal = ""
+        objection = ""  # why the server at the default address must not answer
         # A --context that Berth's configuration defines never gets here. Any other is a context of the kubeconfig, and
         # the default server is not tried for it.
         if not self.context and _accepts(settings.DEFAULT_SERVER):
-            refusal = _why_default_server_is_wrong(environment, timeout)
-            if not refusal:
+            objection = _why_default_server_is_wrong(environment, timeout)
+            if not objection:
                 return None
 
         if may_fall_back:
-            return Kubernetes(context=self.context or "", everywhere=everywhere, is_fallback=True, refusal=refusal)
-        if refusal:
-            raise CliError(refusal)
+            return Kubernetes(
+                context=self.context or "", everywhere=everywhere, is_fallback=True, default_server_objection=objection
+            )
+        if objection:
+            raise CliError(objection)
         return None
 
     def _kubeconfig_session(self, source: Kubernetes, environment: Mapping[str, str], timeout: float) -> Session:
@@ -123,13 +126,16 @@ class Target:
         given = {"server": self.server, "namespace": self.namespace}
         resolved = settings.settings_from(environment, given, self.context)
         finds_no_server = (
-            self.is_version and not self._names_source(environment) and not _accepts(settings.DEFAULT_SERVER)
+            self.is_version and not self._has_chosen_source(environment) and not _accepts(settings.DEFAULT_SERVER)
         )
         return Session(resolved, timeout, self.cluster, finds_no_server=finds_no_server)
 
 
 def _why_default_server_is_wrong(environment: Mapping[str, str], timeout: float) -> str:
-    """Return why the server at the default address must not answer for the kubeconfig; empty if it may."""
+    """Ask the server at the default address which cluster it follows, and compare that with the kubeconfig's.
+
+    Return why the server must not answer for the kubeconfig, or an empty string if it may.
+    """
     if not _has_kubeconfig(environment):
         return ""  # no other cluster can be meant
 
@@ -137,13 +143,13 @@ def _why_default_server_is_wrong(environment: Mapping[str, str], timeout: float)
     try:
         cluster = Session(local, timeout, is_quiet=True).call(lambda client: client.server_info()).cluster
     except CliError:
-        return _format_refusal(local.server, _UNKNOWN_CLUSTER)
+        return _format_objection(local.server, _UNKNOWN_CLUSTER)
 
     # A server that has read its cluster from files names no API server.
     if cluster.api_server and _may_be_cluster_of_kubeconfig(cluster.api_server, cluster.uid):
         return ""
     cluster_name = printable(cluster.api_server or cluster.name)
-    return _format_refusal(local.server, f"serves {cluster_name}" if cluster_name else _UNKNOWN_CLUSTER)
+    return _format_objection(local.server, f"serves {cluster_name}" if cluster_name else _UNKNOWN_CLUSTER)
 
 
 def _has_kubeconfig(environment: Mapping[str, str]) -> bool:
@@ -161,7 +167,7 @@ def _may_be_cluster_of_kubeconfig(api_server: str, uid: str) -> bool:
         return True
 
 
-def _format_refusal(address: str, what_it_serves: str) -> str:
+def _format_objection(address: str, what_it_serves: str) -> str:
     return (
         f"the cluster of your kubeconfig has no known Berth server. The one on {address} {what_it_serves};"
         f" to use it anyway, add --server {address}"

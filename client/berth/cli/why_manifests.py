@@ -1,7 +1,12 @@
 """Decides what `berth why -f` asks about manifests.
 
-One Pod, Run or tree of groups is explained in full. Anything larger, such as a Deployment with several replicas, is
-simulated, because its Pods compete with each other.
+There are three cases:
+
+- One Pod, Run or tree of groups is explained in full. If the API server would refuse it, the text is that of a
+  simulation instead, because an explanation covers only the scheduler.
+- One workload that a single Pod does not represent, such as a Deployment with several replicas, is simulated, because
+  its Pods compete with each other. Its first Pod is explained too, but only the JSON shows that.
+- Anything larger is only simulated.
 
 This module imports gRPC, so `why` imports it only when it is about to call a server.
 """
@@ -15,7 +20,7 @@ from berth.cli.explanation import explain_subject
 from berth.cli.explanation_parts import Explanation
 from berth.cli.item_text import caveat
 from berth.cli.manifests import needs_simulation, only_item_or_tree, subjects_of
-from berth.cli.previews import add_previews
+from berth.cli.previews import copy_previews
 from berth.cli.scenario import TAINT_CAVEAT, Scenario
 from berth.cli.session import Session
 from berth.cli.simulation_report import SimulationReport
@@ -65,8 +70,9 @@ class _ManifestExplainer:
         """Simulate the manifests. If they do not fit, simulate again to show which evictions would help."""
         report = await Scenario(self.session, self.application, remedies=True).ask(client, self.profile)
         if not report.answer.fits:
-            with_preemption = Scenario(self.session, self.application, preempt=True, warns=False)
-            add_previews(report, await with_preemption.ask(client, self.profile))
+            with_preemption = Scenario(self.session, self.application, preempt=True, is_follow_up=True)
+            preempting_report = await with_preemption.ask(client, self.profile)
+            copy_previews(source=preempting_report, destination=report)
         return report
 
     async def _with_taint_caveat(self, client: Client, explanation: Explanation) -> Explanation:
@@ -83,7 +89,7 @@ def _explanation_of_report(report: SimulationReport, first_pod: Explanation | No
     """Present a simulation as an explanation. Its JSON also gets the fields that explain the first Pod, if given."""
     data = report.data()
     if first_pod is not None:
-        simulation_verdict = data["verdict"]
+        simulation_verdict = data["verdict"]  # the first Pod has a field of that name too, which must not win
         data |= _fields_of_first_pod(first_pod, report)
         data["verdict"] = simulation_verdict
     return Explanation(report.lines(remedies=True), data, report.verdict)
@@ -91,7 +97,7 @@ def _explanation_of_report(report: SimulationReport, first_pod: Explanation | No
 
 def _fields_of_first_pod(first_pod: Explanation, report: SimulationReport) -> dict[str, Any]:
     """Return the JSON fields of the first Pod, with the advice of the simulation in place of its own remedies."""
-    if "cause" not in first_pod.data:
+    if "cause" not in first_pod.data:  # only an explanation with a cause has the server's remedies
         return first_pod.data
     # The remedies of the first Pod would not help the others.
     fields = {name: value for name, value in first_pod.data.items() if not name.startswith("remedies")}

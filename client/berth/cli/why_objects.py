@@ -1,7 +1,12 @@
 """Decides what `berth why` asks about the objects of a cluster. `explanation` makes the calls.
 
 An *argument* is a pair of kind and name from the command line, such as `("Pod", "web-1")`. The kind of a bare name is
-ANY_KIND.
+ANY_KIND. Without arguments, the question is about all that is Pending.
+
+With `--cluster kubernetes` there is no server, and the command lists the cluster itself. So before the first call, the
+session gets a `Scope` that keeps those lists short. It has *topics*, such as "Pod" for all that is needed to place a
+Pod, and the names of the objects in question. For example, `berth why deployment/web` has the topic "Pod" and the name
+`("Deployment", "web")`.
 """
 
 from collections.abc import Sequence
@@ -103,7 +108,8 @@ class ObjectExplainer:
         try:
             return await self._explain_pending(client, workload=f"{kind}/{name}")
         except ServerError as error:
-            # A tentative argument, such as `team/a`, was only assumed to be a custom resource. It was a mistake.
+            # `team/a` may be a custom resource, or a namespace and a name by mistake. If there is no such resource,
+            # the command line was wrong.
             if isinstance(argument, subjects.Tentative) and error.reason == "UNKNOWN_ITEM":
                 raise argument.usage_error(error.message) from None
             raise

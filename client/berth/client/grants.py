@@ -8,7 +8,17 @@ when each step happens. This module makes the steps survive two kinds of trouble
   releases.
 - A new leader has not inherited the reservation, as happens for Runs. The grant then reserves the same places again.
 
-A *place* is an item's candidate. `item_grant` and `group_grant` supply the RPCs for one item and for a group.
+For example, a transfer from Pod a to Pod b whose response is lost:
+
+1. The server ends a's reservation with the cause "Transferred", and makes one for b. The grant still has a's ID, and
+   has b in `_unanswered_transfers`.
+2. The next renewal of a's ID fails with that cause.
+3. The grant sends the same transfer again. The server answers with b's reservation, which the grant renews from now on.
+
+A *place* is an item's candidate. A *passing* error is a transient one, after which the call may have had its effect.
+The *line* is the server's queue, in which a caller can wait for a reservation and then has a *turn*.
+
+`item_grant` and `group_grant` supply the RPCs for one item and for a group.
 """
 
 import asyncio
@@ -63,8 +73,11 @@ class Grant(ABC, Generic[Bound]):
     owner_token: str
     profile: str
     reservations: Sequence[pb.Reservation] = field(default=(), init=False)
+    """The reservations as last granted: one for an item, or one for each member of a group."""
     has_tried_bind: bool = field(default=False, init=False)
+    """True once a bind has begun. Some items may be bound from then on, even if the call has failed."""
     is_bound: bool = field(default=False, init=False)
+    """True once a bind has left nothing reserved."""
     _may_hold_unknown_ids: bool = field(default=False, init=False)
     """True if the server may keep something whose ID is unknown: a turn in line, or an unanswered reservation."""
     _unanswered_transfers: list[pb.Item] = field(default_factory=list, init=False)
@@ -77,7 +90,7 @@ class Grant(ABC, Generic[Bound]):
     """
 
     @property
-    def seconds(self) -> float:
+    def term_seconds(self) -> float:
         """The length of a term: the argument `hold` in seconds, or the default."""
         given_seconds = to_seconds(self.hold, "hold") if self.hold else 0.0
         return given_seconds or _DEFAULT_TERM_SECONDS
@@ -95,7 +108,7 @@ class Grant(ABC, Generic[Bound]):
             self._accept(await self._reserve_now())
 
     async def _reserve_now(self) -> Sequence[pb.Reservation]:
-        with self._noting_lost_response():
+        with self._expecting_unknown_ids():
             return await repeat_after_deadline(self._reserve)
 
     async def _wait_until_granted(self, seconds: float) -> None:
@@ -126,7 +139,7 @@ class Grant(ABC, Generic[Bound]):
         An older server, or a server without a driver, has no line. Such a server is asked for what is free now.
         """
         try:
-            with self._noting_lost_response():
+            with self._expecting_unknown_ids():
                 answer = await self._wait_for_reservation(seconds)
         except BerthError as error:
             has_no_line = error.code is grpc.StatusCode.UNIMPLEMENTED or error.metadata.get("why") == "NoDriver"
@@ -138,7 +151,7 @@ class Grant(ABC, Generic[Bound]):
         return list(answer.reservations)
 
     @contextmanager
-    def _noting_lost_response(self) -> Iterator[None]:
+    def _expecting_unknown_ids(self) -> Iterator[None]:
         """Wrap a call that may reserve, so that `release` cleans up after it even if its response never arrives.
 
         After a successful call, `_may_hold_unknown_ids` stays True until `_accept` has recorded the IDs.
@@ -241,7 +254,7 @@ class Grant(ABC, Generic[Bound]):
         """
         send = partial(self._send_transfer, successor)
         with suppress(TimeoutError):
-            async with asyncio.timeout(self.seconds * _TRANSFER_SHARE):
+            async with asyncio.timeout(self.term_seconds * _TRANSFER_SHARE):
                 return await repeat_after_deadline(send)
         return await repeat_after_deadline(send)
 

@@ -1,6 +1,10 @@
 """The methods of `berth.Client` for GroupService. They build requests; `transport` sends them.
 
 Each call acts on a whole tree: a root group and its descendants. The members of a group are Runs or Pods.
+
+Only `bind_group` takes more than one call. Its response has a result for each member, and a member whose write has
+failed may be *kept*: the server still has its reservation. BindGroup is then repeated until no member is kept, the
+deadline is near, or the reservations turn out to have ended. The caller gets the latest result of each member.
 """
 
 import time
@@ -80,22 +84,21 @@ class GroupCalls(Transport):
         request = group_pb.BindGroupRequest(**named_group(group), attempt_id=attempt_id, owner_token=owner_token)
         until = time.monotonic() + self._deadline
         response = await self._write(lambda stubs: stubs.groups.BindGroup, request)
-        members_by_uid = {member.item.uid: member for member in response.members}
-        await self._retry_kept_members(request, members_by_uid, until)
-        return latest_of(members_by_uid.values())
+        return latest_of(await self._retry_kept_members(request, response, until))
 
     async def _retry_kept_members(
-        self, request: group_pb.BindGroupRequest, members_by_uid: dict[str, group_pb.MemberBinding], until: float
-    ) -> None:
-        """Repeat BindGroup while a member has failed but is still reserved, and update `members_by_uid`.
+        self, request: group_pb.BindGroupRequest, first_response: group_pb.BindGroupResponse, until: float
+    ) -> Iterable[group_pb.MemberBinding]:
+        """Repeat BindGroup while a member is kept, and return the latest result of each member.
 
         A failed call raises nothing, because the caller must still learn which members are bound.
         """
+        members_by_uid = {member.item.uid: member for member in first_response.members}
         for tries in count(1):
             if not any(is_kept(member) for member in members_by_uid.values()):
-                return
+                break
             if not await pause_before_retry(until, tries, self._closed):
-                return  # the deadline leaves no time, or the client is closed
+                break  # the deadline leaves no time, or the client is closed
 
             try:
                 response = await self._call_until(lambda stubs: stubs.groups.BindGroup, request, until)
@@ -103,15 +106,16 @@ class GroupCalls(Transport):
                 if self._is_worth_repeating(error):
                     continue
                 if isinstance(error, AbortedError | NotFoundError):  # the hold has ended
-                    _fail_kept(members_by_uid.values(), _failure_of(error))
-                return
+                    _fail_kept_members(members_by_uid.values(), _failure_of(error))
+                break
 
             for member in response.members:
                 members_by_uid[member.item.uid] = member
             if all(member.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for member in response.members):
                 # The response omits the members that were still reserved, so their reservations have ended.
-                _fail_kept(members_by_uid.values(), _NOT_RESERVED)
-                return
+                _fail_kept_members(members_by_uid.values(), _NOT_RESERVED)
+                break
+        return members_by_uid.values()
 
     async def release_group(self, group: GroupLike, *, owner_token: str = "", only_own: bool = False) -> int:
         """Release the reservations held for a tree, and return how many there were.
@@ -134,7 +138,7 @@ def latest_of(members: Iterable[group_pb.MemberBinding]) -> group_pb.BindGroupRe
     return group_pb.BindGroupResponse(members=latest_by_uid.values(), failed=len(failed))
 
 
-def _fail_kept(members: Iterable[group_pb.MemberBinding], failure: placement_pb.Failure) -> None:
+def _fail_kept_members(members: Iterable[group_pb.MemberBinding], failure: placement_pb.Failure) -> None:
     """Give a final failure to each member that was marked as still reserved. Changes the members in place."""
     for member in filter(is_kept, members):
         member.failure.CopyFrom(failure)

@@ -9,6 +9,14 @@ If the reservation is lost meanwhile, for example to a preemptor, the block is c
 This module decides when a hold makes its calls, and when the hold is over. `grants` makes the calls, and `renewing`
 sends the routine renewals of all holds. A *term* is the time for which the server keeps a reservation without a
 renewal; the argument `hold` sets it.
+
+Three tasks work on one hold: the caller's block, a task that watches the renewals, and at the end a task that releases.
+A lock lets only one of them make a call at a time. The renewals end in one of these ways:
+
+- Everything is bound. The block goes on.
+- The block ends. What is not bound is released.
+- The reservation is *lost*: the server reports its end, no renewal has succeeded for a term plus FAILOVER_SECONDS, or
+  the client is closed. `_lose` then stores the error in `Held.lost`, and cancels the block.
 """
 
 import asyncio
@@ -24,7 +32,7 @@ from berth.client.grants import Bound, Grant, GrantingCalls
 from berth.client.group_grant import GroupGrant
 from berth.client.item_grant import ItemGrant
 from berth.client.placement import CandidateLike
-from berth.client.renewing import Renewer, Term
+from berth.client.renewing import RenewalState, Renewer
 from berth.durations import DurationLike, to_seconds
 from berth.errors import BerthError, NotFoundError
 from berth.items import GroupLike, ItemLike
@@ -118,7 +126,7 @@ class Held(Generic[Bound]):
         """Lets the grant make one call at a time. No loss is reported during a bind, which may still succeed."""
         self._cancellable_blocks: dict[asyncio.Timeout, asyncio.Task[Any] | None] = {}
         """The blocks that a loss cancels, with the tasks that run them."""
-        self._term: Term | None = None
+        self._renewal: RenewalState | None = None
         """The state that is shared with the client's renewer. None while the reservation is not being renewed."""
         self._watch_task: asyncio.Task[None] | None = None
         """The task of `_watch_renewals`."""
@@ -158,7 +166,7 @@ class Held(Generic[Bound]):
     async def acquire(self) -> None:
         """Reserve, and start renewing. If that fails or is cancelled, leave nothing on the server."""
         wait = to_seconds(self._wait or 0, "wait")
-        term_seconds = self._grant.seconds
+        term_seconds = self._grant.term_seconds
         if self._client._is_closing:  # noqa: SLF001 - the two classes work as one
             raise _client_closed_error(cause="")
         self._client._holds.add(self)  # noqa: SLF001
@@ -175,9 +183,9 @@ class Held(Generic[Bound]):
 
     def _start_renewing(self, term_seconds: float) -> None:
         period = min(RENEW_SECONDS, term_seconds / 3)  # even a short term has time for a second try
-        self._term = Term(lambda: self.reservation.id, term_seconds, self._grant.owner_token, period)
-        self._client.renewer.add(self._term)
-        self._watch_task = asyncio.create_task(self._watch_renewals(self._term), name="watch a reservation")
+        self._renewal = RenewalState(lambda: self.reservation.id, term_seconds, self._grant.owner_token, period)
+        self._client.renewer.add(self._renewal)
+        self._watch_task = asyncio.create_task(self._watch_renewals(self._renewal), name="watch a reservation")
 
     async def release(self) -> None:
         """Stop renewing, and release what is not bound. The end of the block does this."""
@@ -197,8 +205,9 @@ class Held(Generic[Bound]):
         if self._release_task is not None:
             return self._release_task
 
-        is_normal_exit = self._term is not None and self.lost is None
-        time_limit = None if is_normal_exit else _LAST_RELEASE_SECONDS
+        # After a bind, a loss or a failed `acquire`, the release is only a clean-up, and must not take long.
+        is_still_renewing = self._renewal is not None and self.lost is None
+        time_limit = None if is_still_renewing else _LAST_RELEASE_SECONDS
         self._stop_renewing()
         self._release_task = asyncio.create_task(self._release(time_limit), name="release a reservation")
         return self._release_task
@@ -248,32 +257,32 @@ class Held(Generic[Bound]):
             if task is not asyncio.current_task():  # a block that closes its own client must finish closing it
                 scope.reschedule(0)  # the timeout expires now, which cancels its block
 
-    async def _watch_renewals(self, term: Term) -> None:
+    async def _watch_renewals(self, renewal: RenewalState) -> None:
         """Step in when the renewer's batches do not renew this reservation. Runs until the renewals stop.
 
-        If the renewer sets `in_doubt`, renew with a call of this hold's own, which can recover from a failover. If no
-        renewal has succeeded for the term plus FAILOVER_SECONDS, report the reservation as lost.
+        If the renewer sets `must_renew_alone`, renew with a call of this hold's own, which can recover from a
+        failover. If no renewal has succeeded for the term plus FAILOVER_SECONDS, report the loss.
         """
-        while self._term is term:
+        while self._renewal is renewal:
             with suppress(TimeoutError):
-                async with asyncio.timeout(_seconds_until_giving_up(term)):
-                    await term.in_doubt.wait()
-                    await self._renew_alone(term)
-                    term.in_doubt.clear()
-            await self._give_up_if_overdue(term)
+                async with asyncio.timeout(_seconds_until_giving_up(renewal)):
+                    await renewal.must_renew_alone.wait()
+                    await self._renew_alone(renewal)
+                    renewal.must_renew_alone.clear()
+            await self._give_up_if_overdue(renewal)
 
-    async def _renew_alone(self, term: Term) -> None:
+    async def _renew_alone(self, renewal: RenewalState) -> None:
         """Renew outside the renewer's batch."""
         async with self._call_lock:
             # A batch may already have reported why the reservation has ended.
-            known_end = term.ends.pop(self.reservation.id, None)
+            known_end = renewal.end_errors_by_id.pop(self.reservation.id, None)
             try:
                 await self._grant.renew(known_end)
             except BerthError as error:
-                term.error = error
+                renewal.error = error
                 self._stop_if_bound_or_lost(error)
             else:
-                term.renewed()
+                renewal.record_success()
 
     def _stop_if_bound_or_lost(self, renewal_error: BerthError) -> None:
         if renewal_error.cause == "Bound":  # after a bind that outlasted its deadline
@@ -283,17 +292,17 @@ class Held(Generic[Bound]):
             self._lose(renewal_error)
             self._stop_renewing()
 
-    async def _give_up_if_overdue(self, term: Term) -> None:
+    async def _give_up_if_overdue(self, renewal: RenewalState) -> None:
         async with self._call_lock:  # a bind in progress may still succeed
-            is_still_renewing = self._term is term
-            if is_still_renewing and _seconds_until_giving_up(term) <= 0:
-                self._lose(_not_renewed_error(term))
+            is_still_renewing = self._renewal is renewal
+            if is_still_renewing and _seconds_until_giving_up(renewal) <= 0:
+                self._lose(_not_renewed_error(renewal))
                 self._stop_renewing()
 
     def _stop_renewing(self) -> None:
-        if self._term is not None:
-            self._client.renewer.discard(self._term)
-            self._term = None
+        if self._renewal is not None:
+            self._client.renewer.discard(self._renewal)
+            self._renewal = None
         if self._watch_task is not None:
             self._watch_task.cancel()
 
@@ -342,15 +351,15 @@ async def _hold_during_block(held: Held[Bound]) -> AsyncIterator[Held[Bound]]:
         await held.release()
 
 
-def _seconds_until_giving_up(term: Term) -> float:
+def _seconds_until_giving_up(renewal: RenewalState) -> float:
     """Return the seconds until the hold gives up, unless a renewal succeeds before then."""
-    return term.renewed_at + term.seconds + FAILOVER_SECONDS - time.monotonic()
+    return renewal.renewed_at + renewal.seconds + FAILOVER_SECONDS - time.monotonic()
 
 
-def _not_renewed_error(term: Term) -> BerthError:
+def _not_renewed_error(renewal: RenewalState) -> BerthError:
     """Build the final error of a hold that has given up, from the error of its last renewal."""
-    last_error = term.error or BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, "the server does not answer")
-    seconds_without_renewal = time.monotonic() - term.renewed_at
+    last_error = renewal.error or BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, "the server does not answer")
+    seconds_without_renewal = time.monotonic() - renewal.renewed_at
     message = f"the reservation could not be renewed for {seconds_without_renewal:.0f} s: {last_error}"
 
     metadata = dict(last_error.metadata)

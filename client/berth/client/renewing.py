@@ -1,8 +1,13 @@
 """Renews all holds of one client in batches, so that 1,000 holds cost one call a second and not 1,000.
 
-A hold (`holding.Held`) adds a `Term` to the client's `Renewer`. A term is the time for which the server keeps a
-reservation without a renewal. The renewer only sends RenewReservations, and records each result in the `Term`. If a
-batch cannot renew a reservation, the renewer sets `Term.in_doubt`, and the hold finds out by itself what has happened.
+A *term* is the time for which the server keeps a reservation without a renewal. Each hold (`holding.Held`) adds a
+`RenewalState` to the client's `Renewer`. In each *round*, the renewer sends RenewReservations for all holds, and
+records the result in each state:
+
+- Renewed: the term starts again.
+- The call has failed, or the ID was refused with a transient error: the next round tries again.
+- The ID was refused for good, or the server is too old for batches: the renewer sets `must_renew_alone`. The hold waits
+  for that event, and then finds out with calls of its own what has happened.
 """
 
 import asyncio
@@ -24,7 +29,7 @@ _MAX_BATCH_SIZE: Final = 1000
 
 
 @dataclass(eq=False)
-class Term:
+class RenewalState:
     """The state that one hold shares with the renewer. Times are monotonic seconds."""
 
     reservation_id: Callable[[], str]
@@ -37,48 +42,48 @@ class Term:
     renewed_at: float = field(default_factory=time.monotonic)
     error: BerthError | None = None
     """Why the last renewal has failed, if it has."""
-    in_doubt: asyncio.Event = field(default_factory=asyncio.Event)
+    must_renew_alone: asyncio.Event = field(default_factory=asyncio.Event)
     """Tells the hold to renew by itself: the server has refused its ID, or is too old to renew in batches."""
-    ends: dict[str, BerthError] = field(default_factory=dict)
+    end_errors_by_id: dict[str, BerthError] = field(default_factory=dict)
     """By reservation ID, the first error with which the server has reported the end of that reservation."""
 
-    def renewed(self) -> None:
-        """Start the term again."""
+    def record_success(self) -> None:
+        """Record a successful renewal, which starts the term again."""
         self.renewed_at = time.monotonic()
         self.error = None
 
 
 class Renewer:
-    """Renews the terms of one client. Its background task runs only while there is at least one term."""
+    """Renews the holds of one client. Its background task runs only while there is at least one hold."""
 
     def __init__(self, client: PlacementCalls) -> None:
         self._client = client
-        self._terms: dict[Term, None] = {}
+        self._states: dict[RenewalState, None] = {}
         """An ordered set."""
         self._task: asyncio.Task[None] | None = None
         self._period = 0.0
-        """The length of the current pause between two rounds: the shortest period of all terms."""
+        """The length of the current pause between two rounds: the shortest period of all holds."""
         self._hurry = asyncio.Event()
-        """Ends the current pause early, because a new term has a shorter period."""
+        """Ends the current pause early, because a new hold has a shorter period."""
 
-    def add(self, term: Term) -> None:
-        """Start renewing a term."""
-        self._terms[term] = None
+    def add(self, state: RenewalState) -> None:
+        """Start renewing a hold."""
+        self._states[state] = None
         if self._task is None:
             self._hurry = asyncio.Event()  # the client may have been opened on another event loop
             self._task = asyncio.create_task(self._run(), name="renew reservations")
-        elif term.period < self._period:
+        elif state.period < self._period:
             self._hurry.set()
 
-    def discard(self, term: Term) -> None:
-        """Stop renewing a term."""
-        self._terms.pop(term, None)
-        if not self._terms and self._task is not None:
+    def discard(self, state: RenewalState) -> None:
+        """Stop renewing a hold."""
+        self._states.pop(state, None)
+        if not self._states and self._task is not None:
             self._task.cancel()
             self._task = None
 
     async def _run(self) -> None:
-        """Start a round, which renews all terms, in each period.
+        """Start a round, which renews all holds, in each period.
 
         No round starts while the previous one is in progress, so that a slow server gets no more calls. But that wait
         lasts at most a third of the shortest term: a lost call stays open until its deadline, and the reservations
@@ -87,70 +92,70 @@ class Renewer:
         last_round: asyncio.Task[None] | None = None
         round_began_at = 0.0
         async with asyncio.TaskGroup() as rounds:
-            while self._terms:
+            while self._states:
                 await self._pause()
                 is_round_running = last_round is not None and not last_round.done()
-                if is_round_running and not self._is_overdue(round_began_at):
+                if is_round_running and not self._is_round_overdue(round_began_at):
                     continue
                 round_began_at = time.monotonic()
                 last_round = rounds.create_task(self._renew_all())
 
     async def _pause(self) -> None:
-        self._period = min(term.period for term in self._terms)
+        self._period = min(state.period for state in self._states)
         with suppress(TimeoutError):
             async with asyncio.timeout(self._period):
                 await self._hurry.wait()
         self._hurry.clear()
 
-    def _is_overdue(self, round_began_at: float) -> bool:
+    def _is_round_overdue(self, round_began_at: float) -> bool:
         """Return True if, after one more pause, the running round would be older than a third of the shortest term."""
-        shortest_term = min(term.seconds for term in self._terms)
+        shortest_term = min(state.seconds for state in self._states)
         end_of_next_pause = time.monotonic() + self._period
         return end_of_next_pause > round_began_at + shortest_term / 3
 
     async def _renew_all(self) -> None:
-        terms = list(self._terms)
-        for start in range(0, len(terms), _MAX_BATCH_SIZE):
-            await self._renew_batch(terms[start : start + _MAX_BATCH_SIZE])
+        states = list(self._states)
+        for start in range(0, len(states), _MAX_BATCH_SIZE):
+            await self._renew_batch(states[start : start + _MAX_BATCH_SIZE])
 
-    async def _renew_batch(self, terms: Sequence[Term]) -> None:
-        """Renew one batch in one call, and record the result in each term."""
-        ids = {term: term.reservation_id() for term in terms}
+    async def _renew_batch(self, states: Sequence[RenewalState]) -> None:
+        """Renew one batch in one call, and record the result in each state."""
+        ids = {state: state.reservation_id() for state in states}
         try:
             response = await self._client.renew_reservations(_build_renewals(ids))
         except BerthError as error:
-            for term in terms:
-                _record_failed_call(term, error)
+            for state in states:
+                _record_failed_call(state, error)
             return
 
         failures = response.failures
-        for term, reservation_id in ids.items():
+        for state, reservation_id in ids.items():
             if reservation_id in failures:
-                _record_refusal(term, reservation_id, BerthError.from_failure(failures[reservation_id]))
+                _record_refusal(state, reservation_id, BerthError.from_failure(failures[reservation_id]))
             else:
-                term.renewed()
+                state.record_success()
 
 
-def _record_failed_call(term: Term, error: BerthError) -> None:
-    term.error = error
+def _record_failed_call(state: RenewalState, error: BerthError) -> None:
+    state.error = error
     if error.code is grpc.StatusCode.UNIMPLEMENTED:  # an older server has no batches
-        term.in_doubt.set()
+        state.must_renew_alone.set()
 
 
-def _record_refusal(term: Term, reservation_id: str, error: BerthError) -> None:
+def _record_refusal(state: RenewalState, reservation_id: str, error: BerthError) -> None:
     """Record that the server has answered a batch, but has not renewed this reservation."""
-    term.error = error
+    state.error = error
     if isinstance(error, NotFoundError):
-        term.ends.setdefault(reservation_id, error)  # a later leader may not know the cause
+        state.end_errors_by_id.setdefault(reservation_id, error)  # a later leader may not know the cause
     if not error.passing:  # after a transient error, the next round repeats the renewal
-        term.in_doubt.set()
+        state.must_renew_alone.set()
 
 
-def _build_renewals(ids: dict[Term, str]) -> list[placement_pb.Renewal]:
+def _build_renewals(ids: dict[RenewalState, str]) -> list[placement_pb.Renewal]:
     """Build one Renewal for all reservations that have the same length of term and the same owner."""
     ids_by_settings: defaultdict[tuple[float, str], list[str]] = defaultdict(list)
-    for term, reservation_id in ids.items():
-        ids_by_settings[term.seconds, term.owner_token].append(reservation_id)
+    for state, reservation_id in ids.items():
+        ids_by_settings[state.seconds, state.owner_token].append(reservation_id)
     renewals = []
     for (seconds, owner_token), reservation_ids in ids_by_settings.items():
         renewal = placement_pb.Renewal(reservation_ids=reservation_ids, owner_token=owner_token)

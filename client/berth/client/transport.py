@@ -9,6 +9,15 @@ The other files of this package build a request, and pass it to one of three met
 - `_stream` is like `_call`, for an RPC that returns a stream.
 
 All tries of one call share one deadline. The *target* is the address that the user gave. It may lead to any replica.
+
+Every call starts at the target. For example, during a failover:
+
+1. The target is a standby, and answers NOT_LEADER with the leader's address. The call goes there at once.
+2. That leader has crashed, so the connection fails. After a pause, the call goes to the target again.
+3. The target answers NO_LEADER, and is asked again after each pause, until it leads or names the new leader.
+
+A failed connection is retried only once this client has reached a server. Before that, a wrong address or wrong
+credentials are more likely than a failover, so the error is raised at once.
 """
 
 import asyncio
@@ -112,7 +121,7 @@ class Transport:
         self._connection: Connection | None = None
         """The connection to the target, on which every call starts. None while the client is not open."""
         self._leader: _LeaderConnection | None = None
-        self._closing: set[asyncio.Task[None]] = set()
+        self._closing_tasks: set[asyncio.Task[None]] = set()
         """The tasks that close the channels to former leaders."""
         self._pid = os.getpid()
         """The process that has opened the client. A forked child must not use its connection."""
@@ -150,7 +159,7 @@ class Transport:
 
     async def _call(self, method: "_Method[Request, Response]", request: Request, wait: float = 0.0) -> Response:
         """Make a unary call, through redirects and failovers. `wait` adds seconds to the deadline, for a long poll."""
-        connection = self._opened()
+        connection = self._require_open_connection()
         seconds_left = self._deadline + wait
         until = time.monotonic() + seconds_left
         _log_call(request)
@@ -182,7 +191,7 @@ class Transport:
         tries = count(1)
         while True:
             try:
-                with self._noticing_connection():
+                with self._watching_for_first_contact():
                     return await call()
             except BerthError as error:
                 if not self._is_worth_repeating(error):
@@ -202,7 +211,7 @@ class Transport:
         return error.passing and self._has_reached_server
 
     @contextmanager
-    def _noticing_connection(self) -> Iterator[None]:
+    def _watching_for_first_contact(self) -> Iterator[None]:
         """Set `_has_reached_server` as soon as the channel connects during the block.
 
         The first call of a client may be a wait in line, which gets no response for minutes. If the connection breaks
@@ -211,7 +220,7 @@ class Transport:
         if self._has_reached_server:
             yield
             return
-        channel = self._opened().channel
+        channel = self._require_open_connection().channel
         polling = asyncio.create_task(self._poll_until_connected(channel), name="notice the connection to the server")
         try:
             yield
@@ -229,7 +238,7 @@ class Transport:
 
         The call is repeated like a unary call, but only before the first message, so that no message comes twice.
         """
-        connection = self._opened()
+        connection = self._require_open_connection()
         has_begun = False
         until = time.monotonic() + self._deadline
         _log_call(request)
@@ -283,7 +292,7 @@ class Transport:
         # If no server has ever answered, the address or the credentials are more likely wrong.
         return self._has_reached_server and error.code in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED}
 
-    def _opened(self) -> Connection:
+    def _require_open_connection(self) -> Connection:
         """Return the connection to the target. Raises RuntimeError if the client is not open in this process."""
         if self._connection is None:
             raise RuntimeError("the client is not open: use it inside `async with`")
@@ -336,8 +345,8 @@ class Transport:
     def _close_in_background(self, connection: Connection) -> None:
         """Close the channel to a former leader, once its calls in progress have had time to finish."""
         closing = asyncio.create_task(connection.close(grace=self._deadline))
-        self._closing.add(closing)
-        closing.add_done_callback(self._closing.discard)
+        self._closing_tasks.add(closing)
+        closing.add_done_callback(self._closing_tasks.discard)
 
 
 async def pause_before_retry(until: float, tries: int, closed: asyncio.Event, retry_after: float | None = None) -> bool:

@@ -250,7 +250,7 @@ def test_closing_a_blocking_client_ends_the_hold_of_another_thread(cluster, subj
     with ThreadPoolExecutor() as threads:
         with berth.SyncClient(cluster.target) as client:
             holder = threads.submit(work)
-            while not client._client._holds or (step == "preparing" and not client._client.renewer._terms):
+            while not client._client._holds or (step == "preparing" and not client._client.renewer._states):
                 time.sleep(0.005)
         error = holder.exception(FOR_EVER)
     want_cause = "Released" if step == "preparing" else ""

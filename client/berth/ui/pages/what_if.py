@@ -118,7 +118,7 @@ async def _run_simulation(source: Source, form: Query) -> dict[str, Any]:
         "notes": notes,
         "summary": report.summary(),
         "results": list(zip(results, details, strict=True)),
-        "remedies": outline(report.remedies()),
+        "remedies": outline(report.overall_remedy_lines()),
     }
 
 

@@ -75,9 +75,9 @@ async def error_of(call):
 
 @pytest.fixture(autouse=True)
 def _granting(server, monkeypatch):
-    # A Term takes its first time from the real clock, which the fixture `server` cannot replace.
-    real = renewing.Term
-    monkeypatch.setattr("berth.client.holding.Term", lambda *terms: real(*terms, renewed_at=now()))
+    # A RenewalState takes its first time from the real clock, which the fixture `server` cannot replace.
+    real = renewing.RenewalState
+    monkeypatch.setattr("berth.client.holding.RenewalState", lambda *fields: real(*fields, renewed_at=now()))
     grants(server, place())
     server.on("BindGroup", bound("a"))
 
