@@ -25,7 +25,7 @@ def seen(
     pool = state.pools[asked.pool]
 
     def work() -> int:
-        pool.show_use(next(names), next(uses))
+        pool.set_use(next(names), next(uses))
         return engine.decide(engine.cycle(asked, state.view(asked))).row
 
     return work

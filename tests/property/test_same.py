@@ -125,7 +125,11 @@ def snapshot(state: ClusterState, engine: Engine, step: int) -> dict[str, Any]:
         "charges": len(occupancy.ledger),
         "where": {uid: dict(occupancy.where(uid)) for uid in state.items},
         "holds": state.reserved,
-        "named": {(space, name): occupancy.named(("Run", space, name)) for space in NAMESPACES for name in POD_NAMES},
+        "named": {
+            (space, name): occupancy.assigned_by_name(("Run", space, name))
+            for space in NAMESPACES
+            for name in POD_NAMES
+        },
         "targets": {
             (space, number): targets.matching(asked, {})
             for space, targets in occupancy.targets.items()

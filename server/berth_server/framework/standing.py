@@ -82,7 +82,7 @@ class StandingReservations(Alike):
 
         The result does not depend on the current reservations, so that the classes stay valid when those change.
         """
-        if not view.pool.is_contested:
+        if not view.pool.has_had_blocking_standing:
             return None
         # A reservation does not block its own owner, so each owner must be in a class of its own.
         owner_uid = item.uid if view.is_owner else False

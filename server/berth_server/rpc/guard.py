@@ -186,9 +186,9 @@ class CallGuard:
         await self._check_caller(method, request, context)
         with method.concurrency_limit:
             if method.path in READS:
-                await self.read_throttle.take()
+                await self.read_throttle.wait_or_reject()
             elif method.path == SERVER_INFO:
-                await self.read_throttle.wait()  # unlike `take`, this never rejects the call
+                await self.read_throttle.wait()
             return await self._respond_or_forward(method, request, context)
 
     async def _respond_or_forward(self, method: _GuardedMethod, request: Any, context: Context) -> Any:

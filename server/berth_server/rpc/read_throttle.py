@@ -7,6 +7,10 @@ delay. The throttle treats all callers alike, and writes bypass it.
 A *read* is a read-only RPC, such as Filter or Explain. A long read works in short steps (`objects.steps`). Between two
 steps, a task awaits the function in the context variable NEXT_STEP. The throttle sets that variable for each read, so
 that the steps of all running reads also take turns.
+
+So there are two lines. New reads wait in `_waiting`: if A, B and C arrive together, A starts at once, B in the next
+iteration, and C in the one after. Running reads wait for `_step_lock` before each further step. A read that must not be
+rejected, such as a dry run of Plan, skips the first line and joins the second.
 """
 
 import asyncio
@@ -26,7 +30,7 @@ RETRY_SECONDS: Final = 0.1
 
 
 class ReadThrottle:
-    """Call `await throttle.take()` before each read. An instance belongs to one event loop.
+    """Call `await throttle.wait_or_reject()` before each read. An instance belongs to one event loop.
 
     A read that waits, for example for a resourceVersion, blocks no other read.
     """
@@ -50,7 +54,7 @@ class ReadThrottle:
         self._step_lock = asyncio.Lock()
         """Lets only one running read begin its next step in each iteration."""
 
-    async def take(self) -> None:
+    async def wait_or_reject(self) -> None:
         """Wait until this read may start. Reads start in order of arrival.
 
         Raises PlacementError OVER_LIMIT instead of waiting if iterations are slow or too many reads are waiting.
@@ -68,7 +72,7 @@ class ReadThrottle:
         await turn
 
     async def wait(self) -> None:
-        """Like `take`, for a read that is never rejected. It starts in turn with the steps of the running reads."""
+        """Wait until a read that is never rejected may start. It starts in turn with the steps of the running reads."""
         NEXT_STEP.set(self._wait_for_next_step)
         await self._wait_for_next_step()
 

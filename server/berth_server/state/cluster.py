@@ -9,6 +9,15 @@ CAPACITY_RELEASED. `placement` collects the events with `take_events`, and passe
 
 A candidate's *availability* is 0 if it accepts items, and otherwise a code for the reason. A *nominee* is a waiting
 item for which a candidate is held; see `state.holds`.
+
+Three sorts of change take a less direct way:
+
+- Usage. A method only tells `Occupancy` where an item is. `Occupancy` updates the ledger and calls back
+  `_on_occupancy_change`, which writes the pool's row and emits the events.
+- Holds. Their records arrive through `put_related`, like claims and Services, and are passed on to the `HoldTable`. A
+  nomination is also copied into its item, as `Item.nominated`.
+- Names. A Pod is assigned and reserved by the name of its Node. When a Node of that name appears or vanishes,
+  `_relocate_items_on_name` moves the Pod's usage.
 """
 
 from collections.abc import Set as AbstractSet
@@ -121,7 +130,7 @@ class ClusterState:
 
         before = self.items.get(item.uid)
         self._record_change(Table.ITEMS, item.uid, before)
-        self.groups.follow(before, item)  # updates the members of the item's group
+        self.groups.update_membership(before, item)
         self.items[item.uid] = item
         self.item_uids[name] = item.uid
 
@@ -146,10 +155,10 @@ class ClusterState:
         if item is None:
             return
         self._record_change(Table.ITEMS, uid, item)
-        self.groups.follow(before=item, after=None)
+        self.groups.update_membership(before=item, after=None)
         del self.item_uids[item.kind, item.namespace, item.name]
         self.occupancy.vacate(uid)
-        self._emit_hold_ended(self.holds.forget(uid))
+        self._emit_hold_ended(self.holds.remove_nominee(uid))
         self._end_holds(uid)
 
     def put_candidate(self, candidate: Candidate, *, monotonic: float, wall: int, pulse: Pulse | None = None) -> None:
@@ -159,14 +168,16 @@ class ClusterState:
         if known_uid == candidate.uid:
             has_changed_pool = self.candidates[candidate.uid].pool != candidate.pool
             if has_changed_pool:
-                self._withdraw_candidate(candidate.uid)
+                self._withdraw_candidate(candidate.uid)  # it is added below, as a new candidate of the other pool
         elif known_uid is not None:
             # The candidate was recreated under the same name.
             self._withdraw_candidate(known_uid)
             self.heartbeats.forget(known_uid)
 
+        # `availability` reads the stored heartbeat, so the old value must be taken before the new heartbeat is stored.
         before = self.candidates.get(candidate.uid)
         old_availability = self.availability(before) if before is not None else None
+
         self.candidates[candidate.uid] = candidate
         self.candidate_uids[name] = candidate.uid
         if pulse is not None:
@@ -274,7 +285,7 @@ class ClusterState:
         for uid in self.heartbeats.advance(monotonic=monotonic, wall=wall):
             candidate = self.candidates[uid]
             availability = self.availability(candidate)
-            old_availability = self.pools[candidate.pool].show_availability(candidate.name, availability)
+            old_availability = self.pools[candidate.pool].set_availability(candidate.name, availability)
             self._record_change(Table.CANDIDATES, uid, (candidate, old_availability))
             self._events.append(StateEvent(change_of_availability(availability), candidate.pool, uid))
 
@@ -288,19 +299,19 @@ class ClusterState:
         devices that were chosen for the item.
         """
         if assumed:
-            self._assume(item.uid, assumed)
+            self._store_assumptions(item.uid, assumed)
         self._record_change(Table.HOLDS, item.uid, self._reservation_for_journal(item.uid))
         self.reserved[item.uid] = candidate_uid
         if by_name:
             self._reserved_names[item.uid] = (item.kind, item.pool.namespace, by_name)
         self.occupancy.place(item, self.reserved_on(item.uid))
-        self._emit_hold_ended(self.holds.forget(item.uid))
+        self._emit_hold_ended(self.holds.remove_nominee(item.uid))
 
     def unreserve(self, item_uid: str) -> None:
         """End an item's reservation, because it was dropped or because the watch showed the assignment."""
         if item_uid not in self.reserved:
             return
-        self._assume(item_uid, ())
+        self._store_assumptions(item_uid, ())
         self._record_change(Table.HOLDS, item_uid, self._reservation_for_journal(item_uid))
         del self.reserved[item_uid]
         self._reserved_names.pop(item_uid, None)
@@ -313,7 +324,7 @@ class ClusterState:
 
     def assume(self, holder: str, assumed: Assumptions) -> None:
         """Replace the volumes and devices that a holder, such as a batch of writes, keeps. Pass () to release them."""
-        has_changed = self._assume(holder, assumed)
+        has_changed = self._store_assumptions(holder, assumed)
         if has_changed:
             self.generation += 1
 
@@ -360,7 +371,7 @@ class ClusterState:
         self.journal.append((self.generation, table, key, before))
         self.generation += 1
 
-    def _assume(self, holder: str, assumed: Assumptions) -> bool:
+    def _store_assumptions(self, holder: str, assumed: Assumptions) -> bool:
         """Store and journal assumptions, and return whether they changed. The caller starts the new generation."""
         before = self.assumed.of_holder(holder)
         if before == assumed:
@@ -405,7 +416,7 @@ class ClusterState:
     def _relocate_items_on_name(self, key: Named) -> None:
         """Move the items that know their candidate only by this name, after such a candidate appeared or vanished."""
         reserved_by_name = [uid for uid, name in self._reserved_names.items() if name == key and uid in self.items]
-        for uid in (*self.occupancy.named(key), *reserved_by_name):
+        for uid in (*self.occupancy.assigned_by_name(key), *reserved_by_name):
             self.occupancy.place(self.items[uid], self.reserved_on(uid))
 
     def _apply_hold_record(self, record: Related, *, is_removed: bool) -> None:
@@ -443,7 +454,7 @@ class ClusterState:
     def _sync_nomination(self, item: Item) -> None:
         """Bring the table of holds in line with the item's nomination. An item that has a reservation needs none."""
         has_reservation = item.uid in self.reserved
-        freed_candidate = self.holds.forget(item.uid) if has_reservation else self.holds.follow(item)
+        freed_candidate = self.holds.remove_nominee(item.uid) if has_reservation else self.holds.update_nominee(item)
         self._emit_hold_ended(freed_candidate)
 
     def _on_group_priority_change(self, group: Group) -> None:
@@ -452,7 +463,7 @@ class ClusterState:
         A nomination counts only against equal and lower priorities, and a member has the priority of its group.
         """
         member_uids = self.groups.linked(group)
-        for held_candidate in self.holds.where(member_uids):
+        for held_candidate in self.holds.candidates_held_for(member_uids):
             self._emit_hold_ended(held_candidate)
 
     def _emit_hold_ended(self, name: Named | None) -> None:
@@ -471,7 +482,7 @@ class ClusterState:
         if candidate is None:
             return
         use = self.occupancy.ledger.use(candidate_uid)
-        self.pools[candidate.pool].show_use(candidate.name, use)
+        self.pools[candidate.pool].set_use(candidate.name, use)
         self.overcommits.check(candidate, use)
         if before is not None and requests_less(before, after):
             self._events.append(StateEvent(ChangeKind.CAPACITY_RELEASED, candidate.pool, candidate_uid))

@@ -4,6 +4,15 @@ A `Trial` reads the live state and can only place and remove items. A fork can a
 drain a Node or to add one. Time stands still in a fork, so its heartbeats do not expire. It shares all immutable values
 with the original.
 
+A fork is used like this:
+
+1. `copy_from` captures the original at one instant, and returns the steps that fill the fork. Run them all.
+2. Change the fork. There are three ways to put an item on a candidate: `place` reserves it, `move` assigns it as if it
+   had been bound, and `place_copy` adds only its requests, labels and terms.
+3. To try several alternatives, call `checkpoint` first. Each change then records how to undo itself, and the function
+   that `checkpoint` has returned goes back to that point, as often as needed.
+4. `close` frees the memory.
+
 No queue listens to a fork, so its methods call `take_events` only to discard the events.
 """
 
@@ -50,7 +59,7 @@ class Fork(ClusterState):
         self._serial = count()
         self._copied_uids: Mapping[Named, str] = {}
         """The original's item UIDs by name, as of the copy. Only `is_running` reads them."""
-        self._undo: list[Callable[[], object]] | None = None
+        self._undo_steps: list[Callable[[], object]] | None = None
         """The steps that undo the changes since `checkpoint`, oldest first. None while no changes are recorded."""
 
     def copy_from(
@@ -75,6 +84,7 @@ class Fork(ClusterState):
             groups=list(state.groups),
         )
 
+        # These parts are complete once they are copied. Only `captured` is left for the steps.
         self._copied_uids = state.item_uids.copy()
         self.related.update(state.related)
         self.reserved.update(state.reserved)
@@ -112,9 +122,11 @@ class Fork(ClusterState):
             self.groups.put(group)
             yield
 
+    # --- what a simulation does -----------------------------------------------------------------------------------
+
     def checkpoint(self) -> Callable[[], Iterator[None]]:
         """Return a function that undoes, step by step, all that is placed, created or deleted from now on."""
-        self._undo = []
+        self._undo_steps = []
         return self._roll_back
 
     def is_running(self, like: Item) -> bool:
@@ -168,10 +180,10 @@ class Fork(ClusterState):
         self._save_for_undo(item.uid)
         self._record_change(Table.ITEMS, item.uid, before=None)
         self._set_item(item)
-        self.holds.forget(item.uid)
+        self.holds.remove_nominee(item.uid)
         self._end_holds(item.uid)
         self.occupancy.place(item, reserved_on=None)
-        self._assume(item.uid, assumed)
+        self._store_assumptions(item.uid, assumed)
         self.take_events()
 
     def terminate(self, uid: str) -> None:
@@ -196,7 +208,7 @@ class Fork(ClusterState):
         """Remove an item, or a candidate with all that runs on it. A Runtime Pod is both."""
         self._save_for_undo(uid)
         self.unreserve(uid)
-        self._assume(uid, ())  # releases the item's volumes and devices
+        self._store_assumptions(uid, ())  # releases the item's volumes and devices
         if uid in self.items:
             self._delete_item(uid)
         if uid in self.candidates:
@@ -207,9 +219,9 @@ class Fork(ClusterState):
         item = self.items.pop(uid)
         self.removed.setdefault(uid, item)
         self.generation += 1
-        self.groups.follow(before=item, after=None)  # takes the item out of its group
+        self.groups.update_membership(before=item, after=None)
         self.occupancy.vacate(uid)
-        self.holds.forget(uid)
+        self.holds.remove_nominee(uid)
         self._end_holds(uid)
 
     def _delete_candidate(self, uid: str) -> None:
@@ -260,22 +272,26 @@ class Fork(ClusterState):
         """Free the memory now. A state has reference cycles, and the server rarely runs a full garbage collection."""
         vars(self).clear()
 
+    # --- undoing --------------------------------------------------------------------------------------------------
+
     def _on_undo(self, undo: Callable[[], object]) -> None:
-        if self._undo is not None:
-            self._undo.append(undo)
+        """Record a step for `_roll_back`, if there is a checkpoint."""
+        if self._undo_steps is not None:
+            self._undo_steps.append(undo)
 
     def _roll_back(self) -> Iterator[None]:
-        steps = self._undo or []
-        self._undo = None  # the undoing itself must not be recorded
+        """Undo the recorded changes, newest first, and yield after each. Then start to record again."""
+        steps = self._undo_steps or []
+        self._undo_steps = None  # the undoing itself must not be recorded
         for undo in reversed(steps):
             undo()
             self.take_events()
             yield
-        self._undo = []
+        self._undo_steps = []
 
     def _save_for_undo(self, uid: str) -> None:
         """Record how to restore all that is stored under an item's UID. Call this before changing any of it."""
-        if self._undo is None:
+        if self._undo_steps is None:
             return
         item = self.items.get(uid)
         presences = dict(self.occupancy.where(uid))
@@ -298,13 +314,13 @@ class Fork(ClusterState):
                 self._sync_nomination(item)
             elif uid in self.items:
                 item_created_since = self.items.pop(uid)
-                self.groups.follow(before=item_created_since, after=None)
+                self.groups.update_membership(before=item_created_since, after=None)
 
-        self._undo.append(restore)
+        self._undo_steps.append(restore)
 
     def _set_item(self, item: Item) -> None:
         """Store an item and its group membership. The caller updates the occupancy."""
-        self.groups.follow(self.items.get(item.uid), item)
+        self.groups.update_membership(self.items.get(item.uid), item)
         self.items[item.uid] = item
 
 

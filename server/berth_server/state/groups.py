@@ -53,7 +53,7 @@ class Groups:
         if group.parent:
             _discard(self._children, (group.namespace, group.parent), uid)
 
-    def follow(self, before: Item | None, after: Item | None) -> None:
+    def update_membership(self, before: Item | None, after: Item | None) -> None:
         """Update the membership of an item. `before` is None for a new item, and `after` for a deleted one."""
         if before is not None and before.group:
             stays_in_group = after is not None and after.group == before.group

@@ -1,12 +1,17 @@
 """The table of holds, which tells each `View` what its item must leave free for items that still wait.
 
-`state.holds` explains the holds and their records. The table stores these records, and answers two questions:
+`state.holds` explains the holds and their records. The table stores these records, and answers three questions:
 
 - Which standing reservations go before an item? Each keeps capacity on one or more candidates for its *owner*, an item
   or a tree of groups. A *soft* one blocks no item, and only makes others use that capacity last.
 - Which nominees count against an item? A nominee is a waiting item for which one candidate is held.
+- To which candidate is an item nominated? A record overrides the item's status, which lags behind Berth's writes.
 
-Only `ClusterState` changes the table.
+Records and nominees are stored apart, because neither implies the other. An item is a nominee without a record if
+another process has written its `nominatedNodeName`, and an item with a record is no nominee while it is reserved.
+
+Only `ClusterState` changes the table. It calls `apply` when a record changes, and `update_nominee` when an item or the
+item's record changes.
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -50,7 +55,7 @@ class HoldTable:
     # --- records --------------------------------------------------------------------------------------------------
 
     def apply(self, record: Related, *, is_removed: bool = False) -> None:
-        """Add, replace or remove a record. The caller must then `follow` its owner, if that is an item."""
+        """Add, replace or remove a record. If its owner is an item, the caller must then call `update_nominee`."""
         if is_removed:
             del self._records[record.kind, record.uid]
         else:
@@ -76,15 +81,17 @@ class HoldTable:
             return []
         standing = self.standing_of(uid)
         standing_owner = standing.uid if standing else uid  # for a member of a tree, the owner is the root group
-        keys = (NOMINATION, uid), (RETRY_HOLD, uid), (STANDING, standing_owner)
+        keys = [(NOMINATION, uid), (RETRY_HOLD, uid), (STANDING, standing_owner)]
         return [self._records[key] for key in keys if key in self._records]
 
     def nomination(self, item: Item) -> Hold | None:
         """Return this process's own nomination of an item, or None if the item's status is to be believed.
 
-        The watch lags behind Berth's writes, so the record overrides the status. The record of a withdrawn nomination
-        gets the resourceVersion of the write that clears the status, and stops applying once the item has reached that
-        version.
+        A withdrawn nomination keeps a record, which hides the outdated status until the watch has caught up:
+
+        1. Berth withdraws the nomination. The record has version 0, and applies to every version of the item.
+        2. The write that clears the status succeeds, and the record gets that write's resourceVersion.
+        3. The watch shows the item at that version or a later one. The record no longer applies.
         """
         record = self._records.get((NOMINATION, item.uid))
         if record is None:
@@ -179,7 +186,7 @@ class HoldTable:
 
     # --- nominees -------------------------------------------------------------------------------------------------
 
-    def follow(self, item: Item) -> Named | None:
+    def update_nominee(self, item: Item) -> Named | None:
         """Make the item a nominee of the candidate that is now held for it, if any.
 
         Return the candidate that was held before, because other items may fit there now. Return None if there was none,
@@ -195,6 +202,8 @@ class HoldTable:
         self._nominees.add(item, candidate)
         if old_item is None or candidate != old_candidate:
             return old_candidate
+
+        # The item stays on its candidate. Others may still fit there now, for example if it requests less.
         is_unchanged = _effect_on_others(old_item) == _effect_on_others(item)
         return None if is_unchanged else old_candidate
 
@@ -209,7 +218,7 @@ class HoldTable:
         retry_hold: Hold = record.value
         return retry_hold.candidate
 
-    def forget(self, uid: str) -> Named | None:
+    def remove_nominee(self, uid: str) -> Named | None:
         """End an item's time as a nominee, but keep its records. Return the candidate that was held for it, or None."""
         return self._nominees.remove(uid)
 
@@ -224,7 +233,7 @@ class HoldTable:
         """Return the items that are nominated to a candidate."""
         return self._nominees.on_candidate((candidate.pool.kind, candidate.pool.namespace, candidate.name))
 
-    def where(self, uids: AbstractSet[str]) -> list[Named]:
+    def candidates_held_for(self, uids: AbstractSet[str]) -> list[Named]:
         """Return the candidates that are held for any of these items, by a nomination or a retry hold."""
         return sorted({name for uid, name in self._nominees.candidate_of.items() if uid in uids})
 

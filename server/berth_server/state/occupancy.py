@@ -4,8 +4,11 @@ An item occupies the candidate that it is assigned to and the one that it is res
 candidate, the item counts once, so usage does not change when the watch shows a reserved Pod as bound. A *target* is
 the labels and terms of a placed item, which the affinity of other items can match.
 
+`place` and `vacate` work out an item's *presences*, one for each candidate that it occupies. `occupy` stores them, and
+applies each difference to the ledger, the targets and the priorities, before it reports the difference to `on_change`.
+
 A Pod names its Node without a UID, and may be observed before that Node. Such an item counts on whichever candidate has
-the name, and `named` finds it again when that changes. Only `ClusterState` changes this data.
+the name, and `assigned_by_name` finds it again when that changes. Only `ClusterState` changes this data.
 """
 
 from collections import defaultdict
@@ -20,7 +23,7 @@ from berth_server.state.catalog import TargetCatalog
 from berth_server.state.ledger import Ledger
 from berth_server.state.targets import LabelSet, Target, Targets
 
-Place = tuple[str, str]
+Scope = tuple[str, str]
 """The (kind, namespace) of items, which is the scope of a label selector."""
 Named = tuple[str, str, str]
 """The (item kind, namespace, name) of an item or a candidate."""
@@ -33,8 +36,8 @@ _NOWHERE: Mapping[str, "Presence"] = MappingProxyType({})
 class Presence(Struct, frozen=True):
     """What one item contributes to one candidate."""
 
-    place: Place
-    """The item's kind and namespace. This is not a place on a candidate."""
+    scope: Scope
+    """The item's kind and namespace."""
     requests: Requests
     """The item's requests, followed by its `tally`: amounts that are summed up too, but that no capacity limits."""
     target: Target
@@ -59,7 +62,7 @@ class Occupancy:
     def __init__(self, resolve: Callable[[Named], str | None], on_change: OnPresenceChange) -> None:
         """`resolve` returns the UID of the candidate with that name, or None. `on_change` hears of every change."""
         self.ledger = Ledger()
-        self.targets: dict[Place, Targets] = {}
+        self.targets: dict[Scope, Targets] = {}
         self.catalogs: defaultdict[str, TargetCatalog] = defaultdict(TargetCatalog)
         """The index over the `targets` of all namespaces, by the kind of the items."""
         self.priorities: dict[tuple[str, int], int] = {}
@@ -74,13 +77,13 @@ class Occupancy:
         """The inverse of `_by_name`."""
 
     def place(self, item: Item, reserved_on: str | None) -> None:
-        """Make `item` occupy exactly its assigned candidate and the candidate `reserved_on`."""
+        """Make `item` occupy exactly its assigned candidate and the candidate with the UID `reserved_on`."""
         self._untrack_by_name(item.uid)
         presences: dict[str, Presence] = {}
         if item.holds_capacity:
-            assigned = item.assigned_uid or self._track_by_name(item)
-            if assigned is not None:
-                presences[assigned] = presence_of(item)
+            assigned_uid = item.assigned_uid or self._track_by_name(item)
+            if assigned_uid is not None:
+                presences[assigned_uid] = presence_of(item)
         if reserved_on is not None:
             presences[reserved_on] = presence_of(item)
         self.occupy(item.uid, presences)
@@ -116,7 +119,7 @@ class Occupancy:
             return None
         return item.assigned_uid or self._resolve(_assigned_name(item))
 
-    def named(self, name: Named) -> list[str]:
+    def assigned_by_name(self, name: Named) -> list[str]:
         """Return the UIDs of the items that are assigned to this candidate by name only."""
         return sorted(self._by_name.get(name, ()))
 
@@ -150,25 +153,25 @@ class Occupancy:
         if after is not None:
             self._add_presence(uid, candidate, after)
         # An empty index is dropped last, so that a namespace keeps its index when its only item is updated.
-        if before is not None and not self.targets[before.place]:
-            del self.targets[before.place]
+        if before is not None and not self.targets[before.scope]:
+            del self.targets[before.scope]
         self._on_change(candidate, uid, before, after)
 
     def _remove_presence(self, uid: str, candidate: str, presence: Presence) -> None:
         self.ledger.discharge(candidate, uid)
         self._count_priority(presence, -1)
-        self.targets[presence.place].remove(presence.target, candidate)
+        self.targets[presence.scope].remove(presence.target, candidate)
 
     def _add_presence(self, uid: str, candidate: str, presence: Presence) -> None:
         self.ledger.charge(candidate, uid, presence.requests)
         self._count_priority(presence, 1)
-        if presence.place not in self.targets:
-            kind, namespace = presence.place
-            self.targets[presence.place] = Targets(self.catalogs[kind], namespace)
-        self.targets[presence.place].add(presence.target, candidate)
+        if presence.scope not in self.targets:
+            kind, namespace = presence.scope
+            self.targets[presence.scope] = Targets(self.catalogs[kind], namespace)
+        self.targets[presence.scope].add(presence.target, candidate)
 
     def _count_priority(self, presence: Presence, change: int) -> None:
-        kind, _namespace = presence.place
+        kind, _namespace = presence.scope
         key = kind, presence.priority
         count = self.priorities.pop(key, 0) + change
         if count:

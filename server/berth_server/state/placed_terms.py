@@ -11,7 +11,7 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 import numpy as np
 
 from berth_server.objects.frozen import Frozen
-from berth_server.state.occupancy import Occupancy, Place
+from berth_server.state.occupancy import Occupancy, Scope
 from berth_server.state.pool import Int64s, Pool
 from berth_server.state.row_counts import OfTypes, row_counts
 from berth_server.state.targets import Target, Targets
@@ -25,9 +25,9 @@ class PlacedTerms(Frozen):
 
     pool: Pool
     occupancy: Occupancy
-    added: Mapping[Place, Targets]
+    added: Mapping[Scope, Targets]
     """The items that a what-if `Trial` has placed, by kind and namespace."""
-    removed: Mapping[Place, Targets]
+    removed: Mapping[Scope, Targets]
     """The items that the trial has removed, by kind and namespace."""
     own: Sequence[Mapping[str, Target]]
     """The item that is being placed, whose own terms must not count: candidate UID -> its labels and terms there.
@@ -79,7 +79,7 @@ class PlacedTerms(Frozen):
         for by_candidate in self.own:
             yield from by_candidate.items()
 
-    def _count_by_row(self, layer: Mapping[Place, Targets], query: OfTypes, cache_name: str) -> Int64s:
+    def _count_by_row(self, layer: Mapping[Scope, Targets], query: OfTypes, cache_name: str) -> Int64s:
         """Count the query's matches in `added` or `removed`, for each row. The caller may change the result."""
         sources = [targets for (kind, _), targets in layer.items() if kind == self.pool.key.kind]
         if not sources:
@@ -87,7 +87,7 @@ class PlacedTerms(Frozen):
         return row_counts(self.pool, sources, query, cache_name).copy()
 
 
-def _term_changes(layer: Mapping[Place, Targets], sign: int) -> Iterator[_TermChange]:
+def _term_changes(layer: Mapping[Scope, Targets], sign: int) -> Iterator[_TermChange]:
     """Yield the terms of the items that a trial has placed (`sign` 1) or removed (`sign` -1)."""
     for targets in layer.values():
         for term in targets.terms():

@@ -7,6 +7,15 @@ Rows are sorted by name, so picking the first of several equal values breaks tie
 rebuilds the layout once, at the next read, and a changed row is updated in place. Nothing is rebuilt for each cycle,
 and no cost depends on the number of items. Only `ClusterState` changes a pool. Readers get read-only arrays that are
 valid until the next await.
+
+A pool also keeps the caches of its readers, because it sees the changes that make them stale:
+
+    cache            for example                  dropped by a new layout, and by a change of
+    `derived`        the counts of matching Pods  a capacity, or a blocking standing reservation
+    `facets`         the zone of each Node        a candidate's traits, such as labels and taints
+    `image_facet`    which Nodes have an image    traits, or one of the images that the result is about
+
+A change of usage or availability drops no cache. It is only written to the log of changed rows.
 """
 
 from collections.abc import Callable, Hashable, Mapping, Sequence
@@ -75,9 +84,11 @@ class _ChangedRows(Mutable):
     """The position of the first entry of `rows`."""
 
     def end(self) -> int:
+        """Return the position that the next entry will get."""
         return self.start + len(self.rows)
 
     def since(self, position: int) -> list[int] | None:
+        """Return the entries from `position` on, or None if some were lost when the log was emptied."""
         if position < self.start:
             return None
         return self.rows[position - self.start :]
@@ -113,11 +124,12 @@ class Pool(Mutable):
     """
     health_changed: set[str] = msgspec.field(default_factory=set)
     """The names of the candidates on which an item's phase or readiness has changed. `occupants` consumes them."""
-    is_contested: bool = False
+    has_had_blocking_standing: bool = False
     """Whether the pool has ever had a blocking standing reservation.
 
-    From then on, the items of a class must also agree in what decides whether such a reservation blocks them, such as
-    the maximum run time. The flag is never reset, so that the classes stay valid while reservations come and go.
+    Items that look the same to the filters form a *class*, and share cached results. Once this flag is set, they must
+    also agree in what decides whether such a reservation blocks them, such as the maximum run time. The flag is never
+    reset, so that the classes stay valid while reservations come and go.
     """
     _image_facets: dict[tuple[str, tuple[str, ...]], Any] = msgspec.field(default_factory=dict)
     """The results of `image_facet`, by its arguments `name` and `images`."""
@@ -161,13 +173,13 @@ class Pool(Mutable):
         if self._rows.pop(name, None) is not None:
             self._columns = None
 
-    def show_use(self, name: str, use: Mapping[str, int]) -> None:
+    def set_use(self, name: str, use: Mapping[str, int]) -> None:
         """Update a candidate's resource usage."""
         self._rows[name].use = dict(use)
         if self._columns is not None:
             self._write_use(self._columns.row_of_name[name], use, self._columns.resources)
 
-    def show_availability(self, name: str, availability: int) -> int:
+    def set_availability(self, name: str, availability: int) -> int:
         """Update a candidate's availability, and return the previous value."""
         row = self._rows[name]
         before = row.availability
@@ -225,7 +237,7 @@ class Pool(Mutable):
 
     def standing_changed(self) -> None:
         """Drop what was cached about free capacity, because a standing reservation in this pool changed."""
-        self.is_contested = True
+        self.has_had_blocking_standing = True
         self._forget_capacity_caches()
 
     def position(self) -> int:

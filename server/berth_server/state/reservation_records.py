@@ -2,6 +2,14 @@
 
 A reservation is capacity that counts as used by an item, from the decision until the watch shows the bind. "The write"
 is the request that binds the item. `state.reservations` moves reservations between the states.
+
+A reservation has one of three sorts of owner:
+
+- A *driver* reserves within an attempt of the queue, and binds at once.
+- A *caller* reserves through the API, and renews the reservation for a *term* of some seconds at a time.
+- EXTENDER reserves for another scheduler's item, which the HTTP extender binds.
+
+*PreBind* is the step before the write, which writes the item's claims and waits until they are ready.
 """
 
 from dataclasses import dataclass, field
@@ -145,15 +153,14 @@ class MemberAssignment(Frozen):
     assumed: Assumptions = ()
 
 
-class Terms(Frozen):
-    """The arguments of `Reservations.hold` that all members of one tree share. These are no affinity terms.
-
-    `group` is the root's UID, and `wall` becomes `created_at`. The other fields are those of `Reservation`.
-    """
+class TreeFields(Frozen):
+    """The fields of `Reservation` that are equal for all members of one tree."""
 
     group: str
+    """The UID of the tree's root."""
     owner: str
     held_until: float
     wall: int
+    """Becomes `Reservation.created_at`."""
     profile: str = ""
     term: float = 0.0

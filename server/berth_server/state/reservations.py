@@ -12,7 +12,18 @@ A *driver's* reservation belongs to an attempt of the queue, and is bound at onc
 API, and its owner renews it for a *term* of some seconds. It returns to HELD when its write fails for a temporary
 reason.
 
-The reservations of a tree (a root group with all its descendants) end together, until `commit` starts to bind them.
+The write's response (`succeeded` or `unknown`) and the watch's update of the item (`item_seen`) race, and either may
+come first. Each is stored on the reservation, as `version` and as `newest`, and the reservation ends only when the
+two together show the outcome. For example, with a write that is conditional on version 7:
+
+    send(7)         BINDING
+    item_seen(8)    still BINDING: the update is stored, because the response is still to come
+    succeeded(8)    BOUND, and handed over at once, because the stored update shows the assignment
+
+A tree (a root group with all its descendants) is reserved in chunks: `hold_some` for each chunk but the last, and then
+`hold_all`. From then on its reservations end together, until `commit` starts to bind them.
+
+After a change of leader, `inherit` adds the reservations that the earlier leader had made.
 
 Only `placement` calls this module, and the callback `ended` reports every end.
 """
@@ -28,7 +39,7 @@ from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservation_ids import new_id, new_prefix
-from berth_server.state.reservation_records import UNCHECKED, End, MemberAssignment, Reservation, State, Terms
+from berth_server.state.reservation_records import UNCHECKED, End, MemberAssignment, Reservation, State, TreeFields
 
 Ended = Callable[[Reservation, End], None]
 
@@ -44,6 +55,7 @@ class Reservations:
         flush_events: Callable[[], None] = lambda: None,
     ) -> None:
         """`ended` is called after a reservation's capacity is freed, and `flush_events` after each state change."""
+        # Three more callbacks, which `placement` sets later.
         self.began: Callable[[Reservation], None] = lambda _: None
         """Called with each new reservation."""
         self.held_again: Callable[[Reservation], None] = lambda _: None
@@ -57,7 +69,10 @@ class Reservations:
         self._ended = ended
         self._schedule_wakeup = schedule_wakeup
         self._expiries: LazyHeap[str, float] = LazyHeap()
-        """The IDs of the HELD reservations, ordered by expiry. An entry may be earlier than `held_until`."""
+        """The IDs of the HELD reservations, ordered by expiry.
+
+        An entry may be earlier than `held_until`: `start_term` leaves it, and `pass_time` moves it when it is due.
+        """
         self._by_id: dict[str, Reservation] = {}
         self._by_item: dict[str, Reservation] = {}
         self._by_group: dict[str, dict[str, Reservation]] = {}
@@ -143,7 +158,7 @@ class Reservations:
         self._flush_events()
         return reservation
 
-    def hold_some(self, assignments: Sequence[MemberAssignment], terms: Terms) -> list[Reservation]:
+    def hold_some(self, assignments: Sequence[MemberAssignment], tree: TreeFields) -> list[Reservation]:
         """Reserve capacity for some members of a tree. They cannot be bound until `hold_all` adds the rest.
 
         No member may have a reservation yet. Each must pass the filters now, with the earlier members in place.
@@ -153,33 +168,37 @@ class Reservations:
 
         held = []
         for assignment in assignments:
-            reservation = self._new_member_reservation(assignment, terms)
+            reservation = self._new_member_reservation(assignment, tree)
             self._begin(reservation, assignment.assumed)
             held.append(reservation)
         self._flush_events()
         return held
 
     def hold_all(
-        self, assignments: Sequence[MemberAssignment], terms: Terms, earlier: Sequence[Reservation] = ()
+        self, assignments: Sequence[MemberAssignment], tree: TreeFields, earlier: Sequence[Reservation] = ()
     ) -> list[Reservation]:
         """Reserve capacity for all members of a tree, or for those left after `hold_some`. Return all reservations.
 
         `earlier` has what `hold_some` returned. Until `commit`, ending one of the reservations ends all of them.
         """
-        held = [*earlier, *self.hold_some(assignments, terms)]
+        held = [*earlier, *self.hold_some(assignments, tree)]
 
-        # Each reservation after the first has advanced the state's generation by one, so `len(held) - 1` changes are
-        # the tree's own. If nothing else advanced it, the filter results are still valid.
-        changes_since_first = self._state.generation - held[0].checked_generation
-        are_all_changes_own = changes_since_first < len(held)
-        if are_all_changes_own:
+        if self._has_only_own_changes(held):
+            # The filter results are still valid, so the bind need not run the filters again.
             for reservation in held:
                 reservation.checked_generation = self._state.generation
 
-        members = self._by_group.setdefault(terms.group, {})
+        members = self._by_group.setdefault(tree.group, {})
         for reservation in held:
             members[reservation.id] = reservation
         return held
+
+    def _has_only_own_changes(self, held: Sequence[Reservation]) -> bool:
+        """Whether nothing but the reserving of these members has changed the state since the first was reserved."""
+        # Each reservation after the first has advanced the state's generation by one.
+        own_changes = len(held) - 1
+        changes_since_first = self._state.generation - held[0].checked_generation
+        return changes_since_first <= own_changes
 
     def inherit(self, held: Sequence[Reservation]) -> None:
         """Add the reservations that an earlier leader made for one item or one tree. No filter has checked them yet."""
@@ -196,18 +215,18 @@ class Reservations:
             self._tie_to_tree(reservation)
         self._reserve_capacity(item, reservation.candidate, assumed=())
 
-    def _new_member_reservation(self, assignment: MemberAssignment, terms: Terms) -> Reservation:
+    def _new_member_reservation(self, assignment: MemberAssignment, tree: TreeFields) -> Reservation:
         return Reservation(
-            new_id(self.id_prefix, assignment.item.uid, assignment.candidate.name, terms.owner),
+            new_id(self.id_prefix, assignment.item.uid, assignment.candidate.name, tree.owner),
             assignment.item,
             assignment.candidate,
-            owner=terms.owner,
+            owner=tree.owner,
             attempt_id=assignment.attempt_id,
-            held_until=terms.held_until,
-            created_at=terms.wall,
-            profile=terms.profile,
-            group=terms.group,
-            term=terms.term,
+            held_until=tree.held_until,
+            created_at=tree.wall,
+            profile=tree.profile,
+            group=tree.group,
+            term=tree.term,
         )
 
     def _begin(self, reservation: Reservation, assumed: Assumptions) -> None:
@@ -420,7 +439,7 @@ class Reservations:
     def _is_assigned_as_reserved(self, reservation: Reservation, item: Item) -> bool:
         return self._state.occupancy.assigned_to(item) == reservation.candidate.uid
 
-    def rewound(self) -> None:
+    def forget_versions(self) -> None:
         """Handle an etcd restore, which lowers resourceVersions: accept each item's next update at any version."""
         for reservation in self._by_id.values():
             reservation.newest = None

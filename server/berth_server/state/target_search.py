@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.selectors import Selector
 from berth_server.state.catalog import OwnedTerm
-from berth_server.state.occupancy import Place
+from berth_server.state.occupancy import Scope
 from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.row_counts import Having, Query, Selected, row_counts
 from berth_server.state.targets import Target, Targets
@@ -46,7 +46,7 @@ class TargetSearch(Frozen):
     columns: Columns
     overlay: Overlay | None
     """The changes of a trial, or None outside a trial."""
-    scope: Place
+    scope: Scope
     """The item's kind and namespace."""
     targets_in_scope: Targets
     """The state's targets of that kind and namespace."""
@@ -129,7 +129,7 @@ class TargetSearch(Frozen):
         add_or_subtract: np.ufunc,
         query: Query,
         namespaces: tuple[str, ...],
-        source: Mapping[Place, Targets],
+        source: Mapping[Scope, Targets],
         source_name: str,
     ) -> None:
         """Add the matches that one source has in these namespaces to `counts`, or subtract them."""
@@ -144,7 +144,7 @@ class TargetSearch(Frozen):
         counts: Int64s,
         query: Query,
         namespaces: tuple[str, ...],
-        source: Mapping[Place, Targets],
+        source: Mapping[Scope, Targets],
         own_targets: Mapping[str, Target],
     ) -> None:
         """Take the item's own entries out of `counts`, if they were counted with the matches of `source`."""

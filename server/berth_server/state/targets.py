@@ -7,6 +7,10 @@ or a host port.
 Items with equal labels on one candidate share an entry with a count, and a selector is evaluated once for each distinct
 label set. The cost of a query thus depends on the variety of labels, not on the number of items. Results may include
 unknown candidates, which the caller must filter out. Only `ClusterState` changes the state's targets.
+
+The queries come in two forms. `matching` and `bearing` find the candidates that have a match. `selected`, `leaving` and
+`having` give the number of matches on each candidate. `state.row_counts` caches sums of those numbers, and keeps them
+current with `changes_since`.
 """
 
 from collections import deque
@@ -54,20 +58,29 @@ class TargetCounts(dict[str, int]):
 class Targets:
     """The targets of one namespace."""
 
-    __slots__ = ("_by_labels", "_by_pair", "_by_term", "_catalog", "_leaving", "_log", "_namespace", "generation")
+    __slots__ = (
+        "_by_label_set",
+        "_by_term",
+        "_catalog",
+        "_label_sets_with",
+        "_leaving",
+        "_log",
+        "_namespace",
+        "generation",
+    )
 
     def __init__(self, catalog: TargetCatalog | None = None, namespace: str = "") -> None:
         """The distinct labels and terms are also reported to `catalog`, the index over all namespaces, if given."""
         self._catalog = catalog
         self._namespace = namespace
-        self._by_labels: dict[LabelSet, TargetCounts] = {}
+        self._by_label_set: dict[LabelSet, TargetCounts] = {}
         """For each distinct label set, the number of items with it on each candidate."""
-        self._by_pair: dict[tuple[str, str], set[LabelSet]] = {}
+        self._label_sets_with: dict[tuple[str, str], set[LabelSet]] = {}
         """For each label, as (key, value), the label sets that contain it."""
         self._by_term: dict[Hashable, TargetCounts] = {}
         """For each distinct term, how often it occurs on each candidate."""
         self._leaving: dict[LabelSet, TargetCounts] = {}
-        """Like `_by_labels`, for the terminating items only."""
+        """Like `_by_label_set`, for the terminating items only."""
         self._log: deque[Change] = deque(maxlen=LOG_LENGTH)
         self.generation = 0
         """Rises by one with every change."""
@@ -77,7 +90,7 @@ class Targets:
         self.generation += 1
         self._log.append((target, candidate, 1))
 
-        counts = self._by_labels.get(target.labels)
+        counts = self._by_label_set.get(target.labels)
         if counts is None:
             counts = self._add_label_set(target.labels)
         counts.add(candidate, 1)
@@ -89,11 +102,11 @@ class Targets:
     def _add_label_set(self, labels: LabelSet) -> TargetCounts:
         """Index a label set that no other item has, and return its empty counts."""
         counts = TargetCounts()
-        self._by_labels[labels] = counts
+        self._by_label_set[labels] = counts
         for pair in labels:
-            if self._catalog is not None and pair not in self._by_pair:
+            if self._catalog is not None and pair not in self._label_sets_with:
                 self._catalog.add_label(self._namespace, pair)
-            self._by_pair.setdefault(pair, set()).add(labels)
+            self._label_sets_with.setdefault(pair, set()).add(labels)
         return counts
 
     def _add_term(self, term: Hashable, candidate: str) -> None:
@@ -108,7 +121,7 @@ class Targets:
         self.generation += 1
         self._log.append((target, candidate, -1))
 
-        counts = self._by_labels[target.labels]
+        counts = self._by_label_set[target.labels]
         counts.add(candidate, -1)
         if target.leaving:
             self._remove_leaving(target.labels, candidate)
@@ -125,13 +138,13 @@ class Targets:
 
     def _remove_label_set(self, labels: LabelSet) -> None:
         """Drop a label set that no item has any longer."""
-        del self._by_labels[labels]
+        del self._by_label_set[labels]
         for pair in labels:
-            label_sets = self._by_pair[pair]
+            label_sets = self._label_sets_with[pair]
             label_sets.discard(labels)
             if label_sets:
                 continue
-            del self._by_pair[pair]
+            del self._label_sets_with[pair]
             if self._catalog is not None:
                 self._catalog.remove_label(self._namespace, pair)
 
@@ -153,7 +166,7 @@ class Targets:
         for labels in self._possible_label_sets(selector):
             if not selector.matches(dict(labels)):
                 continue
-            for candidate, count in self._by_labels[labels].items():
+            for candidate, count in self._by_label_set[labels].items():
                 includes_own = candidate in own_targets and own_targets[candidate].labels == labels
                 own_count = 1 if includes_own else 0
                 if count > own_count:
@@ -175,7 +188,9 @@ class Targets:
     def selected(self, selector: Selector) -> Iterator[TargetCounts]:
         """Yield the counts by candidate for each distinct label set that `selector` matches."""
         return (
-            self._by_labels[labels] for labels in self._possible_label_sets(selector) if selector.matches(dict(labels))
+            self._by_label_set[labels]
+            for labels in self._possible_label_sets(selector)
+            if selector.matches(dict(labels))
         )
 
     def leaving(self, selector: Selector) -> Iterator[TargetCounts]:
@@ -198,12 +213,12 @@ class Targets:
         return self._by_term.get(term, {})
 
     @property
-    def bears(self) -> bool:
+    def has_terms(self) -> bool:
         """Whether any item of the namespace has a term."""
         return bool(self._by_term)
 
     def __bool__(self) -> bool:
-        return bool(self._by_labels)
+        return bool(self._by_label_set)
 
     def _possible_label_sets(self, selector: Selector) -> Iterable[LabelSet]:
         """Return the label sets that could match `selector`.
@@ -214,14 +229,14 @@ class Targets:
             return ()  # this selector matches nothing
         in_requirements = [required for required in selector.requirements if required.operator is Operator.IN]
         if not in_requirements:
-            return self._by_labels
+            return self._by_label_set
         most_selective = min(in_requirements, key=self._count_label_sets)
 
         label_sets: list[LabelSet] = []
         for value in most_selective.values:
-            label_sets += self._by_pair.get((most_selective.key, value), ())
+            label_sets += self._label_sets_with.get((most_selective.key, value), ())
         return label_sets
 
     def _count_label_sets(self, requirement: Requirement) -> int:
         """Count the label sets that satisfy an In requirement."""
-        return sum(len(self._by_pair.get((requirement.key, value), ())) for value in requirement.values)
+        return sum(len(self._label_sets_with.get((requirement.key, value), ())) for value in requirement.values)

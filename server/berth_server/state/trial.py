@@ -4,6 +4,13 @@ Some decisions cover several items: a batch of dry runs, a group, a preemption. 
 so that the next item sees the resulting resource usage, labels and affinity terms. For example, a preemption removes
 two victims and asks whether the preemptor now fits. Every change can be undone back to a checkpoint.
 
+The changes are kept in two *layers*: the placed items and the removed items. A view sees the state, plus the first
+layer, minus the second. An item that moves is in both. Each change of a layer is logged with the entry that it has
+replaced, and `undo` puts those entries back.
+
+The live state may change while a trial is kept. A removal means "whatever the state has of this item", so `view` first
+renews the entries of the removed items that have changed since.
+
 A `View` is the cluster as one item sees it, with one row for each candidate in the item's pool. A trial may be kept
 across an await, but its views may not. A `Presence` is what one item contributes to one candidate.
 """
@@ -16,7 +23,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.state.assumed import Assumed
 from berth_server.state.cluster import ClusterState
-from berth_server.state.occupancy import Place, Presence, presence_of
+from berth_server.state.occupancy import Presence, Scope, presence_of
 from berth_server.state.pool import Int64s
 from berth_server.state.targets import Targets
 from berth_server.state.trial_usage import TrialUsage
@@ -40,7 +47,7 @@ class _Layer:
         self._sign = sign
         self.items: dict[Hashable, Presences] = {}
         """By the item's UID, or by a unique object for an item without one."""
-        self.targets: dict[Place, Targets] = {}
+        self.targets: dict[Scope, Targets] = {}
         """The labels and terms of these items, indexed for affinity, by the items' (kind, namespace)."""
 
     def add(self, key: Hashable, presences: Presences) -> None:
@@ -48,7 +55,7 @@ class _Layer:
         self.items[key] = presences
         for candidate, presence in presences.items():
             self._usage.charge(candidate, presence, self._sign)
-            scope = presence.place
+            scope = presence.scope
             if scope not in self.targets:
                 self.targets[scope] = Targets()
             self.targets[scope].add(presence.target, candidate)
@@ -58,7 +65,7 @@ class _Layer:
         presences = self.items.pop(key, _NOWHERE)
         for candidate, presence in presences.items():
             self._usage.charge(candidate, presence, -self._sign)
-            scope = presence.place
+            scope = presence.scope
             self.targets[scope].remove(presence.target, candidate)
             if not self.targets[scope]:
                 del self.targets[scope]
@@ -100,7 +107,7 @@ class Trial:
         self._state = state
         self._departed = departed
         self._generation = state.generation
-        """The generation of the state with which `_follow_state` last caught up."""
+        """The generation of the state with which `_catch_up_with_state` last caught up."""
         self._usage = TrialUsage(state)
         self._placed = _Layer(self._usage, sign=1)
         self._removed = _Layer(self._usage, sign=-1)
@@ -160,7 +167,7 @@ class Trial:
         view = self._state.view(item, self._changed_uids)
         if not self._placed.items and not self._removed.items and self._departed is None:
             return view  # the trial changes nothing
-        self._follow_state()
+        self._catch_up_with_state()
 
         own_in_trial = self._placed.items.get(item.uid, _NOWHERE)
         overlay = Overlay(
@@ -174,7 +181,7 @@ class Trial:
             evicted=self._evicted,
             departed=self._departed,
         )
-        return view.with_overlay(overlay)
+        return view.apply_overlay(overlay)
 
     def _usage_without(self, item: Item, view: View) -> Int64s:
         """Return the read-only usage of the view's pool, without what the item uses in the trial or in the state."""
@@ -190,7 +197,7 @@ class Trial:
         read_only.flags.writeable = False
         return read_only
 
-    def _follow_state(self) -> None:
+    def _catch_up_with_state(self) -> None:
         """Catch up with the state, in which a removed item may have changed, moved or disappeared."""
         if self._generation == self._state.generation:
             return
@@ -201,7 +208,7 @@ class Trial:
                 self._set(self._removed, uid, _AS_IN_STATE)
 
     def _change(self, layer: _Layer, key: Hashable, presences: Presences | None, assumed: Assumptions = ()) -> None:
-        """Like `_set`, and log how to undo it."""
+        """Log an item's entry in a layer for `undo`, and then replace it. With `presences` None, the item leaves."""
         self._log.append(_ReplacedEntry(layer, key, layer.items.get(key), self._assumed.of_holder(key)))
         self._set(layer, key, presences, assumed)
 
@@ -212,7 +219,7 @@ class Trial:
         else:
             self._set_removal(str(key), is_removed=presences is not None)
         if isinstance(key, str):  # a UID, and not the key of a hypothetical item
-            self._index_item(key)
+            self._update_evicted_and_changed(key)
 
     def _set_placement(self, key: Hashable, presences: Presences | None, assumed: Assumptions) -> None:
         # Most trials choose no volumes or devices at all, and then there is nothing to store or to release.
@@ -228,7 +235,7 @@ class Trial:
             # A removal takes away whatever the state has of the item now.
             self._removed.add(uid, self._state.occupancy.where(uid))
 
-    def _index_item(self, uid: str) -> None:
+    def _update_evicted_and_changed(self, uid: str) -> None:
         """Bring the sets of evicted and of changed items in line with the layers."""
         item = self._state.items.get(uid) if uid in self._removed.items else None
         if item is not None and (item.holds_capacity or uid in self._state.reserved):  # assigned or reserved

@@ -8,7 +8,13 @@ A *term* is anything in `Item.terms` through which a placed item affects others:
 claim. A *target* is a placed item, as far as its labels and terms go. An item *bears* the terms that it has, and an
 argument `bears` is a predicate that picks the terms that matter to the caller.
 
-A view is read-only and valid only until the next await.
+A *hold* keeps a place for another item that still waits. A view has two sorts: the *nominees*, for each of which one
+candidate is held, and the *standing reservations* of items and gangs that have waited long. See `state.holds`.
+
+A view also finds *related objects*, such as claims and Services, and tells which kinds of them Berth cannot list.
+
+For a plugin, a view is read-only and valid only until the next await. Only two methods change a view, and its creator
+calls them before it hands the view on: `apply_overlay` and `detach`.
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
@@ -87,7 +93,8 @@ class View:
     ) -> None:
         """`besides` has the UIDs of the items that a trial has placed or removed. Their holds are ignored."""
         self.pool = pool
-        self.columns = columns = pool.columns()
+        columns = pool.columns()
+        self.columns = columns
         self.generation = generation
         self._state = state
         """The rest of the live state, beside the pool."""
@@ -117,7 +124,7 @@ class View:
     def _leave_out_item(self, presences: Mapping[str, Presence]) -> None:
         """Hide what the item itself contributes to the candidates that it occupies. `presences` is by their UIDs."""
         self._own_targets = {
-            uid: presence.target for uid, presence in presences.items() if presence.place == self._scope
+            uid: presence.target for uid, presence in presences.items() if presence.scope == self._scope
         }
         candidates_in_pool = [uid for uid in presences if uid in self.columns.row_of_uid]
         if candidates_in_pool:
@@ -232,10 +239,10 @@ class View:
     @property
     def bears(self) -> bool:
         """Whether any placed item in the item's namespace has a term."""
-        if self._targets.bears:
+        if self._targets.has_terms:
             return True
         added = None if self._overlay is None else self._overlay.added_in_namespace
-        return added is not None and added.bears
+        return added is not None and added.has_terms
 
     @property
     def bears_anywhere(self) -> bool:
@@ -246,7 +253,7 @@ class View:
             return True
         if overlay is None:
             return False
-        return any(targets.bears for (target_kind, _), targets in overlay.added.items() if target_kind == kind)
+        return any(targets.has_terms for (target_kind, _), targets in overlay.added.items() if target_kind == kind)
 
     def _search(self) -> TargetSearch:
         return TargetSearch(
@@ -308,7 +315,8 @@ class View:
             if len(facets) >= _MAX_FACETS:
                 # Bound the cache, because users choose the label keys.
                 facets.clear()
-            cached = facets[name] = compute(self.pool.candidates())
+            cached = compute(self.pool.candidates())
+            facets[name] = cached
         return cached
 
     # --- related objects, such as claims and Services -------------------------------------------------------------
@@ -344,9 +352,10 @@ class View:
         `related` may already show some of these choices. The choices of the items that a trial has removed are left
         out.
         """
-        if self._overlay is None:
-            return self._state.assumed.of_plugin(plugin, excluded={self._uid})
         stored = self._state.assumed
+        if self._overlay is None:
+            return stored.of_plugin(plugin, excluded={self._uid})
+
         evicted_holders = stored.by_holder.keys() & self._overlay.evicted.keys()
         in_state = stored.of_plugin(plugin, excluded={self._uid, *evicted_holders})
         in_trial = self._overlay.assumed.of_plugin(plugin, excluded={self._uid})
@@ -396,7 +405,7 @@ class View:
         """
         return None if self._overlay is None else self._overlay.departed
 
-    def with_overlay(self, overlay: Overlay) -> "View":
+    def apply_overlay(self, overlay: Overlay) -> "View":
         """Apply a trial's overlay to this view and return it. `shared` becomes false, so results must not be cached."""
         self._overlay = overlay
         if overlay.is_removed:
@@ -406,7 +415,7 @@ class View:
             self.used = self.used.view()  # `shared` compares identities, so this must not be the pool's own array
         return self
 
-    def detached(self) -> "View":
+    def detach(self) -> "View":
         """Move this view to a snapshot of its pool and return it. The caller may then write to `used`.
 
         Plugins that evaluate each row independently may use this view after an await.

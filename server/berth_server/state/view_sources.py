@@ -1,7 +1,7 @@
 """What a `View` reads besides its pool: the live parts of the state, and the changes of a `Trial`.
 
 `ClusterState` and `Trial` both create views, so `state.view` cannot import them. They pass these values instead. A
-*target* is the labels and terms of a placed item, and a `Place` is the kind and namespace of items.
+*target* is the labels and terms of a placed item, and a `Scope` is the kind and namespace of items.
 """
 
 from collections.abc import Hashable, Mapping
@@ -15,7 +15,7 @@ from berth_server.state.assumed import Assumed
 from berth_server.state.groups import Groups
 from berth_server.state.hold_table import HoldTable
 from berth_server.state.indexes import Indexes
-from berth_server.state.occupancy import Named, Occupancy, Place
+from berth_server.state.occupancy import Named, Occupancy, Scope
 from berth_server.state.pool import Int64s
 from berth_server.state.referring import ReferenceIndex
 from berth_server.state.selecting import SelectorIndex
@@ -55,9 +55,9 @@ class Overlay(Frozen):
     """The targets that the trial has placed with the kind and namespace of the view's item, if any."""
     own_targets: Mapping[str, Target]
     """The target of the item's own placement in the trial, by candidate UID. The view leaves it out."""
-    added: Mapping[Place, Targets]
+    added: Mapping[Scope, Targets]
     """The targets that the trial has placed, in all namespaces."""
-    removed: Mapping[Place, Targets]
+    removed: Mapping[Scope, Targets]
     """The targets of the state that the trial has removed."""
     is_removed: bool
     """Whether the trial has removed the view's item itself."""

@@ -15,7 +15,7 @@ from testkit.fakes.clock import FakeClock
 
 async def read(turns: ReadThrottle, name: str, said: list[str]) -> None:
     """Pass the throttle and record `name`."""
-    await turns.take()
+    await turns.wait_or_reject()
     said.append(name)
 
 
@@ -70,11 +70,11 @@ async def test_reads_are_sent_away_while_turns_are_long() -> None:
     clock, said = FakeClock(), list[str]()
     turns = ReadThrottle(clock, late=0.05)
     waiting = asyncio.create_task(read(turns, "waits", said))
-    await turns.take()
+    await turns.wait_or_reject()
     clock.advance(0.06)
     await asyncio.sleep(0)
     with pytest.raises(PlacementError) as caught:
-        await turns.take()
+        await turns.wait_or_reject()
     assert (caught.value.reason, caught.value.retry_after) == (Reason.OVER_LIMIT, 0.1)
     await waiting
     await turned()
@@ -111,7 +111,7 @@ async def test_one_that_is_cancelled_blocks_nobody(turns_before: int) -> None:
     await read(turns, "later", said)
 
 
-@pytest.mark.parametrize("start", [ReadThrottle.take, ReadThrottle.wait], ids=["rejectable", "patient"])
+@pytest.mark.parametrize("start", [ReadThrottle.wait_or_reject, ReadThrottle.wait], ids=["rejectable", "patient"])
 async def test_long_reads_take_turns(start) -> None:
     """However many there are, an iteration stays short. A read that is cancelled holds up no other."""
     clock, steps = FakeClock(), [0]

@@ -13,12 +13,12 @@ def test_members_follow_their_link() -> None:
     """The index follows a member as it is added, moved to another group, and deleted."""
     groups, one = Groups(), group("g")
     before, after = item("a", group="g"), item("a", group="h")
-    groups.follow(None, before)
+    groups.update_membership(None, before)
     groups.put(one)
     assert groups.members(one) == ["ns/a"]
-    groups.follow(before, after)
+    groups.update_membership(before, after)
     assert (groups.members(one), groups.members(group("h"))) == ([], ["ns/a"])
-    groups.follow(after, None)
+    groups.update_membership(after, None)
     assert groups.members(group("h")) == []
     assert not groups._members
 
@@ -42,7 +42,7 @@ def test_children_and_parents() -> None:
     groups.put(leaf)
     assert groups.parent(leaf) is None
     groups.put(top)
-    groups.follow(None, item("a", group="c"))
+    groups.update_membership(None, item("a", group="c"))
     assert (groups.parent(leaf), groups.children(top), groups.children(leaf)) == (top, [leaf], [])
     assert (groups.members(top), groups.members(leaf)) == ([], ["ns/a"])
     assert sorted(each.uid for each in groups) == ["CompositePodGroup/c", "PodGroup/c"]

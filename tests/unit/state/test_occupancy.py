@@ -98,7 +98,7 @@ def test_changed_labels_and_terms_are_those_last_observed() -> None:
     targets = places.occupancy.targets["Run", "ns"]
     assert targets.matching(WEB, {}) == set()
     assert targets.matching(selector(app="db"), {}) == {"ns/p1"}
-    assert not targets.bears
+    assert not targets.has_terms
 
 
 def test_an_observation_that_changes_no_presence_tells_nobody() -> None:
@@ -116,7 +116,7 @@ def test_without_uid_it_follows_the_name() -> None:
     named = item(on="p1", on_uid="")
     places.occupancy.place(named, None)
     assert dict(places.occupancy.where("ns/a")) == {}
-    assert places.occupancy.named(("Run", "ns", "p1")) == ["ns/a"]
+    assert places.occupancy.assigned_by_name(("Run", "ns", "p1")) == ["ns/a"]
     for uid in ("first", "second"):
         places.names["p1"] = uid
         places.occupancy.place(named, None)
@@ -137,7 +137,7 @@ def test_stops_following_a_name(later: Item) -> None:
     places = Places()
     places.occupancy.place(item(on="p1", on_uid=""), None)
     places.occupancy.place(later, None)
-    assert places.occupancy.named(("Run", "ns", "p1")) == []
+    assert places.occupancy.assigned_by_name(("Run", "ns", "p1")) == []
 
 
 def test_forgets_names_with_the_item() -> None:

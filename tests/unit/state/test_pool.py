@@ -106,8 +106,8 @@ def test_values_change_in_place() -> None:
     """The same arrays show new use, availability and capacity; the layout stays the same object."""
     pool = pool_of("a", "b")
     columns = pool.columns()
-    pool.show_use("b", {"runs": 2})
-    pool.show_availability("a", DOWN)
+    pool.set_use("b", {"runs": 2})
+    pool.set_availability("a", DOWN)
     pool.put(candidate("b", capacity={"runs": 7}), UP, {"runs": 2})
     assert pool.columns() is columns
     assert shown(pool) == {"a": (DOWN, {"runs": (2, 0)}), "b": (UP, {"runs": (7, 2)})}
@@ -135,7 +135,7 @@ def _same(pool: Pool) -> None:
 
 
 def _use(pool: Pool) -> None:
-    pool.show_use("b", {"runs": 1})
+    pool.set_use("b", {"runs": 1})
 
 
 def _capacity(pool: Pool) -> None:
@@ -203,10 +203,10 @@ def test_tells_which_rows_changed() -> None:
     pool.columns()
     start = pool.position()
     assert pool.changed_since(start) == []
-    pool.show_use("c", {"runs": 1})
+    pool.set_use("c", {"runs": 1})
     middle = pool.position()
-    pool.show_use("a", {"runs": 1})
-    pool.show_use("c", {"runs": 2})
+    pool.set_use("a", {"runs": 1})
+    pool.set_use("c", {"runs": 2})
     assert pool.changed_since(start) == [2, 0, 2]
     assert pool.changed_since(middle) == [0, 2]
 
@@ -216,7 +216,7 @@ def test_a_new_layout_forgets_the_log() -> None:
     pool = pool_of("a", "b")
     pool.columns()
     start = pool.position()
-    pool.show_use("b", {"runs": 1})
+    pool.set_use("b", {"runs": 1})
     pool.put(candidate("aa"), UP, {})
     pool.columns()
     assert pool.changed_since(start) is None
@@ -237,11 +237,11 @@ def test_the_log_is_bounded(changes: int, *, known: bool) -> None:
     pool.columns()
     start = pool.position()
     for number in range(changes):
-        pool.show_use("a", {"runs": number % 2})
+        pool.set_use("a", {"runs": number % 2})
     assert (pool.changed_since(start) is not None) is known
     assert len(pool._log.rows) <= _LOG_BOUND
     last = pool.position()
-    pool.show_use("a", {"runs": 1})
+    pool.set_use("a", {"runs": 1})
     assert pool.changed_since(last) == [0]
 
 
@@ -258,10 +258,10 @@ def test_random_changes_agree_with_a_new_layout(seed: int) -> None:
                 rows.pop(name, None)
             case 1 if name in rows:
                 rows[name][2] = {"gpu": rng.randrange(3), "runs": rng.randrange(3)}
-                pool.show_use(name, rows[name][2])
+                pool.set_use(name, rows[name][2])
             case 2 if name in rows:
                 rows[name][1] = rng.choice(list(Availability))
-                pool.show_availability(name, rows[name][1])
+                pool.set_availability(name, rows[name][1])
             case _:
                 capacity = rng.choice(({}, {"gpu": 1}, {"mem": 5}, {"runs": 0}))
                 uid = rng.choice(("", "", "another"))

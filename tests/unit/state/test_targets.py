@@ -86,7 +86,7 @@ def test_leaving_out_looks_at_the_labels_it_was_added_with() -> None:
 def test_each_anti_affinity_term_repels_alone() -> None:
     """One matching term is enough to repel a Run. A Run that matches no term is not repelled."""
     targets = targets_of(p=target(WEB, DB, role="old"), q=target(role="old"))
-    assert targets.bears
+    assert targets.has_terms
     assert repelling(targets, {"app": "web"}, {}) == {"p"}
     assert repelling(targets, {"app": "db"}, {}) == {"p"}
     assert repelling(targets, {"app": "x"}, {}) == set()
@@ -113,8 +113,8 @@ def test_nothing_stays_behind() -> None:
         targets.remove(one, "p")
         targets.remove(one, "q")
     assert not targets
-    assert not targets.bears
-    assert (targets._by_labels, targets._by_pair, targets._by_term) == ({}, {}, {})
+    assert not targets.has_terms
+    assert (targets._by_label_set, targets._label_sets_with, targets._by_term) == ({}, {}, {})
     assert targets.generation > before
 
 

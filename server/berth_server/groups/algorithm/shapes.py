@@ -181,7 +181,7 @@ class Shapes:
         self._context = context
         self._by_requests: dict[Hashable, list[int]] = {}
         """The indexes in `distinct`, by the requests of the shape, so that a member is compared with few shapes."""
-        self.view = cycle.view.detached()
+        self.view = cycle.view.detach()
         """A view with a private copy of the pool's usage, to which the shapes add their members."""
         self._used_without_members = self.view.used.copy()
         self.distinct: list[Shape] = []

@@ -36,7 +36,7 @@ from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservation_records import End, MemberAssignment, Reservation, Terms
+from berth_server.state.reservation_records import End, MemberAssignment, Reservation, TreeFields
 from berth_server.state.reservations import Reservations
 
 _Member = tuple[Region, Placed]
@@ -135,7 +135,7 @@ class GroupCommitter:
         """
         request = decision.request
         pause = ShortSteps(self._reader.clock)
-        terms = self._build_terms(decision)
+        tree_fields = self._build_tree_fields(decision)
         remaining_chunks = deque(chunks(_list_members(decision.outcome)))
 
         while True:
@@ -150,12 +150,17 @@ class GroupCommitter:
                     chunk = chunk[:fitting_count]
 
             if not remaining_chunks:
-                return self._reserve_last_chunk(decision, chunk, terms, reserved_so_far)
-            reserved_so_far += self._reservations.hold_some(self._build_assignments(chunk, request.attempt_id), terms)
+                return self._reserve_last_chunk(decision, chunk, tree_fields, reserved_so_far)
+            assignments = self._build_assignments(chunk, request.attempt_id)
+            reserved_so_far += self._reservations.hold_some(assignments, tree_fields)
             await pause()
 
     def _reserve_last_chunk(
-        self, decision: GroupDecision, chunk: Sequence[_Member], terms: Terms, reserved_so_far: list[Reservation]
+        self,
+        decision: GroupDecision,
+        chunk: Sequence[_Member],
+        tree_fields: TreeFields,
+        reserved_so_far: list[Reservation],
     ) -> bool:
         """Complete the hold. Return False if an earlier reservation has ended meanwhile, or a group has changed."""
         if self._has_state_changed(decision, reserved_so_far):
@@ -167,12 +172,12 @@ class GroupCommitter:
 
         assignments = self._build_assignments(chunk, decision.request.attempt_id)
         # `hold_all` returns the earlier reservations too. Assign in place, because the list is the caller's.
-        reserved_so_far[:] = self._reservations.hold_all(assignments, terms, reserved_so_far)
+        reserved_so_far[:] = self._reservations.hold_all(assignments, tree_fields, reserved_so_far)
         return True
 
-    def _build_terms(self, decision: GroupDecision) -> Terms:
+    def _build_tree_fields(self, decision: GroupDecision) -> TreeFields:
         request = decision.request
-        return Terms(
+        return TreeFields(
             group=decision.ready.tree.uid,
             owner=request.owner,
             held_until=self._reader.clock.monotonic() + request.hold,

@@ -86,7 +86,7 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
     state.groups = merge_groups(reader.state.groups, inline.namespace, drafted.groups, drafted.field_by_group.keys())
     state.items = merge_members(reader.state, state.groups, drafted.members)
     for item in state.items.values():
-        state.groups.follow(None, item)  # registers the item as a new member of its group
+        state.groups.update_membership(None, item)
 
     # Only an item from a manifest has the result of a simulated admission.
     new_members = [item for item in state.items.values() if item.admitted is not None]

@@ -178,7 +178,7 @@ class Contest:
         """Return the UIDs of the candidates to which items of Berth are nominated."""
         state = self._reader.state
         candidate_uids = set()
-        for name in state.holds.where(state.items.keys()):
+        for name in state.holds.candidates_held_for(state.items.keys()):
             uid = state.candidate_uids.get(name)
             if not uid:
                 continue

@@ -42,7 +42,7 @@ class QueueingParts:
             reader, reservations, attempts, queue, health, telemetry.metrics, reporter, self.keys
         )
         ingest.subscribe(self.handlers.updated)
-        ingest.subscribe_etcd_restore(reservations.rewound)
+        ingest.subscribe_etcd_restore(reservations.forget_versions)
 
         self.requeuer = Requeuer(reader, reservations, queue, dispatcher, health, telemetry, reporter, self.keys)
         self.work = WorkQueue(

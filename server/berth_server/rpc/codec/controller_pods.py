@@ -38,13 +38,9 @@ def _expand_job(job: JSON, field: str, check: Violations, count: int | None) -> 
     job_name = str(job["metadata"]["name"]) if job["kind"] == "Job" else ""  # a CronJob's next Job has no name yet
 
     objects = []
-    # The Job controller creates a PodGroup with the Job's name, unless the template names a group itself.
-    pod_spec = at(spec, "template", "spec")
-    if isinstance(spec.get("scheduling"), dict) and "schedulingGroup" not in pod_spec:
-        # `pod_spec` is a part of `job`, so the Pod that is built from `job` below joins the group.
-        pod_spec["schedulingGroup"] = {"podGroupName": job["metadata"]["name"]}
-        group_spec = _pod_group_spec(spec["scheduling"], pod_spec, parallelism)
-        group = {"kind": POD_GROUP, "metadata": job["metadata"], "spec": group_spec}
+    if _gets_own_pod_group(spec):
+        _join_template_to_group(spec, group_name=job["metadata"]["name"])  # changes `job`, from which `pod` is built
+        group = {"kind": POD_GROUP, "metadata": job["metadata"], "spec": _pod_group_spec(spec, parallelism)}
         objects.append(InlineObject(field, wrap_manifest(group, POD_GROUP), job=job_name))
 
     pod = item_from_manifest(job, field, check)
@@ -52,13 +48,27 @@ def _expand_job(job: JSON, field: str, check: Violations, count: int | None) -> 
     return objects
 
 
-def _pod_group_spec(scheduling: JSON, pod_spec: JSON, parallelism: int) -> JSON:
+def _gets_own_pod_group(job_spec: JSON) -> bool:
+    """Whether the Job controller creates a PodGroup with the Job's name. It does not if the template names a group."""
+    pod_spec = at(job_spec, "template", "spec")
+    return isinstance(job_spec.get("scheduling"), dict) and "schedulingGroup" not in pod_spec
+
+
+def _join_template_to_group(job_spec: JSON, group_name: str) -> None:
+    """Change a Job's Pod template in place, so that its Pods are members of the PodGroup."""
+    pod_spec = at(job_spec, "template", "spec")
+    pod_spec["schedulingGroup"] = {"podGroupName": group_name}
+
+
+def _pod_group_spec(job_spec: JSON, parallelism: int) -> JSON:
     """Return the spec of a Job's PodGroup: the Job's `spec.scheduling`, with defaults and the priority of its Pods."""
+    scheduling = job_spec["scheduling"]
     # The Job controller's defaults: the policy is basic, and a gang's minCount is the parallelism.
     policy = scheduling.get("schedulingPolicy") or {"basic": {}}
     if isinstance(policy, dict) and isinstance(policy.get("gang"), dict):
         policy = {"gang": {"minCount": max(parallelism, 1), **policy["gang"]}}
 
+    pod_spec = at(job_spec, "template", "spec")
     priority: JSON = {key: pod_spec[key] for key in _PRIORITY_FIELDS if key in pod_spec}
     return {**scheduling, "schedulingPolicy": policy, **priority}
 

@@ -59,7 +59,7 @@ class Call:
     async def wait_for_turn(self, read_throttle: ReadThrottle) -> None:
         """Throttle a decoded read as its unary RPC is. A Plan may have to wait, but is never rejected."""
         if self.verb in ("filter", "score"):
-            await read_throttle.take()  # rejects the call if the server is busy
+            await read_throttle.wait_or_reject()
         elif self.verb == PLAN and isinstance(self.request.item, HypotheticalItem):
             # A Plan of a manifest reserves nothing, so it counts as a read.
             await read_throttle.wait()

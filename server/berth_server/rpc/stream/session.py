@@ -6,6 +6,13 @@ Three kinds of task share the work:
 2. Those tasks run the calls, and hand the finished calls to the backlog.
 3. `serve` takes the finished calls from the backlog, and sends their answers. All answers that are ready go into one
    message, because sending a message costs more than adding an answer to it.
+
+Calls about the same item run in stream order, and all others run concurrently. Adjacent plans of one message are a
+*series*: they share a task, which runs them one after the other.
+
+Each call has a timeout, which counts from the arrival of its message. A series uses one timer for adjacent calls with
+equal timeouts. When the timer fires, the call that it has interrupted is answered with DEADLINE_EXCEEDED, and the rest
+of the series goes on under a new timer.
 """
 
 import asyncio
@@ -112,7 +119,7 @@ class StreamSession:
         tokens = len(message.calls) * RATE_SHARE
         # Try again after each sleep, because other calls of the same caller may have taken the new tokens.
         while True:
-            # `wait` does not block. It takes the tokens and returns 0, or takes none and returns the time to wait.
+            # This takes the tokens and returns 0, or takes none and returns the time to wait.
             seconds_until_available = rate_limiter.try_take(self._identity, tokens)
             if seconds_until_available <= 0:
                 break
@@ -168,6 +175,7 @@ class StreamSession:
             try:
                 await self._execute_under_one_timer(remaining, pause)
             except TimeoutError:
+                # The finished calls have been removed from `remaining`, so its first call is the one that was running.
                 interrupted_call = remaining.popleft()
                 interrupted_call.time_out()
                 self._backlog.finish(interrupted_call)
@@ -196,6 +204,7 @@ class StreamSession:
             call.fail(error)
             return
 
+        # Track the open attempts: they tell the items of later calls, and `serve` abandons them at the end.
         if call.verb == "pop":
             self._ordering.record_popped(call.result, self._clock.monotonic())
         elif call.verb == "done":

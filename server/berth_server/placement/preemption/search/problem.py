@@ -46,7 +46,7 @@ class Problem:
         view = scenario.context.trial.view(items[0])
         if view.columns is not occupants.columns:
             raise LayoutChangedError
-        return cls(scenario, steps, shapes, view.detached(), occupants)
+        return cls(scenario, steps, shapes, view.detach(), occupants)
 
     def __init__(
         self,
