@@ -5,6 +5,7 @@ The bind:
 - `binder`: binds one item. Start here.
 - `group_binder`, `hold_binder`: bind the members of a tree of groups.
 - `assignment_writer`: runs the write in a task, and records its outcome.
+- `bind_tasks`: keeps such tasks, for repeated calls.
 - `assign`: the write itself, and what to do after a conflict.
 - `bind_errors`: the errors that clients get.
 - `settle`: finds out whether a write with an unknown outcome was applied.
@@ -23,6 +24,7 @@ After a failed bind:
 - `retries`: keeps the item's place for a few retries.
 - `refused_candidates`: ranks a candidate last if binds to it keep failing.
 - `health`: the brake, which pauses a workload whose binds keep failing or hanging.
+- `item_failures`: the record of one item's failed binds.
 - `scope_records`: counts such binds by workload, by namespace and by kind.
 - `brake_lines`: keeps the paused keys, and activates them again.
 - `failures`: classifies the errors, and has the messages for them.

@@ -6,10 +6,19 @@ The outcome of the write decides what becomes of the reserved capacity:
 - Unknown, such as after a time-out: the reservation is UNCONFIRMED, and lasts until `settle` finds the outcome.
 - A temporary failure, such as a 429, for a reservation that a caller renews: the reservation is HELD again.
 - Any other failure: the reservation is dropped.
+
+The outcome also goes to three others:
+
+- The client of Bind gets the answer in the task's `WriteResult`.
+- The queue learns how the key waits, because the same result is recorded on the driver's attempt, if there is one.
+- `health` counts the binds that were refused, or have *stalled*: they are slow, or their outcome is unknown. If there
+  are too many, its *brake* pauses the item's workload.
+
+A 500 counts as both. The write may have been applied, but the API server is also likely to answer so again.
 """
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -28,6 +37,7 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.placement.binding.assign import assign
 from berth_server.placement.binding.bind_errors import internal_bind_error, outcome_unknown, write_failed
+from berth_server.placement.binding.bind_tasks import BindTasks, WriteResult
 from berth_server.placement.binding.failures import (
     UNREACHABLE,
     BindFailure,
@@ -45,34 +55,6 @@ from berth_server.placement.writes.requests import ref_of
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservation_records import EXTENDER, End, Reservation
 from berth_server.state.reservations import Reservations
-
-WriteResult = CycleResult[int]
-"""What the queue does with the item next, and the client's answer: the item's new resourceVersion, or an error."""
-
-
-class BindTasks:
-    """The newest task of each reservation, for as long as that task runs."""
-
-    def __init__(self) -> None:
-        self._by_reservation_id: dict[str, asyncio.Task[WriteResult]] = {}
-
-    def add(self, reservation: Reservation, task: asyncio.Task[WriteResult]) -> None:
-        """Remember a task until it is done."""
-        self._by_reservation_id[reservation.id] = task
-        task.add_done_callback(partial(self._forget, reservation.id))
-
-    def task_of(self, reservation: Reservation) -> asyncio.Task[WriteResult]:
-        """Return the running task of a reservation."""
-        return self._by_reservation_id[reservation.id]
-
-    def __iter__(self) -> Iterator[str]:
-        """Yield the IDs of the reservations that have a running task."""
-        return iter(self._by_reservation_id)
-
-    def _forget(self, reservation_id: str, finished: asyncio.Task[WriteResult]) -> None:
-        # A repeated Bind may have started the next task already, and that one must stay.
-        if self._by_reservation_id.get(reservation_id) is finished:
-            del self._by_reservation_id[reservation_id]
 
 
 @dataclass(eq=False)
@@ -173,7 +155,7 @@ class AssignmentWriter:
     # --- a slow write, or an unknown outcome ----------------------------------------------------------------------
 
     def _handle_stall(self, reservation: Reservation) -> None:
-        """Note that a write is slow, or has an unknown outcome."""
+        """Count a write that is slow or has an unknown outcome, and give the rest of its gang more time."""
         item = reservation.item
         if self._still_exists(reservation):
             pauses_workload = self._health.record_stall(item)
@@ -188,7 +170,7 @@ class AssignmentWriter:
 
     def _handle_unknown_outcome(self, reservation: Reservation, error: OutcomeUnknownError) -> WriteResult:
         """Keep the capacity reserved, and have the outcome settled."""
-        result = self._record_unknown_outcome(reservation, error)
+        result = self._count_if_refused(reservation, error)
         self._attempts.record(reservation.attempt_id, result)
         self._handle_stall(reservation)
 
@@ -199,12 +181,12 @@ class AssignmentWriter:
         self._settle_later(reservation)
         return result
 
-    def _record_unknown_outcome(self, reservation: Reservation, error: OutcomeUnknownError) -> WriteResult:
+    def _count_if_refused(self, reservation: Reservation, error: OutcomeUnknownError) -> WriteResult:
         """Count the write as refused if the API server has answered, such as with a 500. Return the write's result."""
         answer = outcome_unknown(reservation)
-        status = status_of(error)
+        status = status_of(error)  # empty if there was no answer
         if status:
-            was_refused_before = self._health.failures(reservation.item.uid).refused_as is not None
+            was_refused_before = self._health.failures(reservation.item.uid).refused_in_workload is not None
             self._count_refusal(reservation, BindFailure(status, "the admission webhooks and the API server"), error)
             if was_refused_before:
                 # A webhook that fails closed gives a 500 each time. So from the second one on, the key backs off.
@@ -215,6 +197,7 @@ class AssignmentWriter:
     # --- a definite failure ---------------------------------------------------------------------------------------
 
     def _handle_failure(self, reservation: Reservation, error: KubeError) -> WriteResult:
+        """Drop the reservation, unless a caller renews it and the same write may succeed later."""
         if reservation.outlasts_bind and is_transient(error):
             return self._hold_again(reservation, error)
 
@@ -236,7 +219,7 @@ class AssignmentWriter:
         # This ends the reservation after all if its item or its candidate has gone during the write.
         self._reservations.not_written(reservation, End.REFUSED)
         if self._still_exists(reservation) and isinstance(result.answer, PlacementError):
-            result.answer.metadata[KEPT] = "true"
+            result.answer.metadata[KEPT] = "true"  # tells the caller that it still has the reservation
         return result
 
     def _record_failure(self, reservation: Reservation, error: KubeError) -> WriteResult:

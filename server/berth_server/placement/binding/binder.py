@@ -19,8 +19,9 @@ from berth_server.api.requests import BindRequest, ExistingItem, ReadOptions, Re
 from berth_server.api.results import BindOutcome, BindResult
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.item import Item
-from berth_server.placement.binding.assignment_writer import AssignmentWriter, BindTasks, WriteResult
+from berth_server.placement.binding.assignment_writer import AssignmentWriter
 from berth_server.placement.binding.bind_errors import outcome_unknown, waiting_for_claims
+from berth_server.placement.binding.bind_tasks import BindTasks, WriteResult
 from berth_server.placement.binding.pre_bind import PreBinder
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER, CycleResult, Done

@@ -1,13 +1,18 @@
-"""Keeps the queue keys that are held back because binds keep failing, and activates them again. See `health`.
+"""Keeps the queue keys that are held back because binds keep failing, and activates them again.
 
-Each paused workload has a *line* of keys. While any line has keys, a timer runs *rounds*. A round treats a line in one
-of three ways:
+`health` pauses a workload for one of two reasons. Too many binds have *stalled*, which means that they hang. Or binds
+keep being *refused*, and have engaged the brake of the workload's *tenant*: the items of one kind in one namespace.
 
-- Too many of the workload's binds have stalled: no key is activated.
-- The workload's binds keep being refused: every few seconds one key is activated, as a probe.
-- The pause is over: the keys are activated.
+Each paused workload has a *line* of keys. While any line has keys, a timer runs *rounds*. A round treats a line in the
+first of these ways that applies:
 
-The brake for refused binds is engaged for a whole tenant, which is the items of one kind in one namespace.
+1. Too many binds are still stalled: no key is activated.
+2. The tenant's brake is not engaged: the pause is over, and the keys are activated.
+3. The workload has had no refusal since its last success: the keys that were never refused are activated, if any.
+4. Otherwise one key may be activated as a *probe*, whose bind shows whether the refusals have ended.
+
+Probes have two limits: one in PROBE_SECONDS for each tenant, and one in each round for all tenants together. When a
+success has released one tenant's brake, the next round lifts the second limit for the tenants with the same cause.
 """
 
 from collections.abc import Iterable
@@ -46,7 +51,8 @@ class _Line(Mutable):
     untried: dict[str, None] = msgspec.field(default_factory=dict)
     """The keys whose own bind was never refused."""
     refused: dict[str, None] = msgspec.field(default_factory=dict)
-    has_stalled: bool = False
+    """The keys whose own bind was refused."""
+    waits_for_stalls: bool = False
     """Whether the keys wait because of stalls. Then a round activates only a limited number."""
 
     @property
@@ -69,8 +75,8 @@ class BrakeLines:
         """In the order in which the workloads get probes."""
         self._probes: dict[Workload, str] = {}
         """Workload -> the UID of the key that may pass as its probe, until that key's attempt has ended."""
-        self._next_probe_at = -inf
-        """The monotonic time from which any tenant may have the next probe."""
+        self._shared_next_probe_at = -inf
+        """The limit that all tenants share: the monotonic time before which none may have the next probe."""
         self._fixed_cause: BindFailure | None = None
         """The cause of a brake that a success has released since the last round."""
         self._round_timer: Deadlines[str] = timers.deadlines(lambda _: self._run_round())
@@ -78,7 +84,7 @@ class BrakeLines:
     def add(self, workload: Workload, uid: str, *, was_refused: bool) -> None:
         """Put a key into the line of its workload."""
         line = self._by_workload.setdefault(workload, _Line())
-        line.has_stalled = self._records.has_too_many_stalls(workload)
+        line.waits_for_stalls = self._records.has_too_many_stalls(workload)
         if was_refused:
             line.refused[uid] = None
         else:
@@ -144,6 +150,7 @@ class BrakeLines:
         return len(uids)
 
     def _choose_keys(self, workload: Workload, line: _Line, keys_left: int, now: float) -> list[str]:
+        """Return the keys that leave the line now. If that is a probe, it counts as begun."""
         tenant = self._records.get(workload.tenant)
         if tenant.cause is None:  # the brake is not engaged
             return _within_limit(chain(line.refused, line.untried), line, keys_left)
@@ -153,27 +160,32 @@ class BrakeLines:
         if not self._is_probe_due(tenant, now):
             return []
 
+        self._drop_keys_that_left_the_queue(line)
         probe = self._choose_probe(line)
         if probe is None:
             return []
-        self._probes[workload] = probe
-        tenant.next_probe_at = now + PROBE_SECONDS
-        self._next_probe_at = now + _ROUND_SECONDS
+        self._begin_probe(workload, probe, tenant, now)
         return [probe]
+
+    def _begin_probe(self, workload: Workload, uid: str, tenant: ScopeRecord, now: float) -> None:
+        """Let a key pass the brake, and put off the next probe under both limits."""
+        self._probes[workload] = uid
+        tenant.next_probe_at = now + PROBE_SECONDS
+        self._shared_next_probe_at = now + _ROUND_SECONDS
 
     def _is_probe_due(self, tenant: ScopeRecord, now: float) -> bool:
         if now < tenant.next_probe_at:
             return False
         if tenant.cause == self._fixed_cause:
             return True  # the same cause has just ended for another tenant, so the limit for all tenants is lifted
-        return now >= self._next_probe_at
+        return now >= self._shared_next_probe_at
 
-    def _choose_probe(self, line: _Line) -> str | None:
-        """Return the key that is most likely to be bound: the newest untried one, or else the oldest refused one."""
-        # First drop the keys that have left the queue.
+    def _drop_keys_that_left_the_queue(self, line: _Line) -> None:
         line.untried = {uid: None for uid in line.untried if uid in self._queue}
         line.refused = {uid: None for uid in line.refused if uid in self._queue}
 
+    def _choose_probe(self, line: _Line) -> str | None:
+        """Return the key that is most likely to be bound: the newest untried one, or else the oldest refused one."""
         for uid in chain(reversed(line.untried), line.refused):
             if self._queue.waits_for(uid, WaitReason.BRAKE):
                 return uid
@@ -182,6 +194,6 @@ class BrakeLines:
 
 def _within_limit(uids: Iterable[str], line: _Line, keys_left: int) -> list[str]:
     """Return all UIDs. After stalls, return only as many as this round may still activate."""
-    if not line.has_stalled:
+    if not line.waits_for_stalls:
         return list(uids)
     return list(islice(uids, max(keys_left, 0)))

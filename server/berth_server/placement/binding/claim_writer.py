@@ -1,14 +1,23 @@
-"""Sends the writes of PreBind plugins, and keeps their assumptions until the view shows the outcome.
+"""Sends the writes of PreBind plugins, and keeps their volumes and devices taken until the watch shows the outcome.
 
-A reservation may end while its claim is being written, or before the watch shows that write. The volume or device would
-then look free. So a batch of writes holds the assumptions itself, for as long as it is open:
+An *assumption* is a volume or device that Berth has chosen for a claim. It counts as taken, although the *view*,
+Berth's copy of the cluster, does not show that yet. A reservation keeps its assumptions, but that is not enough:
+
+1. Berth reserves a GPU for a Pod, and sends the allocation of the Pod's claim.
+2. The reservation ends, while the write is in flight or before the watch shows it.
+3. The GPU would now look free, and be given to a second claim.
+
+So each *batch*, which is a task that sends some writes in order, keeps the assumptions too. An object is in at most one
+open batch. How long a batch stays open depends on the outcome of each write:
 
 - After a success, until the view has the written version.
 - After an unknown outcome, until the view has any later version than the one that the write required. Only that version
   shows whether the write was applied. To produce one, the write is sent again, with backoff and without a time limit.
-- After a conflict or a refusal, nothing was written.
+- After a conflict or a refusal, nothing was written, and the rest of the batch is not sent.
 
-Each object is in at most one open batch.
+A restore of etcd from a backup ends both waits, because it turns the versions back.
+
+`send` starts a batch that prepares a bind. `undo` starts one that frees a claim, and has no assumptions.
 """
 
 import asyncio
@@ -71,11 +80,12 @@ class ClaimWriter:
         self._log = log
         self._jitter = jitter
         self._open: dict[_Target, Batch] = {}
-        self._rewinds = 0
-        """How often the store was restored from a backup. A wait for a version ends when this changes."""
-        self._undoing: dict[Batch, ObjectWrite] = {}
+        """The open batch of each object that is in one."""
+        self._etcd_restores = 0
+        """How often etcd was restored from a backup. A wait for a version ends when this changes."""
+        self._open_undos: dict[Batch, ObjectWrite] = {}
         """The open batches of `undo`, each with its first write."""
-        self._refusals: dict[_Target, str] = {}
+        self._last_refusals: dict[_Target, str] = {}
         """How the API server has last refused each write that is being repeated."""
         self.unsettled: set[_Target] = set()
         """The objects with a write that is in flight or has an unknown outcome.
@@ -104,26 +114,26 @@ class ClaimWriter:
         """Send writes that take something away from one claim. They are dropped if the claim is being written."""
         if _target(writes[0]) not in self._open:
             batch = self.send(writes)
-            self._undoing[batch] = writes[0]
-            batch.add_done_callback(self._undoing.pop)
+            self._open_undos[batch] = writes[0]
+            batch.add_done_callback(self._open_undos.pop)
 
-    def undoing(self, assumed: Assumptions) -> ObjectWrite | None:
+    def open_undo_write(self, assumed: Assumptions) -> ObjectWrite | None:
         """Return an open write of `undo` to one of these claims. Until it ends, the claim may only look ready."""
-        if not self._undoing:
+        if not self._open_undos:
             return None
         claims = {assumption.claim for assumption in assumed}
-        return next((write for write in self._undoing.values() if (write.namespace, write.name) in claims), None)
+        return next((write for write in self._open_undos.values() if (write.namespace, write.name) in claims), None)
 
     def describe(self, writes: Sequence[ObjectWrite]) -> str:
         """Return what an item with these writes waits for. If one keeps failing, name the cause, such as a webhook."""
         for write in writes:
-            if status := self._refusals.get(_target(write)):
+            if status := self._last_refusals.get(_target(write)):
                 return f"the write of {write.title} ({status})"
         return f"the write of {writes[0].title}"
 
-    def rewound(self) -> None:
-        """Stop waiting for written versions, because the store was restored from a backup."""
-        self._rewinds += 1
+    def note_etcd_restore(self) -> None:
+        """Stop waiting for written versions, because etcd was restored from a backup."""
+        self._etcd_restores += 1
 
     async def stop(self) -> None:
         """Abandon the open batches."""
@@ -132,43 +142,48 @@ class ClaimWriter:
             batch.cancel()
         await asyncio.gather(*batches, return_exceptions=True)
 
+    # --- the task of a batch --------------------------------------------------------------------------------------
+
     async def _run(self, writes: Sequence[ObjectWrite], targets: Sequence[_Target], holder: str) -> WriteRefusal | None:
         """Send a batch, wait until the view shows what was written, and then release the batch's assumptions."""
-        written: dict[_Target, ObjectWrite] = {}
-        rewinds = self._rewinds
-        refusal = await self._send_all(writes, written)
-        for result in written.values():
-            while rewinds == self._rewinds and not self._view_shows(result):
+        restores_before = self._etcd_restores
+        written, refusal = await self._send_all(writes)
+        for result in written:
+            while self._etcd_restores == restores_before and not self._view_has_reached(result):
                 await self._changes.wait([result.uid], POLL_SECONDS)
+
         for target in targets:
             del self._open[target]
         self._ingest.state.assume(holder, ())
         self._ingest.flush_events()
         return refusal
 
-    async def _send_all(
-        self, writes: Sequence[ObjectWrite], written: dict[_Target, ObjectWrite]
-    ) -> WriteRefusal | None:
-        """Send the writes, and put the resulting UID and version of each object into `written`."""
+    async def _send_all(self, writes: Sequence[ObjectWrite]) -> tuple[list[ObjectWrite], WriteRefusal | None]:
+        """Send the writes up to the first that fails.
+
+        Return the last result of `_send_once` for each object that was written, and the refusal if there was one.
+        """
+        results: dict[_Target, ObjectWrite] = {}
         for write in writes:
+            target = _target(write)
             # A second write to the same object must require the version that the first one has produced.
-            earlier = written.get(_target(write), write)
+            earlier = results.get(target, write)
             chained = replace(write, uid=earlier.uid, version=earlier.version)
-            self.unsettled.add(_target(write))
+            self.unsettled.add(target)
             try:
-                written[_target(write)] = await self._send_until_settled(chained)
+                results[target] = await self._send_until_settled(chained)
             except KubeError as error:
-                self.unsettled.remove(_target(write))
+                self.unsettled.remove(target)
                 if not isinstance(error, ConflictError | NotFoundError):
-                    return WriteRefusal(write, error)
-                # The view is outdated. Let the watch catch up, or the plugins would ask for the same write again.
-                if not self._is_outdated(chained):
+                    return list(results.values()), WriteRefusal(write, error)
+                # The object has changed. Let the view catch up, or the plugins would ask for the same write again.
+                if not self._view_is_past(chained):
                     await self._changes.wait([chained.uid], POLL_SECONDS)
-                return None
+                break
             finally:
-                self._refusals.pop(_target(write), None)
-            self.unsettled.remove(_target(write))
-        return None
+                self._last_refusals.pop(target, None)
+            self.unsettled.remove(target)
+        return list(results.values()), None
 
     async def _send_until_settled(self, write: ObjectWrite) -> ObjectWrite:
         """Repeat `_send_once` until the outcome is known. Raises ConflictError if only the view knows the outcome."""
@@ -177,13 +192,13 @@ class ClaimWriter:
         except OutcomeUnknownError as error:
             self._log.warning("outcome of a write is unknown; retrying", object=write.title, reason=str(error))
         failures = 0
-        rewinds = self._rewinds
-        while rewinds == self._rewinds and not self._is_outdated(write):
+        restores_before = self._etcd_restores
+        while self._etcd_restores == restores_before and not self._view_is_past(write):
             # A failure of this copy does not show whether the first one was applied.
             with contextlib.suppress(KubeError):
                 return await self._send_once(write)
             failures += 1
-            if not self._is_outdated(write):
+            if not self._view_is_past(write):
                 await self._changes.wait([write.uid], backoff(failures, self._jitter))
         raise ConflictError(f"{write.title} has changed")
 
@@ -195,7 +210,7 @@ class ClaimWriter:
             result = await self._request(change_object(write))
             return replace(write, uid=result.uid, version=result.version)
         except KubeError as error:
-            self._refusals[_target(write)] = status_of(error)
+            self._last_refusals[_target(write)] = status_of(error)
             raise
         except Exception as bug:  # the write may have been sent
             raise OutcomeUnknownError(repr(bug)) from bug
@@ -204,25 +219,27 @@ class ClaimWriter:
         """Send one request in a task of the dispatcher. A shutdown waits for that task, but not for the batch."""
         return await self._dispatcher.tasks.run(self._dispatcher.send(request, Lane.BIND))
 
-    def _view_shows(self, result: ObjectWrite) -> bool:
+    # --- what the view shows --------------------------------------------------------------------------------------
+
+    def _view_has_reached(self, result: ObjectWrite) -> bool:
         """Whether the view has reached the result of a write. A deletion has no resulting version."""
         view = self._ingest.views[result.kind]
         if view.absent is not None:
             return True  # Berth cannot list the kind now, so no watch will show the write
-        # `held` has the UID and the version of each object in the view. `view.version` is how far the watch has got.
-        _, version = view.known.get((result.namespace, result.name), ("", 0))
-        return max(version, view.version) >= result.version
+        _uid, version_of_object = view.known.get((result.namespace, result.name), ("", 0))
+        version_of_watch = view.version  # how far the watch of the whole kind has got
+        return max(version_of_object, version_of_watch) >= result.version
 
-    def _is_outdated(self, write: ObjectWrite) -> bool:
-        """Whether the view shows that the object no longer meets the write's precondition."""
+    def _view_is_past(self, write: ObjectWrite) -> bool:
+        """Whether the view shows that the object no longer meets the write's precondition, so it cannot land now."""
         view = self._ingest.views[write.kind]
-        held = view.known.get((write.namespace, write.name))
+        in_view = view.known.get((write.namespace, write.name))
         if not write.uid:
-            return held is not None  # the write creates the object, so it requires that none exists
-        uid, version = held or ("", 0)
+            return in_view is not None  # the write creates the object, so it requires that none exists
+        uid, version = in_view or ("", 0)
         if uid != write.uid:
             # The view lacks this object. That means a deletion only if the view has reached the object's version.
-            return self._view_shows(write)
+            return self._view_has_reached(write)
         return version > write.version
 
 

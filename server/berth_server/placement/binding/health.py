@@ -12,15 +12,22 @@ Two things pause a workload:
 
 Otherwise all keys are tried, because a partial limit would let lower priorities take the capacity.
 
-This module has the failures of each item. `scope_records` adds them up by workload, by tenant (the items of one kind in
-one namespace) and by kind. `brake_lines` has the keys that are held back.
+Refusals are added up in three *scopes*: the item's workload, its *tenant* (the items of one kind in one namespace), and
+its kind, such as "Pod". Each scope has its own part in the brake:
+
+- The tenant has the brake. That engages at MOST_FAILURES failures of at least DIFFERENT_ITEMS items, and is released
+  when something that was failing is bound, or no refused item is left.
+- The workload decides whom the tenant's brake holds back: only a workload with a refusal since its last success, and
+  an item that was itself refused. So a new workload still gets its try.
+- The kind pauses nothing. But once it has reached the same limits, a single refusal with the same cause engages the
+  brake of any further tenant. That helps if Berth has lost a right in the whole cluster.
+
+`item_failures` has the record of one item, `scope_records` those of the scopes, and `brake_lines` the keys that wait.
 """
 
 from itertools import islice
-from math import inf
 from typing import Final
 
-from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.objects.workload import Workload, workload_of
 from berth_server.placement.binding.brake_lines import PROBE_SECONDS, BrakeLines
@@ -31,6 +38,7 @@ from berth_server.placement.binding.failures import (
     describe_stalls,
     describe_workload,
 )
+from berth_server.placement.binding.item_failures import ItemFailures
 from berth_server.placement.binding.refused_candidates import MEMORY_SECONDS, RefusedCandidates
 from berth_server.placement.binding.scope_records import ScopeRecord, ScopeRecords, scopes_of
 from berth_server.placement.context.ingest import Ingest
@@ -41,36 +49,10 @@ from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservation_records import Reservation
 
-HELD_RETRIES: Final = 6
-"""For how many retries an item keeps its place after a failed bind.
-
-With the usual backoff, these take 35 s. An item that still fails then must let others have its place.
-"""
 MOST_FAILURES: Final = 20
 """A brake engages when the items that were refused since the last success have failed this often together."""
 DIFFERENT_ITEMS: Final = 5
 """At least this many items must share those failures, so that a single broken item engages no brake."""
-
-
-class Failures(Mutable):
-    """The failed binds of one pending item."""
-
-    count: int = 0
-    in_pre_bind: bool = False
-    """Whether the last bind failed before the assignment was sent."""
-    at: float = -inf
-    """The monotonic time of the last failure."""
-    reservation_id: str = ""
-    """The reservation of the last failure, so that no failure is counted twice."""
-    refused_as: Workload | None = None
-    """The workload under which its refusal is recorded, or None if it was never refused."""
-    status: str = ""
-    """How the API server has refused the last bind, if it has."""
-
-    @property
-    def is_persistent(self) -> bool:
-        """Whether the item has used up its held retries."""
-        return self.count > HELD_RETRIES
 
 
 class BindHealth:
@@ -80,7 +62,7 @@ class BindHealth:
         self._clock = reader.clock
         self.refused_candidates = RefusedCandidates(reader, ingest, timers)
         """The candidates on which binds have failed, so that similar items try others first."""
-        self._failures: dict[str, Failures] = {}
+        self._failures: dict[str, ItemFailures] = {}
         """By the UID of the item."""
         self._records = ScopeRecords(on_brake_released=self._resume_keys)
         self._lines = BrakeLines(self._records, queue, reader.clock, timers)
@@ -91,10 +73,10 @@ class BindHealth:
     # --- recording outcomes ---------------------------------------------------------------------------------------
 
     def record_success(self, reservation: Reservation) -> None:
-        """Record a successful bind."""
+        """Record a successful bind. If the item or its workload was failing, this releases the tenant's brake."""
         item = reservation.item
         self.refused_candidates.record_success(item, reservation.candidate.uid)
-        if self.is_well:
+        if self.has_no_troubled_binds:
             return
 
         workload = workload_of(item)
@@ -109,10 +91,10 @@ class BindHealth:
             # the kind as a whole is not refused.
             self._records.clear_refusals(item.kind)
 
-    def record_failure(self, reservation: Reservation, *, in_pre_bind: bool = False) -> Failures:
+    def record_failure(self, reservation: Reservation, *, in_pre_bind: bool = False) -> ItemFailures:
         """Count a failed bind of a pending item, once for each reservation."""
         uid = reservation.item.uid
-        failures = self._failures.setdefault(uid, Failures())
+        failures = self._failures.setdefault(uid, ItemFailures())
         if failures.reservation_id != reservation.id:
             recent_count = self.failures(uid).count  # 0 if the last failure was long ago
             failures.count = recent_count + 1
@@ -131,10 +113,10 @@ class BindHealth:
         # Only an item's first refusal counts for its workload. If one Pod keeps failing while others of its workload
         # are bound, that says nothing about them.
         workload = workload_of(item)
-        if failures.refused_as != workload:
+        if failures.refused_in_workload != workload:
             self._forget_refusal(item.uid)  # a change of its labels may have moved it from another workload
             self._records.add_refusal(workload, item.uid)
-        failures.refused_as = workload
+        failures.refused_in_workload = workload
         failures.status = cause.status
         self._lines.end_probe(workload)
 
@@ -143,7 +125,10 @@ class BindHealth:
         return self._engage_brake_if_due(tenant_record, kind_record, cause)
 
     def _engage_brake_if_due(self, tenant: ScopeRecord, kind: ScopeRecord, cause: BindFailure) -> bool:
-        """Update the brakes after a refusal. Return whether that of the tenant has engaged just now."""
+        """Update the brakes after a refusal. Return whether that of the tenant has engaged just now.
+
+        A scope's brake is engaged by setting its `cause`.
+        """
         if kind.cause is None and self._has_too_many_refusals(kind):
             kind.cause = cause
 
@@ -173,7 +158,7 @@ class BindHealth:
 
     def end_stall(self, item: Item) -> None:
         """Stop counting a bind as stalled, because its outcome is known."""
-        if self.is_well or item.uid not in self._records.get(item.kind).stalled:
+        if self.has_no_troubled_binds or item.uid not in self._records.get(item.kind).stalled:
             return
         workload = workload_of(item)
         was_paused = self._records.has_too_many_stalls(workload)
@@ -188,18 +173,18 @@ class BindHealth:
             del self._failures[uid]
 
     def _forget_refusal(self, uid: str) -> None:
-        workload = self._failures[uid].refused_as
+        workload = self._failures[uid].refused_in_workload
         if workload is not None:
             self._records.remove_refusal(workload, uid)
 
     # --- what follows from them -----------------------------------------------------------------------------------
 
     @property
-    def is_well(self) -> bool:
-        """Whether no bind has been refused or has stalled, so that `brake` need not be asked."""
+    def has_no_troubled_binds(self) -> bool:
+        """Whether no bind has been refused or has stalled, so that no workload is paused."""
         return self._records.is_empty
 
-    def brake(self, uid: str, item: Item) -> Wait | None:
+    def hold_back_if_paused(self, uid: str, item: Item) -> Wait | None:
         """Hold back the key with this UID if its workload is paused, and return its wait. Otherwise return None.
 
         `item` is the key's item, or a member of its tree.
@@ -216,16 +201,16 @@ class BindHealth:
     def _may_be_tried(self, key_uid: str, item: Item, workload: Workload) -> bool:
         if self._records.has_too_many_stalls(workload):
             return False
-        return self._lines.is_probe(workload, key_uid) or self.refusal_for(item) is None
+        return self._lines.is_probe(workload, key_uid) or self.brake_cause_for(item) is None
 
-    def failures(self, uid: str) -> Failures:
+    def failures(self, uid: str) -> ItemFailures:
         """Return the recent failures of an item."""
         failures = self._failures.get(uid)
         if failures is None or self._clock.monotonic() >= failures.at + MEMORY_SECONDS:
-            return Failures()
+            return ItemFailures()
         return failures
 
-    def refusal_for(self, item: Item) -> BindFailure | None:
+    def brake_cause_for(self, item: Item) -> BindFailure | None:
         """Return the failure that limits the item to probes, or None if it is not limited.
 
         In a tenant whose brake is engaged, a workload that was never refused still gets its try.
@@ -238,7 +223,7 @@ class BindHealth:
     def reason_for(self, item: Item) -> str:
         """Return why the item is held back, with the remedy, or "" if it is not."""
         workload = workload_of(item)
-        cause = self.refusal_for(item)
+        cause = self.brake_cause_for(item)
         if cause is not None:
             return describe_refusals(item.kind, describe_workload(workload), cause)
         if self._records.has_too_many_stalls(workload):
@@ -255,4 +240,4 @@ class BindHealth:
         return bool(self._records.get(workload).refused) or self._was_refused(item.uid)
 
     def _was_refused(self, uid: str) -> bool:
-        return uid in self._failures and self._failures[uid].refused_as is not None
+        return uid in self._failures and self._failures[uid].refused_in_workload is not None

@@ -9,6 +9,15 @@ fail is done for all members before the first write:
 3. Run the filters again, unless the cluster is unchanged since the decision.
 4. *Commit* the hold. Until now the reservations end together, and from now on each ends by itself.
 5. Bind the members, several at a time.
+
+`start` enters these steps at the first one that the hold needs:
+
+    a member has claims to prepare            `_pre_bind_and_bind`    steps 1 to 5
+    must be stored, or the cluster changed    `_recheck_and_bind`     steps 2 to 5
+    neither                                   `_bind_members`         step 5, after `start` itself has committed
+
+A shutdown abandons step 1, which can take minutes. It waits for the later steps, because it waits for each task in the
+dispatcher's `tasks`.
 """
 
 import asyncio
@@ -85,6 +94,7 @@ class HoldBinder:
             task = self._pre_binder.start(hold, self._pre_bind_and_bind(root, hold), attempt_id, task_name)
             return HoldBinding(hold, task, waits_for_claims=True)
 
+        # `checked_generation` is the count of the state's changes at which the filters last accepted the hold.
         is_cluster_unchanged = hold[0].checked_generation == self._reader.state.generation
         if is_cluster_unchanged and not self._must_store(root, hold):
             # Commit here and not in the task. The task starts later, when a change of the cluster could have made the
@@ -101,7 +111,7 @@ class HoldBinder:
     async def _pre_bind_and_bind(self, root: Group, hold: Sequence[Reservation]) -> _ResultOrError:
         """Run PreBind for all members, then bind those for which it has succeeded."""
         try:
-            await self._recheck(root, hold)  # before any claim is written
+            await self._require_valid(root, hold)  # before any claim is written
         except PlacementError as error:
             return error
 
@@ -127,9 +137,14 @@ class HoldBinder:
             waiting = [member for member in remaining if self._pre_binder.is_needed(member)]
             if not waiting:
                 return errors
-            await asyncio.gather(*(self._pre_bind_member(root, member, errors) for member in waiting))
+            await asyncio.gather(*(self._pre_bind_or_leave_out(root, member, errors) for member in waiting))
 
-    async def _pre_bind_member(self, root: Group, member: Reservation, errors: _PreBindErrors) -> None:
+    async def _pre_bind_or_leave_out(self, root: Group, member: Reservation, errors: _PreBindErrors) -> None:
+        """Run PreBind for one member. If that fails, add its error to `errors`, which all members' tasks share.
+
+        The order of `errors` matters. One failure can end the whole hold, and the other members then fail only because
+        of that. So the first error is the real cause.
+        """
         error = await self._pre_binder.run(member)
         if error is not None:
             errors[member] = error
@@ -138,7 +153,7 @@ class HoldBinder:
     def _leave_out(self, root: Group, member: Reservation) -> None:
         """Drop a member whose PreBind has failed, and the whole hold if a group then stays below its minimum."""
         if self._reservations.get(member.id) is None:
-            return
+            return  # it has ended already, for example with the whole hold
         self._reservations.exclude(member, End.PRE_BIND_FAILED)
 
         state = self._reader.state
@@ -158,7 +173,7 @@ class HoldBinder:
         if self._must_store(root, hold):
             await self._store_hold(root, hold)
         try:
-            await self._recheck(root, hold)
+            await self._require_valid(root, hold)
         except PlacementError as error:
             return error
         committed = self._commit(root)
@@ -182,11 +197,12 @@ class HoldBinder:
             self._reservations.renew(member, self._reader.clock.monotonic() + _AWAIT_WRITE_SECONDS)
         await self.store(hold)
 
-    async def _recheck(self, root: Group, hold: Sequence[Reservation]) -> None:
+    async def _require_valid(self, root: Group, hold: Sequence[Reservation]) -> None:
         """Run the filters again. If the hold is no longer valid, drop it and raise PlacementError."""
         await self._holds.confirm(root, hold, stage="bind")  # `stage` labels the metric of conflicts
 
     def _commit(self, root: Group) -> list[Reservation]:
+        """Let the tree's reservations end one by one from now on, give them time for their writes, and return them."""
         return self._reservations.commit(root.uid, self._reader.clock.monotonic() + _AWAIT_WRITE_SECONDS)
 
     # --- step 5: the writes ---------------------------------------------------------------------------------------
@@ -195,6 +211,7 @@ class HoldBinder:
         """Bind the members, up to AT_ONCE at a time, and return their results in the same order."""
         results_by_id: dict[str, MemberBound] = {}
         remaining = iter(members)
+        # Lets other tasks run, and keeps the driver's attempt from expiring meanwhile.
         pause = self._attempts.lease_renewing_pause(members[0].attempt_id)
 
         worker_count = min(AT_ONCE, len(members))

@@ -49,7 +49,7 @@ class BindingParts:
         changes = Changes(reader.clock)
         ingest.subscribe(changes.updated)
         self.claim_writer = ClaimWriter(ingest, dispatcher, changes, telemetry.log, jitter)
-        ingest.subscribe_etcd_restore(self.claim_writer.rewound)
+        ingest.subscribe_etcd_restore(self.claim_writer.note_etcd_restore)
         self.pre_binder = PreBinder(
             reader,
             reservations,

@@ -4,6 +4,16 @@ For example, a Pod needs a new volume. Berth writes the chosen Node to its Persi
 after a provisioner has made the volume. This module asks the plugins for their next steps, sends their writes or waits
 for a change, and asks again, until no plugin has a step left.
 
+In time, for one item or for the hold of one tree:
+
+    at once         `start` moves the reservations to PRE_BINDING, and starts a task that calls `run` for each.
+    after 1 s       The status of a driver's item gets its Node as a nomination, and says what the item waits for.
+    after 600 s     PreBind times out, unless a plugin has asked for longer.
+    at any time     The reservation may end. `run` then returns an error, and the plugins undo their writes.
+
+A driver does not wait for any of this, and calls Done at once. Its attempt must stay open, because the outcome of the
+bind is recorded there. So whichever finishes last ends the attempt: the driver or the task.
+
 Each reservation waits in its own task, so it delays neither the driver nor other binds. Nothing is persisted: after a
 failover, the new leader finds what was written in the claims and volumes, and that constrains its decision.
 """
@@ -87,6 +97,7 @@ class PreBinder:
     async def _run_task(
         self, reservations: Sequence[Reservation], work: Coroutine[Any, Any, T], attempt_id: str, name: str
     ) -> T:
+        """Await `work`, nominate the items if that is slow, and then do what the driver's Done has left undone."""
         clock = self._reader.clock
         nominate = partial(self._start_nominating, asyncio.get_running_loop(), reservations, name)
         nomination_timer = clock.call_at(clock.monotonic() + NOMINATE_SECONDS, nominate)
@@ -95,7 +106,7 @@ class PreBinder:
         finally:
             nomination_timer.cancel()
 
-        driver_has_finished = self._attempts.release(attempt_id)
+        driver_has_finished = self._attempts.release(attempt_id)  # undoes the `retain` of `start`
         if driver_has_finished:
             await self._end_attempt(attempt_id)
         return result
@@ -107,11 +118,11 @@ class PreBinder:
 
     async def _nominate(self, reservations: Sequence[Reservation]) -> None:
         async for reservation in ShortSteps(self._reader.clock).each(reservations):
-            self._show_wait(reservation)
+            self._write_wait_to_status(reservation)
 
-    def _show_wait(self, reservation: Reservation) -> None:
+    def _write_wait_to_status(self, reservation: Reservation) -> None:
         """Write to the item's status where the item will go, and what it waits for."""
-        # The status of a caller's item stores its reservation, and must stay. See `placement.callers.records`.
+        # The status message of a caller's item stores its reservation for the next leader, and must not be replaced.
         if self._is_pre_binding(reservation) and not reservation.is_callers:
             message = f"waiting for {reservation.waiting_for or 'the claims of its group'}"
             self._reporter.reserved(reservation.item.uid, reservation.candidate.name, message, WAITING_FOR_CLAIMS)
@@ -154,7 +165,8 @@ class PreBinder:
 
     async def _wait_until_ready(self, reservation: Reservation) -> Fail | None:
         """Carry out the plugins' steps. Return None when all are done or the reservation has ended."""
-        began = reservation.held_until - TIMEOUT_SECONDS  # the time of `start`
+        # `start` has set `held_until` to TIMEOUT_SECONDS after its own time. A plugin's time-out counts from then too.
+        began = reservation.held_until - TIMEOUT_SECONDS
         writes_just_sent: Sequence[ObjectWrite] = []
         while self._is_pre_binding(reservation):
             steps = self._plugins.next_steps(reservation)
@@ -165,7 +177,7 @@ class PreBinder:
                 return steps
 
             reservation.waiting_for = self._describe_steps(steps)
-            _extend_timeout(reservation, steps, began)
+            reservation.held_until = _latest_timeout(reservation, steps, began)
             if self._reader.clock.monotonic() >= reservation.held_until:
                 return _timeout_failure(reservation, steps, began)
 
@@ -194,7 +206,7 @@ class PreBinder:
             waiting_for = self._writer.describe(writes)
             if waiting_for != reservation.waiting_for:
                 reservation.waiting_for = waiting_for
-                self._show_wait(reservation)
+                self._write_wait_to_status(reservation)
             await self._changes.wait([reservation.id], min(seconds_left, POLL_SECONDS))
         return batch.result()
 
@@ -237,10 +249,12 @@ class PreBinder:
         return self._reservations.get(reservation.id) is not None and reservation.state is State.PRE_BINDING
 
 
-def _extend_timeout(reservation: Reservation, steps: PendingSteps, began: float) -> None:
-    """Allow a wait more than TIMEOUT_SECONDS if it asks for that, for example to attach a device through a fabric."""
+def _latest_timeout(reservation: Reservation, steps: PendingSteps, began: float) -> float:
+    """Return when PreBind times out. A wait may ask for longer, for example to attach a device through a fabric."""
+    times_out_at = reservation.held_until
     for wait in steps.waits:
-        reservation.held_until = max(reservation.held_until, began + wait.timeout)
+        times_out_at = max(times_out_at, began + wait.timeout)
+    return times_out_at
 
 
 def _timeout_failure(reservation: Reservation, steps: PendingSteps, began: float) -> Fail:

@@ -90,7 +90,7 @@ class PreBindPlugins:
         wall = self._reader.clock.wall()
 
         # A claim whose allocation is being removed may only look ready.
-        if write := self._writer.undoing(assumed):
+        if write := self._writer.open_undo_write(assumed):
             yield Await(f"{write.title} to be freed", [write.uid])
 
         for plugin, own_assumptions in self._plugins_with_assumptions(reservation, assumed):

@@ -4,12 +4,18 @@ For example, a Pod's volume cannot be provisioned on node-1. That Node stays emp
 retry would choose it again. `state.refusals` has the records that move it to the end of the ranking, and this module
 decides when to *publish* one there:
 
-- A provisioner, a device driver or a kubelet has failed. That concerns one candidate, so it is published at once.
-- The API server has refused a bind. That can have any reason, so only several refusals in a row suggest a policy that
-  guards the candidate.
+- The candidate is *unusable*: a provisioner, a device driver or a kubelet has failed. That concerns one candidate, so
+  the record is published at once. There is one record for each candidate and *revision*, which is the items of one
+  direct owner, such as a ReplicaSet.
+- The API server has *refused* a bind. That can have any reason, so only several refusals in a row suggest a policy that
+  guards the candidate. There is one record for each candidate and *tenant*, which is the items of one kind in one
+  namespace.
 
-A *tenant* is the items of one kind in one namespace. A *revision* is the items of one direct owner, such as a
-ReplicaSet.
+Any record is forgotten MEMORY_SECONDS after its last failure. A successful bind affects only the records of refusals:
+
+- That of the bind's own candidate is forgotten.
+- That of another candidate gets a *second chance*, once, if it concerns similar items. The refusals there may have had
+  a general cause that is now fixed. So the record is withdrawn, but one more refusal can publish it again.
 """
 
 from collections import OrderedDict
@@ -41,6 +47,8 @@ MOST_OF_A_TENANT: Final = 256
 
 
 class _RecordKey(NamedTuple):
+    """Identifies a record. Its name is also that of the related object which publishes it."""
+
     tenant: Tenant
     name: str
     """For refused binds, the candidate's UID. For an unusable candidate, its UID followed by the revision."""
@@ -71,7 +79,7 @@ class RefusedCandidates:
     def record_refusal(self, item: Item, candidate_uid: str) -> None:
         """Record a bind that the API server has refused."""
         key = _RecordKey(tenant_of(item), name=candidate_uid)
-        record = self._renew_record(key, candidate_uid)
+        record = self._find_or_create_and_renew(key, candidate_uid)
         record.refusal_count += 1
 
         place = record.place
@@ -91,11 +99,10 @@ class RefusedCandidates:
         tenant = tenant_of(item)
         records = self._records_by_tenant.get(tenant, OrderedDict())
         for name, record in list(records.items()):
-            if name == candidate_uid:
+            has_refusals_of_this_candidate = name == candidate_uid
+            if has_refusals_of_this_candidate:
                 self._forget(_RecordKey(tenant, name))
             elif _deserves_second_chance(record, item):
-                # The refusals there may have had a general cause that is now fixed. So withdraw the record, but let one
-                # more refusal publish it again.
                 record.refusal_count = min(record.refusal_count, IN_A_ROW - 1)
                 record.had_second_chance = True
                 self._withdraw(_RecordKey(tenant, name))
@@ -104,7 +111,7 @@ class RefusedCandidates:
         """Record that an item's claims did not become ready on a candidate, or that the candidate did not start it."""
         revision = revision_name(item)
         key = _RecordKey(tenant_of(item), name=f"{candidate_uid} {revision}")
-        record = self._renew_record(key, candidate_uid)
+        record = self._find_or_create_and_renew(key, candidate_uid)
 
         all_subjects = _append_bounded(record.place.subjects, [*item.claim_names, revision])
         all_devices = _append_bounded(record.place.devices, devices)
@@ -124,8 +131,8 @@ class RefusedCandidates:
 
     # --- the records ----------------------------------------------------------------------------------------------
 
-    def _renew_record(self, key: _RecordKey, candidate_uid: str) -> _Record:
-        """Find or create a record, make it the most recently used one, and restart its expiry."""
+    def _find_or_create_and_renew(self, key: _RecordKey, candidate_uid: str) -> _Record:
+        """Return a record as the most recently used one, with a new expiry. Forget the oldest beyond the limits."""
         records = self._records_by_tenant.setdefault(key.tenant, OrderedDict())
         record = records.setdefault(key.name, _Record(RefusedPlace(candidate_uid)))
         records.move_to_end(key.name)
@@ -167,7 +174,8 @@ class RefusedCandidates:
 
 def _deserves_second_chance(record: _Record, bound_item: Item) -> bool:
     """Whether the record counts refused binds of items like `bound_item`, and has not had its second chance yet."""
-    if record.refusal_count == 0 or record.had_second_chance:
+    is_of_unusable_candidate = record.refusal_count == 0
+    if is_of_unusable_candidate or record.had_second_chance:
         return False
     return record.place.concerns(bound_item, {revision_name(bound_item)})
 

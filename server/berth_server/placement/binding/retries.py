@@ -1,7 +1,14 @@
-"""Keeps the place of an item whose bind has failed, for a few retries. See `state.holds`.
+"""Keeps the place of an item whose bind has failed, for a few retries.
 
 Otherwise one error of a webhook would give the place to the next item in the queue. A gang would then stay partly
 bound, and a Pod whose volume was made for one Node would lose that Node.
+
+So when the reservation ends, a *hold* takes its place: capacity that is kept for an item that still waits. Each failed
+retry starts the hold again. The item must give the place up in two cases:
+
+- It has used up its retries.
+- Its workload is paused, because its binds keep being refused. Another of its items is then tried each time, so the
+  workload's holds would never end. Only an item that may find no other place keeps its own.
 """
 
 from typing import Final
@@ -27,15 +34,12 @@ def keep_place(reader: Reader, ingest: Ingest, health: BindHealth, reservation: 
         return  # there will be no retry
 
     failures = health.record_failure(reservation, in_pre_bind=end is End.PRE_BIND_FAILED)
-    has_no_retries_left = failures.is_persistent
-    # While a workload is paused after refused binds (see `health`), another of its items is tried each time. The
-    # workload's holds would then never end, so keep a place only for an item that may find no other.
-    is_paused = health.refusal_for(item) is not None
+    is_paused = health.brake_cause_for(item) is not None
     must_yield_place = is_paused and not _may_find_no_other_place(item, reservation)
 
     # The state stores a hold as a related object. `put_own` adds one that stems from this process and not from a watch.
     hold = Hold(reservation.candidate.name).related(item)
-    if has_no_retries_left or must_yield_place:
+    if failures.has_used_up_retries or must_yield_place:
         reader.state.remove_related(hold.key)  # an earlier failure may have left a hold
         return
     ingest.put_own(hold, HOLD_SECONDS)

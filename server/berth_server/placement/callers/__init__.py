@@ -18,7 +18,9 @@ Keeping it:
 
 - `renewal`: extends holds, and ends those that no longer fit.
 - `suspects`: marks the holds that a renewal must check.
+- `watched_reservations`: finds the holds that depend on a changed object.
 - `losses`: remembers why a hold has ended.
+- `loss_messages`: the words for each cause.
 
 Passing it to another item:
 
@@ -28,6 +30,7 @@ Passing it to another item:
 Through a change of leader:
 
 - `records`: stores a hold in the status of its Pods.
+- `stored_reservation`: the format of such a record.
 - `stored_holds`: reads the stored holds.
 - `inheritance`: restores them.
 

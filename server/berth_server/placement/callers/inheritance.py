@@ -4,7 +4,9 @@ A new leader does this once, before it decides anything:
 
 1. Read the stored *holds*. A hold is the reservation of one Pod, or those of one tree, with a record for each Pod.
 2. Reserve each hold whose records are complete, and whose Nodes still exist.
-3. Run the filters on each reservation, and choose its volumes and devices again.
+3. Run the filters on each reservation, and choose its volumes and devices again. The devices must be the recorded ones.
+
+A hold that fails a step loses its records, and the status of its Pods tells the caller why.
 
 Any user who can update a Pod's status can forge a record. So Berth checks each record like any other reservation, with
 the priority and the group of its own Pod.
@@ -16,9 +18,11 @@ from typing import Final
 from berth_server.api.errors import PlacementError
 from berth_server.framework.contracts import PluginError
 from berth_server.kinds.pod.devices.reserved import devices_in, reserve_preferring
-from berth_server.placement.callers.losses import LOSSES, NEW_LEADER, Losses
-from berth_server.placement.callers.records import ReservationRecords, placed_members
+from berth_server.placement.callers.loss_messages import LOSSES, NEW_LEADER
+from berth_server.placement.callers.losses import Losses
+from berth_server.placement.callers.records import ReservationRecords
 from berth_server.placement.callers.stored_holds import RecordedPod, StoredHold, StoredHoldReader
+from berth_server.placement.callers.stored_reservation import placed_members
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.loss_causes import device_loss
 from berth_server.placement.cycle.validity import cycle_of, fingerprint_of, revalidate, strength
@@ -86,14 +90,17 @@ class Inheritance:
     def _is_complete(self, hold: StoredHold) -> bool:
         """Whether each Pod of the hold has a record, or has been bound since.
 
-        The previous leader may have crashed after it had stored only a part of a gang.
+        Suppose that a hold of 4 has only 3 records. If the fourth member is bound, the bind has removed its record, and
+        the 3 are restored. If not, the previous leader has crashed while it stored the hold, and the 3 are no gang.
+
+        To tell these apart, each record has the number of the tree's *placed* members, which are assigned or reserved.
+        A bind leaves that number unchanged, so a complete hold must reach it again once it is restored.
         """
         record_count = len(hold.pods)
         hold_size = max(pod.record.members for pod in hold.pods)
         if record_count == hold_size:
             return True
 
-        # A bind removes a record, but leaves the number of the tree's placed (assigned or reserved) members unchanged.
         recorded_placed = max(pod.record.placed for pod in hold.pods)
         placed_before = max(hold_size, recorded_placed)
         placed_if_restored = record_count + placed_members(self._reader.state, hold.root_uid)
@@ -112,6 +119,7 @@ class Inheritance:
             candidate,
             owner=record.owner,
             attempt_id="",
+            # A record has no expiry. So grant a whole term, and at least the time that the caller needs to come back.
             held_until=self._reader.clock.monotonic() + max(record.term, RETURN_SECONDS),
             created_at=record.created_at,
             profile=record.profile,
@@ -141,6 +149,7 @@ class Inheritance:
             end = End.REJECTED
 
         if end is None:
+            # The item fits as it is now, so a later conflict must not be blamed on a change before this check.
             reservation.fingerprint = fingerprint_of(reservation.item)
         else:
             self._reservations.drop(reservation, end)
@@ -161,6 +170,7 @@ class Inheritance:
             # Either a device is gone or tainted, or another item has it now.
             return device_loss(cycle.view, reservation) or End.CROWDED
 
+        # Only now do the chosen volumes and devices count as taken.
         reservation.devices = chosen_devices
         self._reader.state.assume(reservation.item.uid, assumed)
         return None

@@ -6,6 +6,15 @@ the driver's attempts treat that key like any other, and reserve for the caller:
 
 This module checks a call, and sleeps until an attempt has reserved or the time is up. `turns` keeps the turn between
 two calls. The *subject* of a call is what it waits for: an item, or the root group of a tree.
+
+Each call has a `Waiter`, through which other tasks wake it. How the call ends decides what becomes of the turn:
+
+    an attempt has reserved               the turn ends as served, and the call returns the reservations
+    an error, such as a full quota        the turn ends
+    the time is up, or a cancellation     the turn is interrupted: `turns` may keep it for the caller's next call
+    a second call of the same owner       that call takes the turn over, and the first one fails
+
+The last case happens when a connection breaks, and the caller repeats its call before the server notices.
 """
 
 from collections.abc import Sequence
@@ -52,6 +61,7 @@ class Line:
         subject = await self._subjects.find(request)
         if isinstance(subject, IncompleteTree):
             return incomplete_tree_result(subject)
+        # Several gang runs, such as the Jobs of a CronJob, may share a group. A named member selects its own run.
         named_member = self._trees.member(request.what) if isinstance(subject, Group) else None
         waiter = Waiter(request.owner, request.hold, member=named_member)
 
@@ -79,7 +89,7 @@ class Line:
         try:
             reservations = await self._sleep_until_served(subject, waiter)
         except PlacementError as error:
-            waiter.error = error  # makes `_leave_line` end the turn
+            waiter.error = error  # `_leave_line` treats it like an error that another task has set
             raise
         finally:
             timer.cancel()
@@ -95,6 +105,7 @@ class Line:
 
         earlier_turn = self._waiters.get(subject.uid)
         continues_turn = earlier_turn is not None and may_be_turn_of(earlier_turn, waiter.owner)
+        # The quota limits how much of a pool one caller may hold or wait for. It reads these two fields of each turn.
         waiter.items = self._subjects.waiting_items(subject, waiter.member)
         waiter.is_counted = self._quota.counts_against_share(waiter)
         self._quota.check_wait(waiter, subject.uid, continues_turn=continues_turn)
@@ -119,6 +130,7 @@ class Line:
             raise taken_by_other_run(subject)
 
     async def _sleep_until_served(self, subject: WaitSubject, waiter: Waiter) -> Sequence[Reservation]:
+        """Return the reservations once there are any, or none if the time is up. Raises the error of a failed wait."""
         while True:
             await waiter.news.wait()
             waiter.news.clear()

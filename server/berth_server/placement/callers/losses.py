@@ -3,18 +3,26 @@
 A caller learns of an end only at its next call, when the reservation no longer exists. "Unknown reservation" would not
 tell it whether the hold has expired, was revoked or was bound. So the error gets the metadata `cause`.
 
+The members of a tree can end in different ways, but a caller asks about the whole tree, by its root or by the ID of any
+member. So an end is also remembered under the root. For example, of a gang's members A, B and C:
+
+1. A is bound. The tree's cause is `Bound`.
+2. B's Node is deleted. The tree's cause becomes `CandidateGone`, and a later bind of another member does not change it.
+3. C ends because its group is now below the minimum. It gets the tree's cause, which is the real one.
+4. The caller renews with the ID of A. That stands for the rest of the tree, so the cause is `CandidateGone` too.
+
 This process has no memory of the reservations of an earlier leader. But a reservation's ID contains digits that stand
 for its item, its candidate and its owner (see `state.reservation_ids`). So the ID leads to the item, which is either
 bound as the ID says, or has the cause in its status. If neither is so, the cause is `NewLeader`.
 """
 
 from collections import OrderedDict
-from collections.abc import Mapping
 from functools import cached_property
 from typing import Final, NamedTuple
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.groups.model.rank import rank_of
+from berth_server.placement.callers.loss_messages import BIND_FAILED, BOUND, LOSSES, NEW_LEADER, Loss
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import unknown_reservation
 from berth_server.placement.groups.trees import Trees
@@ -25,44 +33,6 @@ from berth_server.state.reservations import Reservations
 
 _REMEMBERED: Final = 16_384
 """The most ends to remember. The oldest are forgotten."""
-
-
-class Loss(NamedTuple):
-    """The value of the metadata `cause`, and a clause that explains it in a message."""
-
-    cause: str
-    clause: str
-
-    def status_message(self, reservation_id: str) -> str:
-        """Return the message for the status of the item, from which a new leader reads the cause."""
-        message = f"its reservation has ended: {self.clause}"
-        return f"{message} (reservation {reservation_id})" if reservation_id else message
-
-
-NEW_LEADER: Final = Loss("NewLeader", "it did not pass to the new leader")
-_BOUND: Final = Loss("Bound", "it was bound")
-_RELEASED: Final = Loss("Released", "it was released")
-_BIND_FAILED: Final = Loss("BindFailed", "its bind failed")
-LOSSES: Final[Mapping[End, Loss]] = {
-    End.HANDED_OVER: _BOUND,
-    End.TRANSFERRED: Loss("Transferred", "it was passed to another item"),
-    End.RELEASED: _RELEASED,
-    End.LEASE_ENDED: _RELEASED,
-    End.EXPIRED: Loss("Expired", "it was not renewed in time"),
-    End.YIELDED: Loss("Revoked", "a preemptor of higher priority needs the place"),
-    End.CANDIDATE_GONE: Loss("CandidateGone", "its Node or Runtime Pod is gone"),
-    End.TAKEN: Loss("Taken", "another scheduler has taken the place or the item"),
-    End.RESIZED: Loss("Taken", "a Pod on its Node was resized, and now uses the place"),
-    End.CROWDED: Loss("Taken", "other items are now in its way"),
-    End.CANDIDATE_SHRUNK: Loss("NoLongerFits", "its Node or Runtime Pod offers less, as when a device plugin restarts"),
-    End.DEVICE_GONE: Loss("NoLongerFits", "no ResourceSlice has its device any more, as when the driver restarts"),
-    End.REJECTED: Loss("NoLongerFits", "a filter now rejects the place"),
-    End.ITEM_GONE: Loss("ItemChanged", "the item or its group was deleted"),
-    End.ITEM_CHANGED: Loss("ItemChanged", "the item or its group has changed"),
-    End.REFUSED: _BIND_FAILED,
-    End.INVALIDATED: _BIND_FAILED,
-    End.PRE_BIND_FAILED: _BIND_FAILED,
-}
 
 
 class _Ending(NamedTuple):
@@ -92,7 +62,7 @@ class Losses:
     def ended(self, reservation_id: str, root_uid: str, owner: str, end: End) -> None:
         """Remember the end of a reservation under its ID, and under the root of its tree if it has one."""
         ending_of_tree = self._endings.get((root_uid, owner))
-        if ending_of_tree is not None and ending_of_tree.loss is not _BOUND and end is End.ITEM_CHANGED:
+        if ending_of_tree is not None and ending_of_tree.loss is not BOUND and end is End.ITEM_CHANGED:
             # The earlier loss of another member has left the group below its minimum, so that is the real cause.
             ending = ending_of_tree
         else:
@@ -125,12 +95,12 @@ class Losses:
     def was_lost(self, key: str, owner: str) -> bool:
         """Whether the reservation is known to have ended for another cause than a bind or a failed bind."""
         ending = self._endings.get((key, owner))
-        return ending is not None and ending.loss not in (_BOUND, _BIND_FAILED)
+        return ending is not None and ending.loss not in (BOUND, BIND_FAILED)
 
     def root_of_bound_member(self, reservation_id: str, owner: str) -> str:
         """Return the UID of the root if the ID is that of a member which was bound, or else ""."""
         ending = self._find_ending(reservation_id, owner)
-        if ending is None or ending.loss is not _BOUND:
+        if ending is None or ending.loss is not BOUND:
             return ""
         return ending.root_uid
 
@@ -156,9 +126,10 @@ class Losses:
         return error if ending is None else _with_cause(error, ending.loss)
 
     def _is_partly_bound(self, root_uid: str) -> bool:
-        """Whether a tree has scheduled members, but fewer than its minimum. Any other tree has the rank FRESH."""
+        """Whether a tree has scheduled members, but fewer than its minimum."""
         state = self._reader.state
         root = state.groups.get(root_uid)
+        # The queue ranks such trees specially, and gives every other tree the rank FRESH.
         return root is not None and rank_of(state, self._reader.kinds, root) is not Rank.FRESH
 
     def _find_ending(self, key: str, owner: str) -> _Ending | None:
@@ -174,6 +145,7 @@ class Losses:
         return ID_PATTERN.match(key) is not None and not key.startswith(self._reservations.id_prefix)
 
     def _infer_ending_from_item(self, reservation_id: str, owner: str) -> _Ending:
+        """Find the item that an earlier leader's ID stands for, and read from it how the reservation has ended."""
         digits_of_item = reservation_id[ITEM_DIGITS]  # ITEM_DIGITS is a slice
         item_uid = self._item_uids_by_digits.get(digits_of_item, "")
         item = self._reader.state.items.get(item_uid)
@@ -183,7 +155,7 @@ class Losses:
         is_bound_as_reserved = is_id_of(reservation_id, item.uid, item.assigned_name, owner)
         if is_bound_as_reserved:
             root = Trees(self._reader).root_of_member(item)
-            return _Ending(_BOUND, root.uid if root else "")
+            return _Ending(BOUND, root.uid if root else "")
 
         # The earlier leader may have written the cause for this very reservation to the item's status.
         for loss in LOSSES.values():

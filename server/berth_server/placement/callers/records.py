@@ -3,7 +3,16 @@
 `nominatedNodeName` has the Node, as for any slow bind (KEP-5278). The message of the condition PodScheduled has the
 rest, as the JSON of a `StoredReservation`. The bind overwrites both. `stored_holds` reads them.
 
-The record has the *term*, the seconds that each renewal grants, but not the expiry. So a renewal costs no write.
+This module sends nothing itself. It tells the reporter which status a Pod should have. The reporter then *owes* the
+Pod a write until the status is so. Its `confirm` sends an owed write at once.
+
+A record is written at one of three times:
+
+- `store_soon`: a second after the reservation has begun or changed. So a Pod that is bound at once costs no write.
+- `store_now`: when the next step depends on the record, as does the first bind of a gang.
+- `hand_over`: when this process shuts down.
+
+If the reservation ends without a bind, `withdraw` replaces the record by the cause.
 
 The reservation of a Run is not recorded, because a Run's status has no field like `nominatedNodeName`.
 """
@@ -11,54 +20,26 @@ The reservation of a Run is not recorded, because a Run's status has no field li
 import asyncio
 from collections.abc import Sequence
 from math import ceil, inf
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
-from msgspec import Meta, Struct
 
 from berth_server.api.requests import MAX_HOLD
-from berth_server.groups.model.assembly import members_below
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.writes import RECORD_PREFIX, RESERVED_BY_CALLER
-from berth_server.objects.assumptions import ReservedDevice
 from berth_server.objects.item import Item
 from berth_server.placement.binding.pre_bind import NOMINATE_SECONDS
-from berth_server.placement.callers.losses import LOSSES, Loss
+from berth_server.placement.callers.loss_messages import LOSSES, Loss
+from berth_server.placement.callers.stored_reservation import StoredReservation, placed_members
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import for_each
-from berth_server.state.cluster import ClusterState
-from berth_server.state.reservation_ids import ID_PATTERN
 from berth_server.state.reservation_records import End, Reservation
 
 _HAND_OVER_SECONDS: Final = 3.0
 """How long a shutdown waits for the records that are not written yet."""
 _RETRY_PAUSE_SECONDS: Final = 0.1
 """The pause before a shutdown repeats the writes that have failed."""
-
-
-class StoredReservation(Struct, frozen=True, omit_defaults=True, rename="camel"):
-    """The record of one Pod's reservation. Most fields are those of `Reservation`.
-
-    Replicas of other versions read this during an upgrade, so add only fields that have a default.
-    """
-
-    id: Annotated[str, Meta(pattern=ID_PATTERN.pattern)]
-    owner: Annotated[str, Meta(min_length=1, max_length=4096)]
-    node_uid: str
-    created_at: Annotated[int, Meta(ge=0)]
-    profile: str = ""
-    group_uid: str = ""
-    members: Annotated[int, Meta(ge=1)] = 1
-    """The number of reservations in its hold: 1, or those of its tree."""
-    placed: Annotated[int, Meta(ge=0)] = 0
-    """The `placed_members` of its tree. Binds do not change that number, so it shows whether records are missing."""
-    term: Annotated[int, Meta(ge=1, le=MAX_HOLD)] = MAX_HOLD
-    fingerprint: int | None = None
-    """A checksum of the Pod as it was when it last fitted."""
-    devices: tuple[ReservedDevice, ...] = ()
-    evicted_priority: int | None = None
-    """The highest priority that a preemption has evicted for this place, if any."""
 
 
 class ReservationRecords:
@@ -69,7 +50,7 @@ class ReservationRecords:
         self._reservations = context.reservations
         self._log = context.telemetry.log
         self._reporter = reporter
-        self._due_records = context.timers.deadlines(self._request_writes)
+        self._due_records = context.timers.deadlines(self._ask_reporter_to_store)
         """When to record each hold, by `Reservation.key`: the UID of a tree's root, or a single reservation's ID."""
 
     def store_soon(self, reservation: Reservation) -> None:
@@ -83,9 +64,8 @@ class ReservationRecords:
         for key in hold_keys:
             if key in self._due_records:
                 self._due_records.cancel(key)
-                self._request_writes(key)
+                self._ask_reporter_to_store(key)
 
-        # The reporter *owes* a Pod a write until its status is as requested. `confirm` sends that write at once.
         owed_uids = set(self._reporter.uids_owed_a_write())
         uids_to_write = [reservation.item.uid for reservation in reservations if reservation.item.uid in owed_uids]
         await for_each(uids_to_write, self._reporter.confirm)
@@ -122,7 +102,7 @@ class ReservationRecords:
             some_have_failed = bool(self._reporter.uids_owed_a_write())
             await asyncio.sleep(_RETRY_PAUSE_SECONDS if some_have_failed else 0)
 
-    def _request_writes(self, hold_key: str) -> None:
+    def _ask_reporter_to_store(self, hold_key: str) -> None:
         """Have the reporter write the records of the hold with this `Reservation.key`."""
         state = self._reader.state
         members = self._reservations.of_key(hold_key)
@@ -158,15 +138,3 @@ def _record_as_message(reservation: Reservation, *, hold_size: int, placed_count
         evicted_priority=reservation.evicted_priority,
     )
     return RECORD_PREFIX + msgspec.json.encode(record).decode()
-
-
-def placed_members(state: ClusterState, root_uid: str) -> int:
-    """Count the members of a tree that are assigned or reserved. Without such a tree, return 0."""
-    root = state.groups.get(root_uid)
-    if root is None:
-        return 0
-    count = 0
-    for uid in members_below(state, root):
-        if state.items[uid].assigned or uid in state.reserved:
-            count += 1
-    return count

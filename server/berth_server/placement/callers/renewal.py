@@ -5,6 +5,15 @@ caller if the place no longer fits. A single renewal always runs the filters for
 
 The SDK renews thousands of holds each second in batches, which is too many to filter. A batch therefore checks only the
 *suspects*, which `suspects` has marked after a change of the cluster, and one other hold in turn.
+
+Both choices read `Reservation.checked_generation`, the count of the state's changes at which the hold was last checked.
+A suspect has the negative value UNCHECKED there. Of the other holds, that with the lowest value has its turn.
+
+A check only ends holds, and returns nothing. It may end others than the one checked: a whole gang, or a weaker hold on
+the same Node. So a renewal has three steps: extend, check, and then look up each ID again to see which have ended.
+
+The ID of any member stands for the hold of its tree. That stays so after the member is bound, for the members that are
+not. Once the bind of a hold has begun, a renewal neither extends nor checks it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -32,10 +41,7 @@ _ErrorsById = dict[str, PlacementError]
 
 
 class Renewer:
-    """Implements the renewal of one reservation and of a batch. Once a bind has begun, a renewal only reads.
-
-    The ID of any member stands for the hold of its tree.
-    """
+    """Implements the renewal of one reservation and of a batch."""
 
     def __init__(self, context: ContextParts, holds: GroupHolds, losses: Losses) -> None:
         self._reader = context.reader
@@ -78,7 +84,10 @@ class Renewer:
     async def _extend_batch(
         self, request: RenewBatchRequest, pause: ShortSteps
     ) -> tuple[list[Reservation], _ErrorsById]:
-        """Extend the holds. Return the least recently checked member of each, and the errors of the refused IDs."""
+        """Extend the holds. Return the least recently checked member of each, and the errors of the refused IDs.
+
+        That member stands for its hold in the checks. If any member is a suspect, it is one.
+        """
         extended = []
         refusals: _ErrorsById = {}
         allowed_namespaces = set[str]()
@@ -127,7 +136,7 @@ class Renewer:
             await self._end_if_invalid(reservation)
 
     def _errors_of_ended(self, request: RenewBatchRequest) -> _ErrorsById:
-        """Return the error for each ID that has ended. One check can end a whole gang, or a weaker hold nearby."""
+        """Return the error for each ID that has ended, before this batch or by one of its checks."""
         errors = {}
         for renewal in request.renewals:
             for reservation_id in renewal.reservation_ids:
@@ -190,10 +199,10 @@ class Renewer:
         if root is not None:
             with suppress(PlacementError):
                 # If the hold is invalid, this drops it and raises. The renewal then finds that it has ended.
-                await self._holds.confirm(root, members, stage="reserve")
+                await self._holds.confirm(root, members, stage="reserve")  # `stage` labels the metric of conflicts
         elif reservation.group:  # the root was deleted
             self._reservations.drop_all(members, End.ITEM_GONE)
-        else:
+        else:  # a single item
             invalid = revalidate(self._reader, self._reservations, reservation)
             if invalid is not None:
                 self._reservations.drop(reservation, invalid.end)

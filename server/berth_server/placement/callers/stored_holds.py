@@ -14,8 +14,9 @@ from berth_server.kinds.pod.writes import RECORD_PREFIX
 from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
-from berth_server.placement.callers.losses import NEW_LEADER
-from berth_server.placement.callers.records import ReservationRecords, StoredReservation
+from berth_server.placement.callers.loss_messages import NEW_LEADER
+from berth_server.placement.callers.records import ReservationRecords
+from berth_server.placement.callers.stored_reservation import StoredReservation
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservation_records import EXTENDER

@@ -10,20 +10,24 @@ The mark is `checked_generation = UNCHECKED`. A reservation gets it when one of 
 - its candidate, for example by a taint;
 - a related object that its filters read, such as its claim or a ResourceSlice;
 - another item that is on its candidate, shares its claim, or may conflict with it by anti-affinity.
+
+If the check then fails, the caller must be told the real cause. So this module also keeps two facts for that check:
+
+- The *newcomers* of a reservation are the other items that have caused its mark. The check blames them if the
+  reservation would fit without them. They are kept in `Reader.newcomers`, where the check reads them.
+- The *fingerprint* is a checksum of the reserved item as it last fitted. If the item differs from it, the item's own
+  change is blamed. So after a change with which the item still fits, the fingerprint is updated at once.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Final
 
 from berth_server.framework.contracts import PluginError
-from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.volumes.choices import VolumeChoice
-from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.placement.callers.watched_reservations import WatchedReservations, may_have_anti_affinity
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.updates import Update
 from berth_server.placement.cycle.validity import fingerprint_of, has_changed, may_repel, misfit
@@ -33,48 +37,6 @@ from berth_server.state.reservation_records import UNCHECKED, End, Reservation
 _CHANGES_OF_CANDIDATE: Final = frozenset(
     {ChangeKind.CANDIDATE_UNAVAILABLE, ChangeKind.CANDIDATE_CAPACITY, ChangeKind.CANDIDATE_CHANGED}
 )
-_CLUSTER_SCOPED: Final = ""
-"""The namespace of an object that has none."""
-_KINDS_BEHIND_DEVICES: Final = ("ResourceSlice", "DeviceClass", "DeviceTaintRule")
-
-
-class _FilterInput(NamedTuple):
-    """Related objects that the filters read for a reservation."""
-
-    namespace: str
-    selector: str
-    """One `Kind/name`, a whole kind such as `ResourceSlice`, or `Run` for all objects that affect Runs."""
-
-
-class _WatchedReservations:
-    """The callers' reservations, indexed by what can affect them. Each index has only reservations of `inputs_of`."""
-
-    def __init__(self) -> None:
-        self.inputs_of: dict[Reservation, set[_FilterInput]] = {}
-        """All watched reservations, each with what its filters read."""
-        self.with_anti_affinity: set[Reservation] = set()
-        self._by_input: dict[tuple[str, str], set[Reservation]] = {}
-
-    def add(self, reservation: Reservation, inputs: set[_FilterInput]) -> None:
-        self.inputs_of[reservation] = inputs
-        for filter_input in inputs:
-            self._by_input.setdefault(filter_input, set()).add(reservation)
-        if _may_have_anti_affinity(reservation.item):
-            self.with_anti_affinity.add(reservation)
-
-    def discard(self, reservation: Reservation) -> None:
-        self.with_anti_affinity.discard(reservation)
-        for filter_input in self.inputs_of.pop(reservation, ()):
-            self._by_input[filter_input].remove(reservation)
-            if not self._by_input[filter_input]:
-                del self._by_input[filter_input]
-
-    def depending_on(self, namespace: str, selectors: Iterable[str]) -> set[Reservation]:
-        """Return the reservations whose filters read one of these inputs."""
-        reservations = set[Reservation]()
-        for selector in selectors:
-            reservations.update(self._by_input.get((namespace, selector), ()))
-        return reservations
 
 
 class Suspects:
@@ -89,12 +51,12 @@ class Suspects:
         self._reservations = context.reservations
         self._trees = Trees(context.reader)
         self._on_new_fingerprint = on_new_fingerprint
-        self._watched = _WatchedReservations()
+        self._watched = WatchedReservations()
 
     def start_watching(self, reservation: Reservation) -> None:
         """Start watching a caller's reservation."""
         assumed = self._state.assumed.of_holder(reservation.item.uid)
-        self._watched.add(reservation, set(_filter_inputs(reservation, assumed)))
+        self._watched.add(reservation, assumed)
 
     def stop_watching(self, reservation: Reservation) -> None:
         """Stop watching a reservation, if it is watched."""
@@ -107,12 +69,13 @@ class Suspects:
             return
         item = change.after or change.before
         if item is not None:
-            self._check_own_reservation(item)
+            self._mark_own_reservation_or_tree(item)
             self._mark_neighbours_if_affected(item, change)
         if change.group:
             self._mark_for_group(change.group)
         if change.related is not None:
-            # For example, ("Pod", "ResourceClaim", "ml", "gpu-0"). The object matches all three sorts of selector.
+            # For example, ("Pod", "ResourceClaim", "ml", "gpu-0"). A reservation may depend on all objects that affect
+            # its kind of item, on all objects of one kind, or on one object.
             item_kind, kind, namespace, name = change.related
             _mark(self._watched.depending_on(namespace, [item_kind, kind, f"{kind}/{name}"]))
         for event in change.events:
@@ -121,7 +84,7 @@ class Suspects:
 
     # --- a change of the reservation's own item or tree -----------------------------------------------------------
 
-    def _check_own_reservation(self, item: Item) -> None:
+    def _mark_own_reservation_or_tree(self, item: Item) -> None:
         reservation = self._reservations.of_item(item.uid)
         if reservation is None:
             if item.group:  # an unreserved member also counts toward the minimum of its tree
@@ -159,6 +122,7 @@ class Suspects:
     # --- a change of another item ---------------------------------------------------------------------------------
 
     def _mark_neighbours_if_affected(self, item: Item, change: Update) -> None:
+        """Mark the neighbours of an item that was placed, resized or relabelled."""
         before = change.before
         was_placed = before is not None and before.holds_capacity
         has_new_requests = before is not None and before.requests != item.requests
@@ -191,7 +155,7 @@ class Suspects:
     def _conflicting_by_anti_affinity(self, item: Item) -> set[Reservation]:
         """Return the reservations that may conflict with an item, on whichever candidate they are."""
         # Such a conflict needs anti-affinity on one of the two sides.
-        others = self._watched.inputs_of if _may_have_anti_affinity(item) else self._watched.with_anti_affinity
+        others = self._watched.inputs_of if may_have_anti_affinity(item) else self._watched.with_anti_affinity
         conflicting = set()
         for reservation in others:
             reserved_item = self._state.items.get(reservation.item.uid, reservation.item)
@@ -214,32 +178,6 @@ class Suspects:
         ends_by_item_uid.setdefault(item.uid, end_if_blamed)
 
 
-def _filter_inputs(reservation: Reservation, assumed: Assumptions) -> Iterator[_FilterInput]:
-    """Yield what the filters read for a reservation. `assumed` has the volumes and devices that were chosen for it."""
-    item = reservation.item
-    if item.kind != POD:
-        yield _FilterInput(item.namespace, item.kind)
-    for claim_name in item.claim_names:
-        yield _FilterInput(item.namespace, claim_name)
-
-    for assumption in assumed:
-        choice = assumption.value
-        if isinstance(choice, VolumeChoice) and choice.volume:
-            yield _FilterInput(_CLUSTER_SCOPED, f"PersistentVolume/{choice.volume}")
-
-    for device in reservation.devices:
-        yield _FilterInput(item.namespace, f"ResourceClaim/{device.claim}")
-        for kind in _KINDS_BEHIND_DEVICES:
-            yield _FilterInput(_CLUSTER_SCOPED, kind)
-
-
 def _mark(reservations: Iterable[Reservation]) -> None:
     for reservation in reservations:
         reservation.checked_generation = UNCHECKED
-
-
-def _may_have_anti_affinity(item: Item) -> bool:
-    """Whether a Pod has required anti-affinity, or a Run has any term."""
-    if item.kind == POD:
-        return bool(needs_of(item).affinities.repelled)
-    return bool(item.terms)

@@ -20,7 +20,8 @@ from berth_server.kinds.pod.devices.reserved import reserve_preferring
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.item import Item
 from berth_server.placement.callers.lending import Lending
-from berth_server.placement.callers.losses import LOSSES, NEW_LEADER, Losses
+from berth_server.placement.callers.loss_messages import LOSSES, NEW_LEADER
+from berth_server.placement.callers.losses import Losses
 from berth_server.placement.callers.new_claims import NewClaims
 from berth_server.placement.callers.records import ReservationRecords
 from berth_server.placement.context.parts import ContextParts

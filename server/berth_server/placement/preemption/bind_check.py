@@ -58,7 +58,7 @@ class BindCheck:
         failures = self._health.failures(item.uid)
         # A dry run says nothing about failures of claims, which happen in PreBind, and some members have no dry run.
         # In those cases the history of real binds decides.
-        if failures.is_persistent and (failures.in_pre_bind or not self._needs_dry_run(member)):
+        if failures.has_used_up_retries and (failures.in_pre_bind or not self._needs_dry_run(member)):
             return f"the last {failures.count} binds of {item.title} have failed"
 
         # While one dry run of a namespace fails or hangs, its other preemptors must not hold the capacity in turns.

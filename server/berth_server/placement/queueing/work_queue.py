@@ -62,7 +62,7 @@ class WorkQueue:
         self.has_driver = True
         now = self._reader.clock.monotonic()
         # While binds succeed, the queue need not ask `_brake` about each key.
-        brake = None if self._health.is_well else self._brake
+        brake = None if self._health.has_no_troubled_binds else self._brake
         keys = self._queue.pop(now, max_items, brake, ShortSteps(self._reader.clock).is_used_up)
         begun = [self._begin(popped, now, lease) for popped in keys]
         self._reporter.schedule_messages()
@@ -78,9 +78,9 @@ class WorkQueue:
         if not members:
             return None
         example = members[0]  # one member stands for the workload of its tree
-        wait = self._health.brake(key.uid, example)
+        wait = self._health.hold_back_if_paused(key.uid, example)
         # Only a pause because of refused binds is shown in the status. A pause because of slow binds is brief.
-        if wait is not None and self._health.refusal_for(example):
+        if wait is not None and self._health.brake_cause_for(example):
             self._reporter.paused(members, wait.message)
         return wait
 

@@ -70,7 +70,7 @@ class Owners:
         members = [item for leaf in leaves(tree) for item in leaf.pending]
         if not members:
             return None
-        if any(self._health.failures(item.uid).is_persistent for item in members):
+        if any(self._health.failures(item.uid).has_used_up_retries for item in members):
             return None  # its binds keep failing
         if await self._has_unsupported_constraint(members, pause):
             return None

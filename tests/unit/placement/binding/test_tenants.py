@@ -167,7 +167,7 @@ async def test_a_brake_ends_with_its_items():
         await run_for(harness, 1)
         health = harness.service.binding.health
         assert node_of(harness, "healthy")
-        assert (health.is_well, health._failures, health._lines._by_workload) == (True, {}, {})
+        assert (health.has_no_troubled_binds, health._failures, health._lines._by_workload) == (True, {}, {})
 
 
 @pytest.mark.parametrize("pods", [1, 30])

@@ -53,7 +53,7 @@ async def test_it_outlasts_a_failure_that_passes(caller, error, only, crash):
         await h.run_for(20, step=10)
     await assert_binds(caller, h)
     await h.run_for(1)
-    assert (node_of(h, "rival"), h.reservations, h.service.binding.health.is_well) == ("", [], True)
+    assert (node_of(h, "rival"), h.reservations, h.service.binding.health.has_no_troubled_binds) == ("", [], True)
 
 
 async def test_a_refusal_ends_it():
