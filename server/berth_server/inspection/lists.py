@@ -71,7 +71,7 @@ class StateLister:
 
     async def list_groups(self, query: ListQuery) -> results.Page[group_results.GroupSummary]:
         """Return a page of groups, by namespace and name."""
-        Trees(self._service.reader).check_followed()  # raises if the server does not watch groups
+        Trees(self._service.reader).require_source_of_groups()  # raises if the server does not watch groups
 
         def is_wanted(group: Group) -> bool:
             return query.selects(group.namespace, group.name, group.labels)

@@ -114,7 +114,7 @@ class PendingSetFinder:
     async def _find_for_member(self, goal: Goal) -> PendingSet | None:
         if not isinstance(goal.ref, ExistingItem):
             return None
-        ready, _ = await Trees(self._reader).resolved(goal.ref, self._read, self._pause)
+        ready, _ = await Trees(self._reader).find_and_assemble(goal.ref, self._read, self._pause)
         if not isinstance(ready, ReadyTree):
             return None
 

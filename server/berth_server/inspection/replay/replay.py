@@ -36,7 +36,7 @@ from berth_server.placement.cycle.diagnosis import summarize
 from berth_server.placement.cycle.rows import rejection_at
 from berth_server.placement.groups.rejections import Rejections
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.preemption.validity import departed_for, misfit
+from berth_server.placement.preemption.plan_fit import departed_for, misfit
 from berth_server.placement.service import PlacementService
 from berth_server.state.journal import Table
 

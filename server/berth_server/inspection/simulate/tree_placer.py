@@ -110,7 +110,7 @@ class TreePlacer:
         """Collect the groups and members of a tree. For manifests, also create the claims of one copy."""
         if isinstance(subject, InlineGroup):
             with_claims = await self._creator.create_claims_of_tree(subject)
-            return await self._trees.resolved(with_claims, self._read, self._limits.pause)
+            return await self._trees.find_and_assemble(with_claims, self._read, self._limits.pause)
         tree = await self._trees.assembled_in_steps(subject, self._limits.pause)
         return tree, Draft(self._fork, subject)
 

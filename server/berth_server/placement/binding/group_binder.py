@@ -125,7 +125,7 @@ class GroupBinder:
             raise nothing_held(request)  # the assigned and the reserved members do not reach the minimum
 
         named_member = self._trees.member(request.what)
-        uids_of_other_runs = self._trees.other_runs(named_member)
+        uids_of_other_runs = self._trees.members_of_other_runs(named_member)
         members_of_run = [item for item in self._holds.members(root) if item.uid not in uids_of_other_runs]
         results = await self._report_or_bind(members_of_run)
         if uids_of_other_runs and not results:

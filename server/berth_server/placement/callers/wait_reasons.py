@@ -50,7 +50,7 @@ class WaitReasons:
                 return WaitResult(reason=ineligibility.why.value, message=message)
         else:
             # If gang runs overlap in one PodGroup, the member selects the run.
-            tree = self._trees.assembled(subject, self._trees.live_member(named_member))
+            tree = self._trees.assembled(subject, self._trees.uid_selecting_run_of(named_member))
             if isinstance(tree, IncompleteTree):
                 return incomplete_tree_result(tree)
         return None

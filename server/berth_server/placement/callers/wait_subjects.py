@@ -83,13 +83,13 @@ class WaitSubjects:
         """Return the item, or the tree's waiting members without those of other gang runs."""
         if isinstance(subject, Item):
             return [subject]
-        uids_of_other_runs = self._trees.other_runs(named_member)
+        uids_of_other_runs = self._trees.members_of_other_runs(named_member)
         waiting = [item for item in self._holds.members(subject) if is_waiting(item)]
         return [item for item in waiting if item.uid not in uids_of_other_runs]
 
     def is_for_other_run(self, turn: Waiter, named_member: Item | None) -> bool:
         """Whether a turn is for another gang run than that of `named_member`."""
-        return named_member is not None and named_member.uid in self._trees.other_runs(turn.member)
+        return named_member is not None and named_member.uid in self._trees.members_of_other_runs(turn.member)
 
     # --- its reservations -----------------------------------------------------------------------------------------
 
@@ -130,7 +130,7 @@ class WaitSubjects:
     def _is_placed(self, root: Group, named_member: Item | None) -> bool:
         """Whether a tree without waiting members has started, as opposed to lacking its members."""
         state = self._reader.state
-        if named_member is not None and self._trees.other_runs(named_member):
+        if named_member is not None and self._trees.members_of_other_runs(named_member):
             # The headcount of a PodGroup is that of its next run, which may be another one. So ask the member itself.
             current_member = state.items.get(named_member.uid)
             return current_member is not None and current_member.assigned

@@ -96,7 +96,7 @@ class GroupHolds:
             return False
         if any(reservation.item.owner_uid == member.owner_uid for reservation in held):
             return False  # a reserved member has the same Job
-        uids_of_other_runs = self._trees.other_runs(member)
+        uids_of_other_runs = self._trees.members_of_other_runs(member)
         return any(reservation.item.uid in uids_of_other_runs for reservation in held)
 
     def release(self, root: Group, owner: str | None, member: Item | None) -> int:

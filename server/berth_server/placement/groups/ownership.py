@@ -49,7 +49,7 @@ class TreeOwnership:
         waiter = self._reader.waiters.get(ready.tree.uid)
         if waiter is None or waiter.member is None:
             return None
-        unwanted_uids = self._trees.other_runs(waiter.member)
+        unwanted_uids = self._trees.members_of_other_runs(waiter.member)
         if not any(item.uid in unwanted_uids for item in list_pending(ready)):
             return None
 

@@ -136,12 +136,12 @@ class GroupPlacer:
         if named_uid := self._trees.member_uid(request.what):
             return named_uid
         # If that member was deleted, another member of its Job selects the run.
-        return self._trees.live_member(self._trees.member(request.what))
+        return self._trees.uid_selecting_run_of(self._trees.member(request.what))
 
     def _select_run_of_waiting_caller(self, root: Group) -> str:
         """Return the UID of a member of the run for which a caller waits in line, or ANY_RUN."""
         waiter = self._reader.waiters.get(root.uid)
-        return ANY_RUN if waiter is None else self._trees.live_member(waiter.member)
+        return ANY_RUN if waiter is None else self._trees.uid_selecting_run_of(waiter.member)
 
     # --- one cycle ------------------------------------------------------------------------------------------------
 

@@ -42,7 +42,7 @@ class GroupPlanner:
         profile = request.read.profile
         self._reader.engines_of(profile)  # raises an error if the profile is unknown
         pause = ShortSteps(self._reader.clock)
-        ready, draft = await self._trees.resolved(what, request.read, pause)
+        ready, draft = await self._trees.find_and_assemble(what, request.read, pause)
 
         # If the API server would refuse a manifest, for example because of a quota, that is the verdict.
         admission_refusal = Admission(self._reader).refusal(draft.new_members, draft.group_admissions)

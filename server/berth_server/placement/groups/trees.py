@@ -2,10 +2,13 @@
 
 A request names a group, a member of a group, or gives manifests. To *assemble* is to collect the groups and members
 below the root, and to check them. The result is a `ReadyTree`, which can be evaluated, an `IncompleteTree`, which still
-lacks objects, or an `InvalidTree`.
+lacks objects, or an `InvalidTree`. Two cases need more than a lookup:
 
-Several *runs* can overlap in one PodGroup, such as two Jobs of a CronJob. A tree is assembled for one run at a time.
-The argument `member_uid` selects that run: it is the UID of any member of the run, or ANY_RUN.
+- Several *runs* can overlap in one PodGroup, such as two Jobs of a CronJob. A tree is assembled for one run at a time.
+  The argument `member_uid` selects that run: it is the UID of any member of the run, or ANY_RUN.
+- The named member may be gone. For example, a caller waits in line for "the tree of Pod a", Pod a is deleted, and the
+  caller repeats its request. Its turn, or its hold, must outlast the Pod. So `waiters.named_by` remembers, for each
+  such tree, the member by which the caller has named it, and the lookup falls back on that record.
 """
 
 from collections.abc import AsyncIterator, Iterator
@@ -50,7 +53,7 @@ class Trees:
 
         Raises the same PlacementErrors as `Reader.locate`.
         """
-        self.check_followed()
+        self.require_source_of_groups()
         await self._reader.require_view(read)
         if isinstance(what, GroupRef):
             if what.kind in self._reader.kinds.followed:
@@ -60,7 +63,7 @@ class Trees:
         try:
             item = await self._reader.locate(what, read)
         except PlacementError as error:
-            # A caller's turn in line, or its hold, outlasts the deletion of the member by which it named the tree.
+            # The member is gone, but a caller may still wait for its tree, or hold it, under that member's name.
             is_gone = error.reason in {Reason.UNKNOWN_ITEM, Reason.STALE_ITEM}
             if is_gone and (root := self._find_root_named_by_deleted(what)):
                 return root
@@ -77,11 +80,11 @@ class Trees:
         # A member without a declaration, such as a gang label, names a PodGroup of the Workload API. If Berth does not
         # watch those, the error must say so.
         if item.declaration is None:
-            self._check_workload_api()
+            self._require_workload_api()
         missing = f"{item.title} names PodGroup {item.namespace}/{item.group}, which does not exist"
         return IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, missing)
 
-    async def resolved(
+    async def find_and_assemble(
         self, what: GroupRef | ExistingItem | InlineGroup, read: ReadOptions, pause: Pause
     ) -> tuple[ReadyTree | IncompleteTree | InvalidTree, Draft]:
         """Assemble the tree that a request names or gives as manifests. Raises the same PlacementErrors as `find`.
@@ -93,7 +96,7 @@ class Trees:
             tree = await self.assembled_in_steps(root, pause, self.member_uid(what))
             return tree, Draft(self._reader.state, root)
 
-        self.check_followed()
+        self.require_source_of_groups()
         await self._reader.require_view(read)
         draft = await draft_of(self._reader, what)
         return self._assemble_in(draft.state, draft.root), draft
@@ -121,7 +124,7 @@ class Trees:
                 return state.groups.get(root_uid)
         return None
 
-    def other_runs(self, member: Item | None) -> set[str]:
+    def members_of_other_runs(self, member: Item | None) -> set[str]:
         """Return the UIDs of the members that share a PodGroup with `member`, but belong to another run.
 
         For example, two Jobs of one CronJob overlap, and their Pods name the same PodGroup. The run of a member is
@@ -134,20 +137,20 @@ class Trees:
         roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated)
         roster.add(state.groups.linked(group))
         # Each run has one wave, which lists the run's `live` members.
-        runs = [wave.live for wave in roster.waves(group)]
+        members_by_run = [wave.live for wave in roster.waves(group)]
         # A member that still exists is in the only run. A deleted one may be from an earlier run.
-        is_only_run = len(runs) == 1 and member.uid in state.items
+        is_only_run = len(members_by_run) == 1 and member.uid in state.items
         if is_only_run:
             return set()
 
         other_uids: set[str] = set()
-        for run in runs:
-            is_own_run = any(item.owner_uid == member.owner_uid for item in run)
+        for run_members in members_by_run:
+            is_own_run = any(item.owner_uid == member.owner_uid for item in run_members)
             if not is_own_run:
-                other_uids.update(item.uid for item in run)
+                other_uids.update(item.uid for item in run_members)
         return other_uids
 
-    def live_member(self, member: Item | None) -> str:
+    def uid_selecting_run_of(self, member: Item | None) -> str:
         """Return the UID that selects the run of `member`, or ANY_RUN if runs cannot overlap in its PodGroup.
 
         `member` itself may have been deleted or placed, so a waiting Pod of the same Job is preferred.
@@ -258,14 +261,14 @@ class Trees:
         """Yield a group and its descendants, down to the maximum depth of a tree."""
         return groups_below(self._reader.state, group)
 
-    def check_followed(self) -> None:
+    def require_source_of_groups(self) -> None:
         """Raise PlacementError INVALID_FIELD if this server has no source of groups."""
         # The `followed` kinds are those that Berth watches.
         watches_other_projects = not FOREIGN_KINDS.isdisjoint(self._reader.kinds.followed)
         if not watches_other_projects:
-            self._check_workload_api()
+            self._require_workload_api()
 
-    def _check_workload_api(self) -> None:
+    def _require_workload_api(self) -> None:
         if POD_GROUP not in self._reader.kinds.followed:
             raise not_watched(
                 "group", POD_GROUP, "this server does not watch PodGroups: see `groups` in its configuration"
@@ -281,7 +284,7 @@ class Trees:
         metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
         if group is None:
             if not ref.uid:  # otherwise the group has existed
-                self._check_workload_api()
+                self._require_workload_api()
             message = f"there is no {ref.kind} {ref.name} in namespace {ref.namespace}."
             raise PlacementError(Reason.UNKNOWN_ITEM, message, metadata=metadata)
         if ref.uid and ref.uid != group.uid:

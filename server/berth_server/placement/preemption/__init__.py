@@ -21,7 +21,7 @@ Deciding to evict:
 - `unreadable_groups`: the items whose eviction might split a group that Berth cannot read.
 - `limits`: the rate of evictions, and the repeats of one preemptor.
 - `bind_check`: tries the preemptor's binding as a dry run.
-- `validity`: checks that a plan still holds.
+- `validity`, `plan_fit`: check that a plan still holds, and that its placement passes the filters.
 - `starter`: records the decision, and starts the plan.
 - `waits`: why the preemptor waits afterwards, and for how long.
 
@@ -31,7 +31,7 @@ Evicting:
 - `ongoing`, `ongoing_table`: the record of one preemption, and the table of all.
 - `plan_writer`: the order of a preemption's writes and checks.
 - `watcher`, `reviewer`: end the preemptions whose preemptor is placed or gone, or whose place is lost.
-- `evictor`: sends the writes to the victims.
+- `evictor`, `eviction`: send the writes to the victims, and record how far one unit has got.
 - `marks`: lets a new leader complete the interrupted eviction of a group.
 - `departures`: follows the victims until they are gone.
 - `tainter`: keeps other schedulers off the Nodes meanwhile.

@@ -9,7 +9,12 @@ For example, a Pod needs a Node on which two victims run:
 4. `PreemptionWatcher` sees the bind, and calls `end`.
 
 The *members* of a preemptor are the items that its plan places. A preemption *awaits* its victims, and also the items
-that are leaving anyway, such as the victims of an earlier plan.
+that are leaving anyway, such as the victims of an earlier plan. Three more things can happen:
+
+- Two preemptions count on the same victims. If the lower priority calls its evictions off, both must plan again. The
+  lower one may then have to *give way*: it does not preempt for a while, so that the higher one plans first.
+- The plan's candidates have nominees of a lower priority. Those are *displaced* once the writes are done.
+- The preemptor does not use the freed capacity within HOLD_SECONDS. The preemption then ends.
 """
 
 import asyncio
@@ -23,7 +28,8 @@ from berth_server.objects.item import Item
 from berth_server.objects.tasks import Tasks
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.preemption.bind_check import BindCheck
-from berth_server.placement.preemption.evictor import EvictionCause, Evictor
+from berth_server.placement.preemption.eviction import EvictionCause
+from berth_server.placement.preemption.evictor import Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.ongoing import Ongoing, build_unit_eviction, subject_of
 from berth_server.placement.preemption.ongoing_table import DryRun, OngoingTable
@@ -72,9 +78,9 @@ class Actuator:
         self.table = OngoingTable()
         self.ongoing = self.table.by_key
         """The preemptions in progress, by the UID of the preemptor's queue key."""
-        self._timers = context.timers.deadlines(self._retry_or_end)
+        self._retry_or_hold_timers = context.timers.deadlines(self._retry_or_end)
         """When each preemption retries its writes, or else stops holding capacity."""
-        self.giving_way = context.timers.deadlines(self.wake)
+        self.keys_giving_way = context.timers.deadlines(self.wake)
         """The keys that must not preempt for the moment, because a higher priority has taken over their victims."""
 
         pause_seconds = self._limits.config.repeat_pause
@@ -205,13 +211,14 @@ class Actuator:
                 self._handle_result(ongoing, TryResult(objection="internal error"))
                 raise
             finally:
-                ongoing.has_tried.set()
+                ongoing.try_ended.set()
             self._handle_result(ongoing, result)
 
         self._tasks.start(run(), f"preempt for {ongoing.uid}")
 
     def _handle_result(self, ongoing: Ongoing, result: TryResult) -> None:
         """Decide after a try of the writes: retry them, call the preemption off, or wait for the victims to go."""
+        # Read this first, because `_conclude_evictions` empties the list that it comes from.
         has_evicted = ongoing.has_committed_eviction
         if has_evicted or ongoing.has_refused_eviction:
             self._count_repeat(ongoing)
@@ -222,8 +229,9 @@ class Actuator:
             return
 
         # If this key would plan again before a higher priority that needs the same victims, it lets that one go first.
-        if result.objection and not has_evicted and self._is_ahead_of_higher_priority(ongoing):
-            self.giving_way.set(ongoing.uid, self._reader.clock.monotonic() + GIVE_WAY_SECONDS)
+        spares_all_victims = bool(result.objection) and not has_evicted
+        if spares_all_victims and self._is_ahead_of_higher_priority(ongoing):
+            self.keys_giving_way.set(ongoing.uid, self._reader.clock.monotonic() + GIVE_WAY_SECONDS)
         self._conclude_evictions(ongoing)
         if not self.table.is_current(ongoing):
             return
@@ -243,9 +251,9 @@ class Actuator:
 
     def _count_repeat(self, ongoing: Ongoing) -> None:
         """Count a preemption once against its preemptor's limit, unless the preemptor has made progress or is gone."""
-        if ongoing.is_counted or ongoing.has_progress:
+        if ongoing.is_counted_as_repeat or ongoing.has_scheduled_member:
             return
-        ongoing.is_counted = True
+        ongoing.is_counted_as_repeat = True
         state = self._reader.state
         still_exists = ongoing.uid in state.items or state.groups.get(ongoing.uid)
         if still_exists:
@@ -283,10 +291,10 @@ class Actuator:
     def _record_call_off(self, ongoing: Ongoing, result: TryResult) -> str:
         """Note for the metric and in the log that the remaining evictions are called off. Return the reason."""
         if result.is_incomplete:
-            ongoing.result = "failed"
+            ongoing.label_if_unscheduled = "failed"
             why = "a write failed"
         else:
-            ongoing.result = "cancelled"
+            ongoing.label_if_unscheduled = "cancelled"
             why = result.objection
         title = subject_of(ongoing.preemptor).title
         self._telemetry.log.warning("called off a preemption", preemptor=title, reason=why)
@@ -321,11 +329,11 @@ class Actuator:
             return
         objection = await self._writer.find_objection(ongoing)
         if objection and self._waits_to_retry(ongoing):
-            self._timers.cancel(ongoing.uid)
+            self._retry_or_hold_timers.cancel(ongoing.uid)
             self._handle_result(ongoing, TryResult(objection=objection))
 
     def _waits_to_retry(self, ongoing: Ongoing) -> bool:
-        return self.table.is_current(ongoing) and ongoing.is_writing and ongoing.uid in self._timers
+        return self.table.is_current(ongoing) and ongoing.is_writing and ongoing.uid in self._retry_or_hold_timers
 
     # --- waiting --------------------------------------------------------------------------------------------------
 
@@ -343,7 +351,7 @@ class Actuator:
         for ongoing in self.table.pop_awaiting(uid):
             ongoing.awaited.discard(uid)
             if uid in self._departures.stuck:
-                ongoing.result = "timed_out"
+                ongoing.label_if_unscheduled = "timed_out"
             self._wake_if_drained(ongoing)
 
     def _wake_if_drained(self, ongoing: Ongoing) -> None:
@@ -359,13 +367,13 @@ class Actuator:
         self._queue.activate(uid, self._reader.clock.monotonic(), reset=skip_backoff)
 
     def _set_timer(self, ongoing: Ongoing, seconds: float) -> None:
-        self._timers.set(ongoing.uid, self._reader.clock.monotonic() + seconds)
+        self._retry_or_hold_timers.set(ongoing.uid, self._reader.clock.monotonic() + seconds)
 
     def _retry_or_end(self, uid: str) -> None:
         """Handle a preemption's timer: retry its writes, or end it because HOLD_SECONDS have passed."""
         ongoing = self.ongoing[uid]
         if ongoing.is_writing:
-            ongoing.has_tried.clear()
+            ongoing.try_ended.clear()
             self._start_try(ongoing, partial(self._writer.try_writes, ongoing))
         else:
             # The victims' devices or volumes may never be released, so the next plan must not count on that again.
@@ -383,7 +391,7 @@ class Actuator:
         """Stop holding capacity for a preemption, and call off its remaining evictions.
 
         `why` goes to the log and to the status of the members. The metric's label is "scheduled" if a member was
-        scheduled. Otherwise it is `result`, such as "cancelled", or by default `ongoing.result`.
+        scheduled. Otherwise it is `result`, such as "cancelled", or by default `ongoing.label_if_unscheduled`.
         """
         if not self.table.is_current(ongoing):
             return
@@ -391,9 +399,10 @@ class Actuator:
         if self._tainter is not None:
             self._tainter.release(ongoing.tainted)
 
-        # A preemption with a timer is between two tries, or has written. So no task would conclude its evictions.
-        if ongoing.uid in self._timers:
-            self._timers.cancel(ongoing.uid)
+        # During a try there is no timer, and the try's task concludes the evictions when it ends. A preemption with a
+        # timer is between two tries, or has written, so it has no such task.
+        if ongoing.uid in self._retry_or_hold_timers:
+            self._retry_or_hold_timers.cancel(ongoing.uid)
             self._conclude_evictions(ongoing)
 
         for uid in sorted(ongoing.waiting):
@@ -401,10 +410,10 @@ class Actuator:
             self._reporter.withdraw(uid, f"preemption: {why}")
 
         if self._has_member_just_bound(ongoing):
-            ongoing.has_progress = True
-        if ongoing.has_progress:
+            ongoing.has_scheduled_member = True
+        if ongoing.has_scheduled_member:
             self._limits.forget(ongoing.uid)
-        self._report_end(ongoing, why, result or ongoing.result)
+        self._report_end(ongoing, why, result or ongoing.label_if_unscheduled)
 
     def _has_member_just_bound(self, ongoing: Ongoing) -> bool:
         """Whether a member's bind has succeeded, although the watch still shows the member as waiting."""
@@ -415,7 +424,7 @@ class Actuator:
         return False
 
     def _report_end(self, ongoing: Ongoing, why: str, label_if_unscheduled: str) -> None:
-        label = "scheduled" if ongoing.has_progress else label_if_unscheduled
+        label = "scheduled" if ongoing.has_scheduled_member else label_if_unscheduled
         if ongoing.has_victims:
             self._telemetry.metrics.preemptions[label].inc()
         title = subject_of(ongoing.preemptor).title

@@ -4,7 +4,12 @@ For example, a webhook may refuse every binding in a namespace. So `Actuator` se
 before it evicts. For a gang, one member stands for all.
 
 A dry run of a binding passes through authorization and admission, so a webhook can make it hang. It must never be
-awaited in a scheduling cycle, which only reads the last result, with `objection`.
+awaited in a scheduling cycle. So there are two ways in:
+
+- Usually the preemption starts, holds its capacity, and awaits `dry_run` in the background. If that fails, or is
+  *overdue* after HOLD_SECONDS, the preemption is called off.
+- From then on, `objection` stops the preemptors of that namespace before they start, and only reads stored results.
+  It sends a preemptor's own dry run in the background, whose success clears that preemptor and wakes it.
 """
 
 import asyncio
@@ -35,16 +40,16 @@ class BindCheck:
     _dispatcher: Dispatcher
     _health: BindHealth
     _queue: PendingQueue
-    _failed: dict[str, str] = field(default_factory=dict)
+    _why_failed: dict[str, str] = field(default_factory=dict)
     """Why the last dry run of a waiting item failed, by its UID."""
-    _admitted: dict[str, int] = field(default_factory=dict)
+    _failed_binds_at_success: dict[str, int] = field(default_factory=dict)
     """For each item whose dry run has succeeded, by UID: how many of its real binds had failed until then.
 
-    Another failed bind changes that number, so the success no longer counts.
+    The success counts only while that number is unchanged.
     """
-    _running: dict[str, asyncio.Event] = field(default_factory=dict)
+    _in_flight: dict[str, asyncio.Event] = field(default_factory=dict)
     """The dry runs in flight, by the UID of the item. The event is set by the answer, or after HOLD_SECONDS."""
-    _late: dict[str, str] = field(default_factory=dict)
+    _namespace_of_overdue: dict[str, str] = field(default_factory=dict)
     """For each dry run in flight that has exceeded HOLD_SECONDS, by the item's UID: the item's namespace."""
 
     def objection(self, key_uid: str, plan: Preemption) -> str:
@@ -62,17 +67,17 @@ class BindCheck:
             return f"the last {failures.count} binds of {item.title} have failed"
 
         # While one dry run of a namespace fails or hangs, its other preemptors must not hold the capacity in turns.
-        if not self._has_bad_dry_run_in(item.namespace) or self._is_admitted(member):
+        if not self._has_bad_dry_run_in(item.namespace) or self._is_cleared_to_bind(member):
             return ""
         self._start_dry_run(key_uid, member)
         # The item counts as failed until its own dry run succeeds, so that this success wakes the preemptor.
-        return self._failed.setdefault(item.uid, _describe_no_success(item))
+        return self._why_failed.setdefault(item.uid, _describe_no_success(item))
 
     def _has_bad_dry_run_in(self, namespace: str) -> bool:
         """Whether the dry run of any item in a namespace hangs or has failed."""
-        if namespace in self._late.values():
+        if namespace in self._namespace_of_overdue.values():
             return True
-        for uid in self._failed:
+        for uid in self._why_failed:
             item = self._reader.state.items.get(uid)
             if item is not None and item.namespace == namespace:
                 return True
@@ -81,60 +86,60 @@ class BindCheck:
     async def dry_run(self, key_uid: str, plan: Preemption) -> str:
         """Return "" if the API server would bind, or else why not. This takes at most HOLD_SECONDS."""
         member = self._choose_member_to_try(plan)
-        if self._is_admitted(member):
+        if self._is_cleared_to_bind(member):
             return ""
 
         await self._start_dry_run(key_uid, member).wait()
-        if self._is_admitted(member):
+        if self._is_cleared_to_bind(member):
             return ""
-        return self._failed.get(member.item.uid, _describe_no_success(member.item))
+        return self._why_failed.get(member.item.uid, _describe_no_success(member.item))
 
     def forget(self, uid: str) -> None:
         """Forget the dry runs of an item."""
-        self._failed.pop(uid, None)
-        self._admitted.pop(uid, None)
+        self._why_failed.pop(uid, None)
+        self._failed_binds_at_success.pop(uid, None)
 
-    def _is_admitted(self, member: Placed) -> bool:
+    def _is_cleared_to_bind(self, member: Placed) -> bool:
         """Whether a member's dry run has succeeded and still counts, or the member needs none."""
         uid = member.item.uid
         if not self._needs_dry_run(member):
             return True
-        return self._admitted.get(uid) == self._health.failures(uid).count
+        return self._failed_binds_at_success.get(uid) == self._health.failures(uid).count
 
     def _start_dry_run(self, key_uid: str, member: Placed) -> asyncio.Event:
         """Start a member's dry run, unless one is in flight. Return the event to wait for."""
         item = member.item
-        if item.uid not in self._running:
-            self._running[item.uid] = asyncio.Event()
+        if item.uid not in self._in_flight:
+            self._in_flight[item.uid] = asyncio.Event()
             target = self._find_target_name(member)
             self._dispatcher.tasks.start(self._send_and_record(key_uid, item, target), f"dry run of {item.uid}")
-        return self._running[item.uid]
+        return self._in_flight[item.uid]
 
     async def _send_and_record(self, key_uid: str, item: Item, target: str) -> None:
         """Send one dry run and record its result. A success wakes a preemptor that had to wait for it."""
 
         def stop_waiting() -> None:
-            self._late[item.uid] = item.namespace
-            self._running[item.uid].set()
+            self._namespace_of_overdue[item.uid] = item.namespace
+            self._in_flight[item.uid].set()
 
         clock = self._reader.clock
         timer = clock.call_at(clock.monotonic() + HOLD_SECONDS, stop_waiting)
         try:
             why = await self._send(item, target)
-            was_put_off = item.uid in self._failed or item.uid in self._late
+            has_delayed_preemptor = item.uid in self._why_failed or item.uid in self._namespace_of_overdue
         finally:
             timer.cancel()
-            self._late.pop(item.uid, None)
-            self._running.pop(item.uid).set()
+            self._namespace_of_overdue.pop(item.uid, None)
+            self._in_flight.pop(item.uid).set()
 
         self.forget(item.uid)
         if not is_waiting(self._reader.state.items.get(item.uid)):
             return  # `forget` will not be called for this item again, so a stored result would stay for ever
         if why:
-            self._failed[item.uid] = why
+            self._why_failed[item.uid] = why
             return
-        self._admitted[item.uid] = self._health.failures(item.uid).count
-        if was_put_off:
+        self._failed_binds_at_success[item.uid] = self._health.failures(item.uid).count
+        if has_delayed_preemptor:
             self._queue.activate(key_uid, clock.monotonic(), reset=True)  # `reset` ends the key's backoff
 
     async def _send(self, item: Item, target: str) -> str:
@@ -149,10 +154,10 @@ class BindCheck:
     def _choose_member_to_try(self, plan: Preemption) -> Placed:
         """Return the member whose bind is likeliest to fail: one whose dry run has failed, or else by failed binds."""
 
-        def doubt(member: Placed) -> tuple[bool, int]:
-            return member.item.uid in self._failed, self._health.failures(member.item.uid).count
+        def likelihood_of_failure(member: Placed) -> tuple[bool, int]:
+            return member.item.uid in self._why_failed, self._health.failures(member.item.uid).count
 
-        return max(plan.placed, key=doubt)
+        return max(plan.placed, key=likelihood_of_failure)
 
     def _needs_dry_run(self, member: Placed) -> bool:
         """Whether a member has a binding to try. A Run has none, because it is assigned through its status."""

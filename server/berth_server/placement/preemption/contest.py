@@ -8,12 +8,12 @@ A *rival* is a Pod that another scheduler will place, and one that would take a 
 steps:
 
 1. It searches for a plan among the victims that `Contest.allows`.
-2. `Contest.is_lost` plays the plan on a trial. It removes the victims, and places the rivals that are being bound, the
-   victims' replacements, and the pending rivals. Then it checks that the preemptor still fits.
-3. If it does not, `allows` rules out those victims or candidates from then on.
+2. `Contest.rule_out_if_lost` plays the plan on a trial. It removes the victims, and places the rivals that are being
+   bound, the victims' replacements, and the pending rivals. Then it checks that the preemptor still fits.
+3. If it does not, the plan is *lost*, and `allows` rules out those victims or candidates from then on.
 
-A plan is also lost if it evicts where a place was really taken lately (`lost_places`). This module only reads the
-state.
+A plan is also lost if a replacement would land on a candidate to which another item of Berth is nominated, or if it
+evicts where a place was really taken lately (`lost_places`). This module only reads the state.
 """
 
 from collections.abc import Collection, Hashable, Sequence
@@ -59,29 +59,29 @@ class Contest:
     """How many plans had intruders."""
     lost_place_paused_until: int | None = None
     """If a plan needed a place that was lost lately: when its pause ends, in wall microseconds."""
-    _avoided: set[str] = field(default_factory=set)
-    """The names of the candidates on which nobody is evicted."""
-    _spared: set[str] = field(default_factory=set)
+    _avoided_candidate_names: set[str] = field(default_factory=set)
+    """The candidates on which nobody is evicted, because a rival that exists already would intrude there."""
+    _spared_victim_uids: set[str] = field(default_factory=set)
     """The UIDs of the victims whose replacements have intruded."""
-    _fits_now: dict[Hashable, bool] = field(default_factory=dict)
+    _cached_fits_somewhere: dict[Hashable, bool] = field(default_factory=dict)
     """The cache of `_fits_somewhere`."""
 
     def allows(self, victim: Item) -> bool:
         """Whether the next plan may evict an item."""
-        if victim.assigned_name in self._avoided or victim.uid in self._spared:
+        if victim.assigned_name in self._avoided_candidate_names or victim.uid in self._spared_victim_uids:
             return False
         # Lost places are looked up only once a plan has needed one.
         if self.lost_place_paused_until and paused_until(self._reader.state, victim):
             return False
         # Once one replacement has intruded, any other that fits nowhere now will too, so rule those victims out as
         # well. Until then, skip that costly check.
-        if self._spared and self._is_replaced(victim):
+        if self._spared_victim_uids and self._is_replaced(victim):
             return self._fits_somewhere(self._build_replacement(victim))
         return True
 
-    async def is_lost(self, plan: Preemption) -> bool:
-        """Whether intruders would keep the preemptor from its place. If so, `allows` rules this plan out."""
-        if self._evicts_on_lost_place(plan):
+    async def rule_out_if_lost(self, plan: Preemption) -> bool:
+        """If the preemptor would not get its place, make `allows` rule this plan out, and return True."""
+        if self._rule_out_lost_places(plan):
             return True
         intruders = await self._predict_intruders(plan)
         if not intruders:
@@ -89,8 +89,8 @@ class Contest:
         self._rule_out(intruders)
         return True
 
-    def _evicts_on_lost_place(self, plan: Preemption) -> bool:
-        """Whether the plan evicts where a place was lost. If so, the next search avoids all such candidates."""
+    def _rule_out_lost_places(self, plan: Preemption) -> bool:
+        """If the plan evicts where a place was lost, make `allows` rule out all such candidates, and return True."""
         pause_ends = []
         for victim in plan.items:
             pause_end = paused_until(self._reader.state, victim)
@@ -285,7 +285,7 @@ class Contest:
         """Rule out, for the next search, the victims or candidates that let these intruders in."""
         self.lost_plans += 1
         # An intruder that is assigned is a victim, which stands for its replacement.
-        self._spared.update(intruder.item.uid for intruder in intruders if intruder.item.assigned)
+        self._spared_victim_uids.update(intruder.item.uid for intruder in intruders if intruder.item.assigned)
 
         pending_intruders = [intruder for intruder in intruders if not intruder.item.assigned]
         if self.lost_plans < _LOST_PLANS_BEFORE_AVOIDING_ALL:
@@ -296,7 +296,7 @@ class Contest:
     def _avoid_candidates_of(self, intruders: Sequence[Placed]) -> None:
         for intruder in intruders:
             if candidate := self._reader.state.candidates.get(intruder.candidate):
-                self._avoided.add(candidate.name)
+                self._avoided_candidate_names.add(candidate.name)
 
     def _avoid_all_candidates_usable_by(self, intruders: Sequence[Placed]) -> None:
         """Avoid every candidate on which evictions could make one of the intruders fit."""
@@ -304,7 +304,7 @@ class Contest:
         for rival in one_per_template.values():
             cycle = self._new_cycle_ignoring_holds(rival)
             rows = np.flatnonzero(possible_rows(cycle))
-            self._avoided.update(cycle.view.columns.names[row] for row in rows)
+            self._avoided_candidate_names.update(cycle.view.columns.names[row] for row in rows)
 
     # --- about a single rival -------------------------------------------------------------------------------------
 
@@ -327,14 +327,14 @@ class Contest:
     def _fits_somewhere(self, rival: Item) -> bool:
         """Whether a rival fits on some candidate now, without any eviction."""
         key = rival.namespace, rival.template, rival.uid
-        if key not in self._fits_now:
+        if key not in self._cached_fits_somewhere:
             try:
                 rejection_codes = self._new_cycle_ignoring_holds(rival).filter()
                 is_rejected_everywhere = rejection_codes.all()
-                self._fits_now[key] = not is_rejected_everywhere
+                self._cached_fits_somewhere[key] = not is_rejected_everywhere
             except PluginError:
-                self._fits_now[key] = False
-        return self._fits_now[key]
+                self._cached_fits_somewhere[key] = False
+        return self._cached_fits_somewhere[key]
 
     def _new_cycle_ignoring_holds(self, rival: Item) -> Cycle:
         """Return a cycle in which Berth's holds do not count against a rival, because its scheduler ignores them."""

@@ -282,12 +282,12 @@ class DefaultPreemption(PostFilter):
         if any(item.uid in self._departures.evicting for item in plan.awaited):
             return True
         # A caller's reservation is protected like a victim.
-        return bool(self._validator.revoked(plan))
+        return bool(self._validator.revoked_reservations(plan))
 
     def _wait_for_limits(self, uid: str) -> PreemptionWait | None:
         """Return the wait if a limit keeps the preemptor from evicting now, or else None."""
         now = self._reader.clock.monotonic()
-        if uid in self.actuator.giving_way:
+        if uid in self.actuator.keys_giving_way:
             text = "a higher priority has taken over its victims, and plans first"
             return PreemptionWait(text, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, is_own=True)
 

@@ -90,7 +90,9 @@ class DrainCheck:
 
     async def _awaits_release(self, request: PostFilterRequest, ongoing: Ongoing) -> bool:
         """Whether the preemptor lacks only devices or volumes that victims have yet to release."""
-        return await self._validator.lingers(request.preemptor, ongoing.plan, request.profile, request.pause)
+        return await self._validator.awaits_only_release(
+            request.preemptor, ongoing.plan, request.profile, request.pause
+        )
 
     def _describe_awaited_release(self, placement: Placed, profile: str) -> str:
         rejection = self._find_rejection(placement, profile)

@@ -1,12 +1,17 @@
 """Evicts victim units in two steps: it announces the eviction in each victim's status, then removes the victims.
 
 A *unit* is one item, or all members of a group of disruption mode `all`. For a Pod, the announcement is the condition
-`DisruptionTarget`, and the removal is its deletion. A preemption calls `begin`, `announce`, `remove` and `conclude`,
-in that order.
+`DisruptionTarget`, and the removal is its deletion. A preemption calls these methods, in this order:
 
-An eviction can be called off until its first removal may have been applied. The announcements are then withdrawn. After
-that removal it is *committed*: the other members of the unit follow, whatever happens to the preemptor. `marks` carries
-that across a failover.
+1. `begin` counts the victims as leaving, so that no other plan chooses them.
+2. `announce` writes the announcements.
+3. `remove` removes the victims. Once the first removal may have been applied, the eviction is *committed*.
+4. `conclude` is always called, even if a step has failed or was skipped. If victims remain, it starts a *clean-up* in
+   the background, which retries its writes. A committed group loses its other members too, whatever happens to the
+   preemptor. Anything else is called off: the victims are *spared*, and their announcements are withdrawn.
+
+A leader can crash between these steps. `resume` then finds the half-evicted groups by the `marks` on their members, and
+concludes those evictions in the same way.
 """
 
 from collections.abc import Awaitable, Callable, Iterable
@@ -15,18 +20,17 @@ from itertools import count
 from math import inf
 from typing import Final
 
-import msgspec
-
-from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef, OutcomeUnknownError
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError, OutcomeUnknownError
 from berth_server.objects.clock import Clock
 from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item
-from berth_server.objects.writes import EvictionWrites, Write
+from berth_server.objects.writes import Write
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
 from berth_server.placement.preemption import marks
 from berth_server.placement.preemption.departures import BudgetCharge, Departures
+from berth_server.placement.preemption.eviction import Eviction, EvictionCause
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane, for_each
 from berth_server.placement.writes.reconciler import RETRY_LIMIT
 from berth_server.placement.writes.requests import WriteRequest, change_item, is_forbidden, ref_of
@@ -36,36 +40,6 @@ PROTECTION_SECONDS: Final = 600.0
 """An item whose eviction the API server has refused is not chosen again for this long."""
 _LATE_SECONDS: Final = 10.0
 """The margin after its timeout in which a write of unknown outcome is assumed to be still possible."""
-
-
-class EvictionCause(Frozen):
-    """The content of the victims' Events."""
-
-    note: str
-    related: ObjectRef | None = None
-    decision_id: str = ""
-
-
-class Eviction(Mutable, eq=False):
-    """The eviction of one victim unit. The sets hold UIDs."""
-
-    remaining: dict[str, Item]
-    """The items that have yet to be removed, as they were when they were chosen."""
-    writes: EvictionWrites
-    cause: EvictionCause
-    charge: BudgetCharge
-    is_all_or_nothing: bool
-    """Whether the items must all go once one has gone."""
-    announced: set[str] = msgspec.field(default_factory=set)
-    """The items that need no further announcement."""
-    touched: set[str] = msgspec.field(default_factory=set)
-    """The items on which the announcement may have been written."""
-    unsure: set[str] = msgspec.field(default_factory=set)
-    """The items whose removal had an unknown outcome."""
-    is_committed: bool = False
-    """Whether a removal has been applied, or may have been."""
-    is_refused: bool = False
-    """Whether the API server has forbidden one of the writes."""
 
 
 _CleanUpWrites = Callable[[Eviction], Awaitable[None]]
@@ -138,7 +112,7 @@ class Evictor:
         self._serials = count()
         self._has_resumed = False
         self.uncertain_until = -inf
-        """Until when a write of unknown outcome may still be applied."""
+        """Until when a write of unknown outcome may still be applied. The leader keeps its Lease until then."""
 
     def is_protected(self, uid: str) -> bool:
         """Whether the API server has recently refused to evict the item."""
@@ -156,7 +130,7 @@ class Evictor:
         return await for_each(unannounced, partial(self._announce, eviction))
 
     async def remove(self, eviction: Eviction, is_wanted: Callable[[], bool]) -> bool:
-        """Remove the victims, and return whether all are gone. `is_wanted` is asked just before the first write."""
+        """Remove the victims, and return whether all are gone. `is_wanted` can stop that until it is committed."""
         # The first removal goes alone: if it is refused, the unit is still whole.
         while eviction.remaining and not eviction.is_committed:
             if not await self._remove(eviction, min(eviction.remaining), is_wanted):
@@ -198,7 +172,7 @@ class Evictor:
         victims = {item.uid: item for item in unit.items}
         eviction = Eviction(victims, writes, cause, BudgetCharge({}), is_all_or_nothing=True)
         eviction.announced = {item.uid for item in unit.items if item.eviction_mark}
-        eviction.touched = set(eviction.announced)
+        eviction.maybe_announced = set(eviction.announced)
         eviction.is_committed = unit.is_split
         return eviction
 
@@ -208,7 +182,7 @@ class Evictor:
         """Announce the eviction to one victim. Return False if the write has failed."""
         result = await self._send(eviction, uid, eviction.writes.announce)
         if result.is_written or isinstance(result.error, OutcomeUnknownError):
-            eviction.touched.add(uid)
+            eviction.maybe_announced.add(uid)
         if result.error is not None:
             return False
         eviction.announced.add(uid)
@@ -225,7 +199,7 @@ class Evictor:
         if is_skipped and self._find_running_victim(eviction, uid) is not None:
             return False  # `may_remove` has said no, so the victim is spared
         if isinstance(result.error, OutcomeUnknownError):
-            eviction.unsure.add(uid)
+            eviction.maybe_removed.add(uid)
             self._commit(eviction)
         # Only "not found" proves that the victim is gone. A conflict usually means that its name now has another UID,
         # but only the watch can confirm that.
@@ -234,7 +208,7 @@ class Evictor:
 
         victim = self._pop_victim(eviction, uid)
         self._departures.evicted(uid)
-        if result.is_written or uid in eviction.unsure:
+        if result.is_written or uid in eviction.maybe_removed:
             self._commit(eviction)
             self._report(victim, eviction.cause)
         return True
@@ -243,7 +217,7 @@ class Evictor:
         """Take the announcement back from one victim. Return False if the write has failed."""
 
         def is_needed(_: Item) -> bool:
-            return uid in eviction.touched and self._latest_eviction.get(uid) is eviction
+            return uid in eviction.maybe_announced and self._latest_eviction.get(uid) is eviction
 
         result = await self._send(eviction, uid, eviction.writes.withdraw, is_needed)
         if result.error is not None:
@@ -251,7 +225,7 @@ class Evictor:
 
         is_gone = self._find_running_victim(eviction, uid) is None
         victim = self._pop_victim(eviction, uid)
-        if is_gone and uid in eviction.unsure:
+        if is_gone and uid in eviction.maybe_removed:
             self._report(victim, eviction.cause)  # its removal was applied after all
         return True
 
@@ -321,7 +295,7 @@ class Evictor:
         for uid in eviction.remaining:
             if self._latest_eviction.get(uid) is eviction:
                 self._departures.spare(uid)
-        return len(eviction.remaining.keys() - eviction.unsure)
+        return len(eviction.remaining.keys() - eviction.maybe_removed)
 
     def _forget_if_latest(self, eviction: Eviction, uids: Iterable[str]) -> None:
         for uid in uids:

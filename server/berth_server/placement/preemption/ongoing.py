@@ -1,7 +1,11 @@
 """The record of one preemption that is being carried out, and the evictions that its plan turns into.
 
-`Actuator` and its helpers change these records. The *preemptor* is the waiting item or tree of groups, and its
-*members* are the items that the plan places. A single item is its own only member.
+The *preemptor* is the waiting item or tree of groups, and its *members* are the items that the plan places. A single
+item is its own only member. `Actuator` and its helpers change the record as the preemption goes through three stages:
+
+1. Writing (`is_writing`): the nominations and `evictions` are sent, in one or more *tries*.
+2. Draining: the writes are over, and `awaited` shrinks as the victims go.
+3. Holding: `awaited` is empty, and `waiting` shrinks as the members are scheduled.
 """
 
 import asyncio
@@ -17,7 +21,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.preemption.departures import BudgetCharge, ChargedBudget
-from berth_server.placement.preemption.evictor import Eviction, EvictionCause
+from berth_server.placement.preemption.eviction import Eviction, EvictionCause
 from berth_server.placement.preemption.marks import mark_of
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.victim_unit import Unit
@@ -48,18 +52,18 @@ class Ongoing(Mutable, eq=False):
     """The items of no higher priority that another scheduler has bound to the plan's candidates, by candidate."""
     is_writing: bool = False
     """Whether the writes are under way, or will be retried."""
-    has_tried: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
+    try_ended: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
     """Set whenever a try of the writes has ended, and cleared when a retry starts."""
     failures: int = 0
     """The number of failed tries of the writes."""
     has_victims: bool = False
     """Whether the plan has victims, or continues a plan that had some. The metric counts only such preemptions."""
-    has_progress: bool = False
-    """Whether a member was scheduled."""
-    is_counted: bool = False
+    has_scheduled_member: bool = False
+    """Whether a member was scheduled. That resets the preemptor's count of repeats."""
+    is_counted_as_repeat: bool = False
     """Whether this preemption has been counted against `maxRepeats`."""
-    result: str = "displaced"
-    """The metric's label if the preemption ends with no member scheduled."""
+    label_if_unscheduled: str = "displaced"
+    """The metric's label if no member gets scheduled. It can change to "failed", "cancelled" or "timed_out"."""
 
     @property
     def uid(self) -> str:

@@ -18,13 +18,13 @@ from berth_server.groups.model.tree import Tree, leaves
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.preemption.plan_fit import departed_for
 from berth_server.placement.preemption.search.choice import ClusterChangedError, choose, remove_from_trial
 from berth_server.placement.preemption.search.resize import choose_for_resize
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
 from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.units import Units
 from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
-from berth_server.placement.preemption.validity import departed_for
 from berth_server.placement.preemption.victim_policy import SearchLimits, TerminationTimes, VictimPolicy
 from berth_server.state.trial import Trial
 from berth_server.state.view_sources import Departed

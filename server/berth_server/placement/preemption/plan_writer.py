@@ -2,12 +2,16 @@
 
 `Actuator` has the writes sent with two methods:
 
-1. `prepare`, once. It waits for a dry run of the preemptor's binding, and for other preemptions that the plan counts
-   on.
+1. `prepare`, once. It waits until nothing that the plan counts on is in doubt:
+   - The dry run of the preemptor's binding must succeed.
+   - So must the dry runs of earlier preemptions, because the plan counts on their victims and avoids their places.
+   - A preemption of lower priority whose victims the plan awaits must have ended its current try. It may spare them.
+   Then it asks for the taints, and ends the drivers' reservations that are in the way.
 2. `try_writes`, once and again for each retry. It writes the nominations and the taints, and announces the eviction in
    each victim's status. Then it checks the plan again, and only then removes the victims.
 
-A step begins only if the step before it has succeeded for all victims.
+A step begins only if the step before it has succeeded for all victims. The preemption can end at any await, such as
+when its preemptor is deleted. That is why the steps keep asking whether it `is_current`.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -17,7 +21,8 @@ from typing import Final
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.preemption.evictor import Eviction, Evictor
+from berth_server.placement.preemption.eviction import Eviction
+from berth_server.placement.preemption.evictor import Evictor
 from berth_server.placement.preemption.ongoing import Ongoing
 from berth_server.placement.preemption.ongoing_table import DryRun, OngoingTable
 from berth_server.placement.preemption.tainter import Tainter
@@ -58,7 +63,9 @@ class PlanWriter:
     _validator: Validator
     _tainter: Tainter | None
     _request_review: Callable[[], None]
+    """Has all preemptions checked for a lost place. No place is given up while a dry run is in flight."""
     _call_off_if_displaced: Callable[[Ongoing], Awaitable[None]]
+    """Calls a preemption off if it waits to retry a write, and its plan no longer holds."""
 
     async def prepare(self, ongoing: Ongoing, own_dry_run: DryRun, earlier_dry_runs: Sequence[DryRun]) -> TryResult:
         """Wait until the writes may begin. `earlier_dry_runs` were in flight when the preemption started."""
@@ -99,7 +106,7 @@ class PlanWriter:
         if not lower_preemptions:
             return ""
         for other in lower_preemptions:
-            await other.has_tried.wait()
+            await other.try_ended.wait()
             await self._call_off_if_displaced(other)
         return await self.find_objection(ongoing)
 
@@ -114,7 +121,7 @@ class PlanWriter:
 
         The reservations of callers are protected like victims, so they end only after the last check.
         """
-        in_the_way = self._validator.yielding(ongoing.plan)
+        in_the_way = self._validator.yielding_reservations(ongoing.plan)
         of_drivers = [reservation for reservation in in_the_way if not reservation.is_callers]
         self._reservations.drop_all(of_drivers, End.YIELDED)
 
@@ -140,13 +147,13 @@ class PlanWriter:
             return _INCOMPLETE
 
         # 3. Check the plan for the last time, if it harms a victim or revokes the reservation of a caller.
-        is_harmful = bool(evictions or self._validator.revoked(ongoing.plan))
+        is_harmful = bool(evictions or self._validator.revoked_reservations(ongoing.plan))
         if is_harmful and (objection := await self.find_objection(ongoing)):
             return TryResult(objection=objection)
 
         # 4. Free the place.
         if self._table.is_current(ongoing):
-            self._reservations.drop_all(self._validator.revoked(ongoing.plan), End.YIELDED)
+            self._reservations.drop_all(self._validator.revoked_reservations(ongoing.plan), End.YIELDED)
         are_removed = await self._remove_victims(ongoing)
         return _SUCCESS if are_removed else _INCOMPLETE
 
@@ -166,11 +173,12 @@ class PlanWriter:
         async def remove(eviction: Eviction) -> bool:
             is_done = await self._evictor.remove(eviction, is_wanted)
             if eviction.is_refused:
-                ongoing.result = "failed"
+                ongoing.label_if_unscheduled = "failed"
             return is_done
 
         def is_wanted() -> bool:
-            is_any_refused = ongoing.result == "failed"  # `remove` sets this if the API server forbids an eviction
+            # The units are removed concurrently. `remove` sets this label once the API server has forbidden one.
+            is_any_refused = ongoing.label_if_unscheduled == "failed"
             all_still_wait = len(ongoing.waiting) == member_count
             return self._table.is_current(ongoing) and all_still_wait and not is_any_refused
 
@@ -179,10 +187,9 @@ class PlanWriter:
     async def find_objection(self, ongoing: Ongoing) -> str:
         """Return why a preemption's plan no longer holds, or ""."""
         pause = ShortSteps(self._reader.clock)
-        # A victim may have been removed already if the writes are over, or if an eviction is committed.
-        is_begun = not ongoing.is_writing or ongoing.has_committed_eviction
+        may_have_evicted = not ongoing.is_writing or ongoing.has_committed_eviction
         return await self._validator.objection(
-            ongoing.preemptor, ongoing.plan, ongoing.profile, pause, is_begun=is_begun
+            ongoing.preemptor, ongoing.plan, ongoing.profile, pause, may_have_evicted=may_have_evicted
         )
 
 

@@ -177,7 +177,7 @@ class PreemptionPlanner:
                 break  # an earlier round had victims, so only other schedulers are in the way
             if not isinstance(plan, Preemption) or not plan.victims:
                 return plan  # no eviction could be in vain
-            if not await contest.is_lost(plan):
+            if not await contest.rule_out_if_lost(plan):
                 return plan
 
         advice = self._advice_against_rivals(request.members()[0].kind, uses_taints=uses_taints)

@@ -95,7 +95,7 @@ class Previewer:
 
     async def _preview_group(self, what: GroupRef | ExistingItem | InlineGroup) -> PreviewResult:
         """Return the preview for the whole tree to which a group or a member belongs."""
-        tree, draft = await self._trees.resolved(what, self._read, self._steps)
+        tree, draft = await self._trees.find_and_assemble(what, self._read, self._steps)
         title = _title_of(tree, what)
         if isinstance(tree, ReadyTree) and isinstance(what, InlineGroup):
             await check_size(self._trees.context(self._read.profile, self._steps), tree.tree, "inline_group")

@@ -18,7 +18,8 @@ from berth_server.objects.tasks import Tasks
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
 from berth_server.placement.context.updates import Update
-from berth_server.placement.preemption.evictor import Eviction, EvictionCause, Evictor
+from berth_server.placement.preemption.eviction import Eviction, EvictionCause
+from berth_server.placement.preemption.evictor import Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.ongoing import build_unit_eviction
 from berth_server.placement.preemption.planner import PreemptionPlanner

@@ -83,7 +83,7 @@ class PlaceReviewer:
 
     async def _review(self, ongoing: Ongoing, pause: Pause) -> None:
         """Give a preemption up if its members will not fit where they are nominated."""
-        why_lost = await self._validator.lost_place(ongoing.preemptor, ongoing.plan, ongoing.profile, pause)
+        why_lost = await self._validator.why_place_is_lost(ongoing.preemptor, ongoing.plan, ongoing.profile, pause)
         if not why_lost:
             return
 
@@ -122,9 +122,11 @@ class PlaceReviewer:
         """Whether the members that are nominated to a candidate no longer fit, but would without the intruders."""
         members = tuple(member for member in ongoing.plan.placed if member.candidate == candidate_uid)
         plan = replace(ongoing.plan, placed=members)
-        if not await self._validator.lost_place(ongoing.preemptor, plan, ongoing.profile, pause):
+        if not await self._validator.why_place_is_lost(ongoing.preemptor, plan, ongoing.profile, pause):
             return False
-        return not await self._validator.lost_place(ongoing.preemptor, plan, ongoing.profile, pause, without=intruders)
+        return not await self._validator.why_place_is_lost(
+            ongoing.preemptor, plan, ongoing.profile, pause, without=intruders
+        )
 
     def _pause_preemption_on(self, candidate: Candidate) -> None:
         until = self._reader.clock.wall() + round(self._pause_seconds * SECOND)

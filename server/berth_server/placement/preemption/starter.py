@@ -15,7 +15,7 @@ from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.post_filter import PostFilterRequest
 from berth_server.placement.preemption.actuator import Actuator
 from berth_server.placement.preemption.evicted_priority import evicted_priority
-from berth_server.placement.preemption.evictor import EvictionCause
+from berth_server.placement.preemption.eviction import EvictionCause
 from berth_server.placement.preemption.ongoing import subject_of
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.validity import Validator
@@ -87,7 +87,9 @@ class PreemptionStarter:
             RecordedVictim(item.kind, item.namespace, item.name, item.uid, item.assigned_name) for item in plan.items
         )
         # A replay must remove more than the victims, such as the items that were leaving anyway.
-        other_removed_uids = self._validator.gone(request.preemptor, plan) - {victim.uid for victim in victims}
+        other_removed_uids = self._validator.uids_assumed_gone(request.preemptor, plan) - {
+            victim.uid for victim in victims
+        }
         return Preempted(tuple(nominations), victims, tuple(sorted(other_removed_uids)))
 
     def _build_cause(self, request: PostFilterRequest, plan: Preemption, decision_id: str) -> EvictionCause:

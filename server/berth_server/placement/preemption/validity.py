@@ -1,28 +1,30 @@
 """Checks that a plan of preemption still holds: its victims may be evicted, and the preemptor then fits.
 
 The cluster changes while a plan is made and carried out. For example, a victim ends by itself, the preemptor is
-deleted, or another Pod takes its place. `Validator` has three checks:
+deleted, or another Pod takes its place. `Validator` has a check for each stage of a preemption:
 
-- `objection` runs when the plan is adopted, and again just before the victims are removed.
-- `lost_place` runs while the preemptor waits for its victims to go.
-- `lingers` runs when they have gone, but the preemptor still does not fit.
+1. `objection` runs when the plan is adopted, and again just before the victims are removed. It checks the needs of the
+   preemptor's groups, the fit, the members, the victims and their budgets.
+2. `why_place_is_lost` runs while the preemptor waits for its victims to go. It checks only the fit.
+3. `awaits_only_release` runs when they have gone, but the preemptor still does not fit. Their devices or volumes may
+   not be released yet.
 
-The *members* are the items that the plan places. The first two checks return a reason in words, or "" if all is well.
+The first two return a reason in words, or "" if all is well. The *members* are the items that the plan places.
+
+Besides victims, reservations can be in a plan's way. Those *yield*: they end, and nobody is evicted. To end the
+reservation of a caller is to *revoke* it, which needs the same checks as an eviction.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import replace
 
-from berth_server.framework.contracts import PluginError
-from berth_server.framework.eligibility import Ineligible
-from berth_server.framework.recheck import recheck
-from berth_server.groups.algorithm.context import Pause, chunks
+from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.seats import seat_of
 from berth_server.groups.model.tree import leaves
-from berth_server.kinds.pod.preemption import is_doomed, released_soon
+from berth_server.kinds.pod.preemption import is_doomed
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
@@ -31,13 +33,13 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.marks import running_members
+from berth_server.placement.preemption.plan_fit import departed_for, misfit
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.units import Units, disruption_root
 from berth_server.placement.preemption.search.victim_rules import VictimRules
 from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.state.reservation_records import Reservation, State
 from berth_server.state.reservations import Reservations
-from berth_server.state.trial import Trial
 from berth_server.state.view_sources import Departed
 
 
@@ -48,61 +50,6 @@ def pending_of(preemptor: Item | ReadyTree) -> list[Item]:
     return [item for leaf in leaves(preemptor.tree) for item in leaf.pending]
 
 
-def departed_for(reader: Reader, members: Iterable[Item]) -> Departed:
-    """Return the UIDs of the ended items whose devices and volumes a plan for these members may treat as released.
-
-    Even an empty set assumes that unused volumes get detached. Return None, which assumes no release, if the members
-    need neither devices nor volumes.
-    """
-    member_by_template = {item.template: item for item in members}
-    released = [released_soon(item, reader.state) for item in member_by_template.values()]
-    uid_sets = [uids for uids in released if uids is not None]
-    if not uid_sets:
-        return None
-    return frozenset[str]().union(*uid_sets)
-
-
-async def misfit(
-    reader: Reader,
-    profile: str,
-    placed: Sequence[Placed],
-    gone: Iterable[str],
-    pause: Pause,
-    departed: Departed = None,
-) -> str:
-    """Describe the first member that a filter rejects once the items with the UIDs `gone` are gone, or return "".
-
-    With `departed`, the devices and attach slots of items that have ended count as released.
-    """
-    trial = Trial(reader.state, departed=departed)
-    for chunk in chunks(list(gone)):
-        await pause()
-        for uid in chunk:
-            trial.remove(uid)
-    for member in placed:
-        await pause()
-        try:
-            rejection = _try_to_place(reader, profile, member, trial)
-        except PluginError as error:
-            return str(error)
-        if rejection:
-            return rejection
-    return ""
-
-
-def _try_to_place(reader: Reader, profile: str, member: Placed, trial: Trial) -> str:
-    """Place a member in the trial and return "", or return why the filters reject it."""
-    cycle = reader.new_cycle(member.item, profile, trial)
-    rejection = recheck(reader.kind(member.item), cycle, member.candidate)
-    if isinstance(rejection, Ineligible):
-        return f"{member.item.title} has constraints that are {rejection.detail}"
-    if rejection is not None:
-        return f"{member.item.title} no longer fits where it was to go"
-    row = cycle.view.columns.row_of_uid[member.candidate]
-    trial.place(member.item, member.candidate, cycle.reserve(row))
-    return ""
-
-
 class Validator(Frozen):
     """Compares plans with the current state. Changes nothing."""
 
@@ -111,7 +58,7 @@ class Validator(Frozen):
     reservations: Reservations
     hard_budgets: bool
 
-    def gone(self, preemptor: Item | ReadyTree, plan: Preemption) -> set[str]:
+    def uids_assumed_gone(self, preemptor: Item | ReadyTree, plan: Preemption) -> set[str]:
         """Return the UIDs of the items to remove from a trial before the plan's placement is checked.
 
         Those are the victims, the items that are leaving or giving way, and the preemptor's own waiting members, whose
@@ -121,15 +68,18 @@ class Validator(Frozen):
         # Another preemptor may have been nominated to the same candidates since, together with victims of its own.
         gone = set(self.departures.on(member.candidate for member in plan.placed))
         gone.update(item.uid for item in plan.awaited if self.departures.is_leaving(item.uid))
-        gone.update(reservation.item.uid for reservation in self.yielding(plan))
+        gone.update(reservation.item.uid for reservation in self.yielding_reservations(plan))
         gone.update(item.uid for item in plan.items)
         for member in pending_of(preemptor):
             if member.uid not in state.reserved and is_waiting(state.items.get(member.uid)):
                 gone.add(member.uid)
         return gone
 
-    def yielding(self, plan: Preemption) -> list[Reservation]:
-        """Return the reservations that must give way to a plan: those of callers, and those that wait for claims."""
+    def yielding_reservations(self, plan: Preemption) -> list[Reservation]:
+        """Return the reservations that must give way to a plan: those of callers, and those that wait for claims.
+
+        The plan lists their items in `awaited`, beside the terminating items, which are assigned.
+        """
         reservations = []
         for item in plan.awaited:
             if item.assigned:
@@ -143,26 +93,32 @@ class Validator(Frozen):
                 reservations.append(reservation)
         return reservations
 
-    def revoked(self, plan: Preemption) -> list[Reservation]:
-        """Return the `yielding` reservations that belong to callers. They get every check that protects a victim."""
-        return [held for held in self.yielding(plan) if held.is_callers]
+    def revoked_reservations(self, plan: Preemption) -> list[Reservation]:
+        """Return the `yielding_reservations` that belong to callers. They get every check that protects a victim."""
+        return [held for held in self.yielding_reservations(plan) if held.is_callers]
 
     async def objection(
-        self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause, *, is_begun: bool = False
+        self,
+        preemptor: Item | ReadyTree,
+        plan: Preemption,
+        profile: str,
+        pause: Pause,
+        *,
+        may_have_evicted: bool = False,
     ) -> str:
         """Return why the plan must not be carried out, or "" if it holds.
 
-        `is_begun` means that a victim may have been removed already. Until then, it is also an objection that a cheaper
-        plan may exist by now: the members fit without the victims, or a victim has left by itself.
+        Until the preemption `may_have_evicted`, it is also an objection that a cheaper plan may exist by now: the
+        members fit although the victims stay, or a victim has left by itself.
         """
         if isinstance(preemptor, ReadyTree) and not await self._has_same_needs(preemptor, plan, pause):
             return "the group has changed"
 
         waiting = [member for member in plan.placed if not self._is_assigned_or_reserved(member.item)]
-        gone = self.gone(preemptor, plan)
+        gone = self.uids_assumed_gone(preemptor, plan)
         victims = {item.uid for item in plan.items}
-        victims.update(reservation.item.uid for reservation in self.revoked(plan))
-        if victims and not is_begun:
+        victims.update(reservation.item.uid for reservation in self.revoked_reservations(plan))
+        if victims and not may_have_evicted:
             fits_if_victims_stay = not await misfit(self.reader, profile, waiting, gone - victims, pause, plan.departed)
             if fits_if_victims_stay:
                 return "the victims are no longer in the way"
@@ -171,65 +127,68 @@ class Validator(Frozen):
             return misfit_without_victims
 
         # Nothing below pauses, so these results are still true when the caller acts.
-        return self._member_objection(plan) or self.victim_objection(plan, is_begun=is_begun)
+        return self._member_objection(plan) or self.victim_objection(plan, may_have_evicted=may_have_evicted)
 
     def _is_assigned_or_reserved(self, member: Item) -> bool:
         state = self.reader.state
         current = state.items.get(member.uid, member)
         return seat_of(state, current) is not None
 
-    def victim_objection(self, plan: Preemption, *, is_begun: bool = False) -> str:
+    def victim_objection(self, plan: Preemption, *, may_have_evicted: bool = False) -> str:
         """Return why the plan's victims may no longer be evicted, or ""."""
         for unit in plan.victims:
-            if not self._is_still_evictable(unit, plan.priority, is_begun=is_begun):
+            if not self._is_still_evictable(unit, plan.priority, may_have_evicted=may_have_evicted):
                 return "a victim has changed"
-        if self.hard_budgets and not is_begun and self._exceeds_budget(plan):
+        if self.hard_budgets and not may_have_evicted and self._exceeds_budget(plan):
             return "a PodDisruptionBudget no longer allows the evictions"
         return ""
 
-    async def lost_place(
+    async def why_place_is_lost(
         self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause, without: Iterable[str] = ()
     ) -> str:
         """Return why the waiting members will not fit once their victims and the items `without` are gone, or ""."""
         waiting = self._still_waiting(plan)
         # A stuck item has outlasted its grace period, so its capacity no longer counts as coming free.
-        gone = self.gone(preemptor, plan) - self.departures.stuck
+        gone = self.uids_assumed_gone(preemptor, plan) - self.departures.stuck
         gone.update(without)
         why = await misfit(self.reader, profile, waiting, gone, pause)
         if not why:
             return ""
         # Only now allow for devices and volumes that will be released, because that reads all claims of the cluster.
-        departed = self._departed(plan)
+        departed = self._expected_releases(plan)
         if departed is None:
             return why
         return await misfit(self.reader, profile, waiting, gone, pause, departed)
 
-    async def lingers(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause) -> bool:
+    async def awaits_only_release(
+        self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause
+    ) -> bool:
         """Whether the members are kept out only by what victims release after they have gone, such as devices.
 
         The members are checked together, because the first ones may fit while the last one still waits.
         """
         waiting = self._still_waiting(plan)
-        gone = self.gone(preemptor, plan) - self.departures.stuck
+        gone = self.uids_assumed_gone(preemptor, plan) - self.departures.stuck
         fits_without_release = not await misfit(self.reader, profile, waiting, gone, pause)
         if fits_without_release:
             return False
-        return not await misfit(self.reader, profile, waiting, gone, pause, self._departed(plan))
+        return not await misfit(self.reader, profile, waiting, gone, pause, self._expected_releases(plan))
 
-    def _departed(self, plan: Preemption) -> Departed:
+    def _expected_releases(self, plan: Preemption) -> Departed:
         """Return what a plan may count on being released soon, now that some of its victims may have gone.
 
         A controller frees a victim's devices a while after the victim has gone. Only those devices are worth waiting
         for: one that a higher priority has taken meanwhile does not come back.
         """
         state = self.reader.state
-        # Another preemptor on the same candidate may have taken this plan's devices, and left its own victims'.
+        # All ended items count, not only this plan's victims: another preemptor on the same candidate may have taken
+        # the devices that this plan has freed, and left those of its own victims.
         ended = departed_for(self.reader, (member.item for member in plan.placed))
         if ended is None:
             return None
-        # An item that has only lost its reservation has not ended, but Berth is about to free its claims.
-        expected = (state.items.get(item.uid) for item in (*plan.items, *plan.awaited))
-        return ended.union(item.uid for item in expected if item is not None and is_waiting(item))
+        # An item that has only lost its reservation waits again. It has not ended, but Berth will free its claims.
+        displaced = (state.items.get(item.uid) for item in (*plan.items, *plan.awaited))
+        return ended.union(item.uid for item in displaced if item is not None and is_waiting(item))
 
     def _still_waiting(self, plan: Preemption) -> list[Placed]:
         """Return the placements of the members that are neither assigned nor reserved, with their current versions."""
@@ -277,12 +236,12 @@ class Validator(Frozen):
             return is_waiting(member)
         return candidate == planned_candidate and not member.terminating
 
-    def _is_still_evictable(self, unit: Unit, preemptor_priority: int, *, is_begun: bool) -> bool:
+    def _is_still_evictable(self, unit: Unit, preemptor_priority: int, *, may_have_evicted: bool) -> bool:
         """Whether a victim unit may still be evicted as chosen: same items, same candidates, and a lower priority."""
         for chosen in unit.items:
             current = self.reader.state.items.get(chosen.uid)
             if current is None or not current.holds_capacity or current.terminating:
-                if is_begun:
+                if may_have_evicted:
                     continue  # this preemption may have removed it
                 return False
             if not self._is_same_victim(current, chosen, unit, preemptor_priority):

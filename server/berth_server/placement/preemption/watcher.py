@@ -71,10 +71,10 @@ class PreemptionWatcher:
         ongoing.waiting.discard(uid)
         is_scheduled = item is not None and item.assigned
         if is_scheduled:
-            ongoing.has_progress = True
+            ongoing.has_scheduled_member = True
 
         if not ongoing.waiting:
-            why = "it was scheduled" if ongoing.has_progress else "it no longer waits"
+            why = "it was scheduled" if ongoing.has_scheduled_member else "it no longer waits"
             actuator.end(ongoing, why, "cancelled")
         elif not is_scheduled:
             # The member's replacement would have no nomination. The next plan awaits the same victims.

@@ -8,6 +8,7 @@ A *row* is one candidate, and arrays of amounts are indexed by [resource, row]. 
 to 2^53; the real filters confirm every result.
 
 The *level* of a victim unit says what is evicted: 0 for a single item, 1 for a PodGroup, 2 for a CompositePodGroup.
+Among equal costs a lower level wins, so this module also estimates which level each row or domain must lose.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -66,7 +67,10 @@ class Prospects(NamedTuple):
 class FreeCapacity:
     """The free capacity of each row as the search evicts units and places members.
 
-    Call `admit` before asking for bounds. It says which items the bounds may treat as victims, the *admitted* items.
+    Every bound depends on two pieces of state:
+
+    - The *admitted* items, which the bounds may treat as victims. Call `switch_admitted_to` before asking for a bound.
+    - The members and victims of the search's current branch, which `place` adds and `unplace` takes back.
     """
 
     def __init__(self, profile: Profile, view: View, slots: SlotArrays, resources: Sequence[str]) -> None:
@@ -78,7 +82,7 @@ class FreeCapacity:
         resource_indexes = [view.columns.resources[resource] for resource in resources]
         self._free: Floats = capacity_not_kept(profile, view)[resource_indexes].astype(np.float64)
 
-        # `admit` sets these.
+        # `switch_admitted_to` sets these.
         self._max_priority: int | Int64s = NO_PRIORITY
         self._free_at_most = self._free
         """What would be free if all admitted items went."""
@@ -96,7 +100,7 @@ class FreeCapacity:
         """Whether the pool runs a group that can only be evicted whole."""
         return self._top_level > ITEM_LEVEL
 
-    def admit(self, max_priority: int | Int64s, only: Iterable[Unit] | None = None) -> None:
+    def switch_admitted_to(self, max_priority: int | Int64s, only: Iterable[Unit] | None = None) -> None:
         """Let the bounds assume that the items up to `max_priority` can go, or `only` these units.
 
         `max_priority` is one for all rows, or one for each.

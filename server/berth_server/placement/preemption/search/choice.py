@@ -23,7 +23,7 @@ from berth_server.objects.related import RelatedKey
 from berth_server.placement.preemption.search import upstream
 from berth_server.placement.preemption.search.cost import Solution, cost_of
 from berth_server.placement.preemption.search.fullness import scored_resources
-from berth_server.placement.preemption.search.index import Occupants, current_index
+from berth_server.placement.preemption.search.index import OccupantIndex, current_index
 from berth_server.placement.preemption.search.item_search import ItemSearch
 from berth_server.placement.preemption.search.problem import Problem, resources_of
 from berth_server.placement.preemption.search.result import BudgetUse, Preemption
@@ -79,7 +79,7 @@ async def _choose_for_members(
 
 async def _refresh_indexes(
     context: PlacementContext, units: Units, tree: Tree, members: Sequence[Item]
-) -> list[Occupants]:
+) -> list[OccupantIndex]:
     """Return the up-to-date index of each pool that the members use."""
     member_by_pool = {member.pool: member for member in members}
     indexes = []
@@ -101,7 +101,7 @@ def _has_topology_key(tree: Tree) -> bool:
     return any(_has_topology_key(child) for child in tree.children)
 
 
-def _find_leaving_items(units: Units, indexes: Iterable[Occupants]) -> list[Item]:
+def _find_leaving_items(units: Units, indexes: Iterable[OccupantIndex]) -> list[Item]:
     """Return the items whose capacity becomes free without a further eviction, whatever their priority."""
     uids = set(units.rules.in_flight.evicting)
     for index in indexes:
@@ -133,7 +133,7 @@ class _Chooser:
     """Selects and runs the searches for one preemptor."""
 
     def __init__(
-        self, scenario: Scenario, tree: Tree, members: list[Item], indexes: list[Occupants], *, alone: bool
+        self, scenario: Scenario, tree: Tree, members: list[Item], indexes: list[OccupantIndex], *, alone: bool
     ) -> None:
         self._scenario = scenario
         self._tree = tree

@@ -4,6 +4,16 @@ Reading all items of 5,000 Nodes for each preemption would be too slow. So the f
 index, and later ones read only the rows (candidates) that have changed. This module finds those rows, and writes each
 of their items to a *slot*: a position in the `SlotArrays`, with the item's priority and requests.
 
+`refresh` first marks rows as *stale*, and then reads them. A row is stale if:
+
+- the pool's log of changes names it, such as after a bind;
+- one of its items has been chosen as a victim, or was spared;
+- a PodGroup with members there has changed its priority, or what is evicted with them;
+- the search needs a resource that the index lacks so far.
+
+Each slot also says whether its item is *protected*: covered by a budget that allows no further eviction. That changes
+with budgets and readiness, so it is marked and read separately, without rewriting the row.
+
 The index ignores the size of groups, and the budgets that still allow an eviction, so it gives only bounds. The search
 reads the real victims of the candidates that it tries.
 """
@@ -44,14 +54,14 @@ class _IndexedGroup(NamedTuple):
     rows: set[int]
 
 
-async def current_index(units: Units, pool: Pool, resources: Iterable[str], pause: Pause) -> "Occupants":
+async def current_index(units: Units, pool: Pool, resources: Iterable[str], pause: Pause) -> "OccupantIndex":
     """Return the index of a pool, brought up to date. The pool keeps the index for the next preemption."""
     columns = pool.columns()
-    index: Occupants | None = pool.occupants
+    index: OccupantIndex | None = pool.occupants
     # A pool gets new columns whenever its rows are numbered anew, such as after a Node was added.
     if index is None or index.columns is not columns:
         old_index = index
-        index = Occupants(columns)
+        index = OccupantIndex(columns)
         if old_index is not None:
             index.inherit(old_index)
         pool.occupants = index
@@ -59,7 +69,7 @@ async def current_index(units: Units, pool: Pool, resources: Iterable[str], paus
     return index
 
 
-class Occupants:
+class OccupantIndex:
     """The index of a pool, for one numbering of its rows. An item that is leaving anyway has no slot."""
 
     def __init__(self, columns: Columns) -> None:
@@ -69,8 +79,8 @@ class Occupants:
         """The terminating items by row."""
 
         # What the slots were written from. `refresh` compares these with the state.
-        self._items: list[list[Item]] = [[] for _ in columns.uids]
-        self._evicting: AbstractSet[str] = frozenset()
+        self._items_by_row: list[list[Item]] = [[] for _ in columns.uids]
+        self._evicting_uids: AbstractSet[str] = frozenset()
         """The UIDs of earlier victims that do not terminate yet."""
         self._groups: dict[_GroupKey, _IndexedGroup] = {}
         self._spent_budgets = SpentBudgets()
@@ -86,7 +96,7 @@ class Occupants:
 
     def likeness(self, row: int) -> Hashable:
         """Return a value that is equal for rows whose items come from the same templates and groups."""
-        return frozenset((item.template, item.group) for item in self._items[row])
+        return frozenset((item.template, item.group) for item in self._items_by_row[row])
 
     async def refresh(self, units: Units, pool: Pool, resources: Iterable[str], pause: Pause) -> None:
         """Catch up with the state, and index `resources` from now on. `pool` must have this index's columns."""
@@ -111,10 +121,10 @@ class Occupants:
     def _mark_rows_of_changed_victims(self, state: ClusterState, evicting: AbstractSet[str]) -> None:
         """Mark the rows of the items that have become victims, or stopped being victims, since the last refresh."""
         row_of = self.columns.row_of_uid
-        for uid in self._evicting ^ evicting:
+        for uid in self._evicting_uids ^ evicting:
             candidates = state.occupancy.where(uid)
             self._force_rewrite(row_of[candidate] for candidate in candidates if candidate in row_of)
-        self._evicting = evicting
+        self._evicting_uids = evicting
 
     def _mark_changed_rows(self, pool: Pool) -> None:
         changed_rows = None if self._log_position is None else pool.changed_since(self._log_position)
@@ -152,15 +162,15 @@ class Occupants:
     def _force_rewrite(self, rows: Iterable[int]) -> None:
         """Mark rows as stale and forget their items, so that they are written again even if the items are unchanged."""
         for row in rows:
-            self._items[row] = []
+            self._items_by_row[row] = []
             self._stale_rows.add(row)
 
     def _read_row(self, state: ClusterState, row: int) -> None:
         """Fill the slots of a row from the state, unless its items are unchanged."""
         items = items_on(state, self.columns.uids[row])
-        if items and items == self._items[row]:
+        if items and items == self._items_by_row[row]:
             return
-        self._items[row] = items
+        self._items_by_row[row] = items
 
         self.terminating.pop(row, None)
         terminating = [item for item in items if item.terminating]
@@ -168,7 +178,7 @@ class Occupants:
             self.terminating[row] = terminating
 
         group_levels = self._index_groups(state, row, items)
-        staying = [item for item in items if not item.terminating and item.uid not in self._evicting]
+        staying = [item for item in items if not item.terminating and item.uid not in self._evicting_uids]
         entries = [(state.groups.priority_of(item), item) for item in staying]
         self.slots.write_row(row, entries, group_levels)
         self._read_protection(state, row)
@@ -200,7 +210,7 @@ class Occupants:
 
     def _has_member(self, key: _GroupKey, rows: Iterable[int]) -> bool:
         for row in rows:
-            for item in self._items[row]:
+            for item in self._items_by_row[row]:
                 if (item.namespace, item.group) == key:
                     return True
         return False
@@ -212,13 +222,13 @@ class Occupants:
 
         self.slots.copy_from(old.slots, new_row_of)
         for old_row, new_row in new_row_of.items():
-            self._items[new_row] = old._items[old_row]
+            self._items_by_row[new_row] = old._items_by_row[old_row]
         for old_row, items in old.terminating.items():
             if old_row in new_row_of:
                 self.terminating[new_row_of[old_row]] = items
         for key, group in old._groups.items():
             self._groups[key] = _IndexedGroup(group.rank, _renumber(group.rows, new_row_of))
-        self._evicting = old._evicting
+        self._evicting_uids = old._evicting_uids
         self._spent_budgets = old._spent_budgets
         self._stale_protection = _renumber(old._stale_protection, new_row_of)
 

@@ -10,6 +10,10 @@
 For example, Node a has the bound "two Pods of priority 0", and Node b "one Pod of priority 100". If two such Pods on a
 are really enough, the Pods of b are never read.
 
+Step 2 has two forms. If a row lacks only capacity, arithmetic lists its covers (`RowDeficit`). If something else
+rejects the item too, such as anti-affinity, the filters first find the *blockers* that must go (`CoverFinder`). Every
+set of victims goes to `_offer`, the only method that replaces the best solution.
+
 Bounds are too low for groups that go whole, for victims that share a budget, and for victims that a filter requires. So
 if more rows can still win after MAX_SEARCHED, the search only samples the rest, as kube-scheduler does.
 """
@@ -65,11 +69,12 @@ class ItemSearch:
 
         shape = problem.shapes[self._item.uid]
         is_about_capacity = np.isin(shape.verdicts, [FILTER_PASSED, *shape.capacity_codes])  # by [filter, row]
-        self._is_blocked = np.logical_or.reduce(~is_about_capacity)
+        self._needs_more_than_capacity = np.logical_or.reduce(~is_about_capacity)
         """For each row, whether something other than capacity rejects the item."""
-        self._searched_rows = 0
-        """The number of rows that were searched since a solution is known."""
+        self._rows_since_first_solution = 0
+        """How many rows were searched, starting with the one that gave the first solution."""
         self._visits_by_likeness: Counter[Hashable] = Counter()
+        """The visited rows, by the templates of their items. Only MAX_ALIKE_ROWS alike ones are tried for a tie."""
 
     @property
     def best(self) -> Solution | None:
@@ -87,7 +92,7 @@ class ItemSearch:
                 await self._search_for_first_solution(row, bound)
                 continue
 
-            alike_rows = self._count_alike_rows(row)
+            alike_rows = self._record_visit(row)
             may_be_cheaper = self._best.is_beaten_by(bound)
             if may_be_cheaper and self._has_searched_enough(bound):
                 await self._sample_rows(rows[position:], bounds[:, position:])
@@ -95,7 +100,7 @@ class ItemSearch:
             if may_be_cheaper or alike_rows <= MAX_ALIKE_ROWS:
                 await self._search_row(row, bound)
             else:
-                self._best.tie_work += SKIP_WORK
+                self._best.tie_work += SKIP_WORK  # it can only tie, and enough rows like it were tried
 
         # The first row has the lowest bound, so a solution that reaches that bound is optimal.
         self.exact = self.best is not None and self.best.cost <= _bound_at(bounds, 0)
@@ -105,9 +110,9 @@ class ItemSearch:
         # Counting reads all items of the row. To count every row would double the cost for an item that no eviction
         # helps, so only the row with the first solution is counted.
         if self.best is not None:
-            self._count_alike_rows(row)
+            self._record_visit(row)
 
-    def _count_alike_rows(self, row: int) -> int:
+    def _record_visit(self, row: int) -> int:
         """Count a visit to a row. Return how many visited rows have items of the same templates, this one included."""
         likeness = self._problem.occupants.likeness(row)
         self._visits_by_likeness[likeness] += 1
@@ -116,7 +121,7 @@ class ItemSearch:
     def _has_searched_enough(self, next_bound: Cost) -> bool:
         """Whether to only sample the remaining rows. Like kube-scheduler, go on while that may save a budget."""
         may_save_budget = self._best.breaks_budget() and not next_bound.violations
-        return self._searched_rows >= MAX_SEARCHED and not may_save_budget
+        return self._rows_since_first_solution >= MAX_SEARCHED and not may_save_budget
 
     async def _sample_rows(self, rows: Rows, bounds: Int64s) -> None:
         """Try kube-scheduler's victims on up to MAX_SAMPLE rows that may be cheaper than the best solution."""
@@ -136,7 +141,7 @@ class ItemSearch:
         """Try the covers of a row, with victims up to the priority of its bound first, and then up to higher ones."""
         here = self._placed_on(row)
         await self._scenario.context.pause()
-        if self._is_blocked[row] and await self._problem.cover_finder.is_hopeless(here, row):
+        if self._needs_more_than_capacity[row] and await self._problem.cover_finder.is_hopeless(here, row):
             self._best.tie_work += SKIP_WORK
             return
 
@@ -147,24 +152,24 @@ class ItemSearch:
             if not self._best.can_win(bound_at_priority):
                 break
             await self._scenario.context.pause()
-            if self._is_blocked[row]:
+            if self._needs_more_than_capacity[row]:
                 work = await self._try_covers_with_blockers(row, max_priority)
             else:
                 work = await self._try_covers_of_capacity(row, max_priority, bound_at_priority)
             # Ties among the first rows are always compared, however many items these rows have.
-            if self._searched_rows >= ROWS_PER_BATCH:
+            if self._rows_since_first_solution >= ROWS_PER_BATCH:
                 self._best.tie_work += work
 
         if self._best.is_beaten_by(bound):
             await self._try_upstream_victims(row)
         if self.best is not None:
-            self._searched_rows += 1
+            self._rows_since_first_solution += 1
 
     async def _priorities_to_try(self, row: int, bound: Cost) -> list[int]:
         """Return the priority of a row's bound, followed by the higher priorities of its possible victims."""
         candidate = self._candidate_of(row)
         units = list(self._units.on(candidate))
-        if self._is_blocked[row]:
+        if self._needs_more_than_capacity[row]:
             units.extend(await self._scenario.blockers.find(self._item, candidate))
         higher = {unit.priority for unit in units if unit.priority > bound.priority}
         return sample_priorities([bound.priority, *sorted(higher)])
@@ -187,7 +192,7 @@ class ItemSearch:
         if largest is None:
             return reading_work
         await self._offer(row, largest, cost_of(self._units, largest))
-        if self._searched_rows >= MAX_SEARCHED:
+        if self._rows_since_first_solution >= MAX_SEARCHED:
             return reading_work  # only the first rows are worth listing all covers
 
         covers = deficit.list_covers(units, self._max_useful_victims(bound))
@@ -215,15 +220,16 @@ class ItemSearch:
         if by_capacity is None:
             return False
 
-        if self._is_blocked[row]:
+        if self._needs_more_than_capacity[row]:
             if await self._problem.cover_finder.is_hopeless(here, row):
                 return False
             return await self._spare_with_filters(row, units)
 
         cost = cost_of(self._units, by_capacity)
         await self._offer(row, by_capacity, cost)
-        # If these victims still beat the best solution, `_offer` has refused them: a filter objects to their absence.
-        if self._best.can_win(cost) and self._best.is_beaten_by(cost):
+        # Had `_offer` accepted these victims, they would no longer beat the best solution.
+        filter_objects_to_their_absence = self._best.can_win(cost) and self._best.is_beaten_by(cost)
+        if filter_objects_to_their_absence:
             return await self._spare_with_filters(row, units)
         return True
 

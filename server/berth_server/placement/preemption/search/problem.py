@@ -14,7 +14,7 @@ from berth_server.placement.preemption.search.capacity import FreeCapacity
 from berth_server.placement.preemption.search.cost import NO_PRIORITY
 from berth_server.placement.preemption.search.fullness import Fullness
 from berth_server.placement.preemption.search.harm import HarmMeter
-from berth_server.placement.preemption.search.index import Occupants
+from berth_server.placement.preemption.search.index import OccupantIndex
 from berth_server.placement.preemption.search.ranking import NeedRanking
 from berth_server.placement.preemption.search.row_covers import CoverFinder
 from berth_server.placement.preemption.search.scenario import Scenario
@@ -35,9 +35,11 @@ class Problem:
     """The members of one pool that a search must place. Create it with `prepare`."""
 
     @classmethod
-    async def prepare(cls, scenario: Scenario, tree: Tree, wanted: Container[str], occupants: Occupants) -> "Problem":
+    async def prepare(
+        cls, scenario: Scenario, tree: Tree, wanted: Container[str], occupants: OccupantIndex
+    ) -> "Problem":
         """Prepare a search for the members whose UIDs are `wanted`. Raises LayoutChangedError and PluginError."""
-        await scenario.show(victims=())
+        await scenario.switch_trial_to(victims=())
         whole_pool = SearchScope(group=None, parent=None)
         steps = list(steps_of(tree, wanted, whole_pool))
         items = [step.item for step in steps if isinstance(step, MemberStep)]
@@ -54,7 +56,7 @@ class Problem:
         steps: Sequence[SearchStep],
         shapes: dict[str, MemberShape],
         view: View,
-        occupants: Occupants,
+        occupants: OccupantIndex,
     ) -> None:
         context = scenario.context
         preemptor_priority = scenario.units.priority
@@ -87,7 +89,7 @@ class Problem:
         """Decides between solutions of equal cost."""
 
 
-def _priorities_to_try(occupants: Occupants, preemptor_priority: int) -> list[int]:
+def _priorities_to_try(occupants: OccupantIndex, preemptor_priority: int) -> list[int]:
     """Return the limits on a victim's priority that a search can try, ascending. The first allows no victim at all."""
     lower = [priority for priority in occupants.slots.count_by_priority if priority < preemptor_priority]
     return [NO_PRIORITY, *sorted(lower)]

@@ -38,7 +38,11 @@ class _Domains(NamedTuple):
 
 
 class NeedRanking:
-    """Computes needs from the capacity that is free at the current point of a search."""
+    """Computes needs at the current point of a search.
+
+    A need depends on the victims that were last admitted (`switch_admitted_to`), on what the search has placed in the
+    shared `FreeCapacity`, and on the `region` that the search has chosen for each scope.
+    """
 
     def __init__(
         self,
@@ -63,13 +67,15 @@ class NeedRanking:
         self._cached_rows: dict[Region, Rows] = {}
         self._cached_domains: dict[tuple[SearchScope, Region], _Domains] = {}
 
-    def admit(self, max_priority: int, only: AbstractSet[Unit] | None) -> float:
-        """Allow victims up to a priority, and only among `only` if given. Return the need of all members together."""
+    def switch_admitted_to(self, max_priority: int, only: AbstractSet[Unit] | None) -> None:
+        """Make all later needs count on the victims up to a priority, and only on those among `only` if given."""
         if only is None:
-            self._capacity.admit(max_priority)
+            self._capacity.switch_admitted_to(max_priority)
         else:
-            self._capacity.admit(max_priority, [unit for unit in only if unit.priority <= max_priority])
+            self._capacity.switch_admitted_to(max_priority, [unit for unit in only if unit.priority <= max_priority])
 
+    def total_need(self) -> float:
+        """Return the need of all members together. Call this before any of them is placed."""
         *_, whole_pool = self._members[0].scope.outwards()
         need_in_pool = self._need_in_region(whole_pool, start=0)
         if not isinstance(self._first_step, SearchScope):

@@ -5,7 +5,9 @@ host port that the preemptor needs, or a victim was the target of the preemptor'
 victims from a *trial*, an overlay of the state, places the preemptor's *members* there, and runs the filters.
 
 A scenario starts from the cluster without the preemptor's own nominations and without the items that are leaving
-anyway. It leaves the context's trial changed, so the caller must discard the trial afterwards.
+anyway. All questions share one trial. A method that is given victims first calls `switch_trial_to`, and does not switch
+back, because the next question usually differs by only a few units. So `is_simple`, `place` and any cycle of the
+context see what the last question has left, and the caller must discard the trial afterwards.
 """
 
 from collections.abc import Collection, Container, Iterable, Sequence
@@ -32,7 +34,7 @@ class _CachedCycle(NamedTuple):
 
 
 class Scenario:
-    """Shows one set of victims at a time in a trial, and changes the trial only by the difference from the last."""
+    """Answers whether members fit without some victims. Each answer leaves the trial switched to those victims."""
 
     def __init__(self, context: PlacementContext, units: Units) -> None:
         self.context = context
@@ -44,7 +46,7 @@ class Scenario:
         # What the trial shows now.
         self._removed: set[Unit] = set()
         self._placed: list[Placed] = []
-        self._cached: _CachedCycle | None = None
+        self._cached_cycle: _CachedCycle | None = None
         """The last cycle of `find_rejection`, to reuse for the next candidate. Any change of the trial drops it."""
 
     async def passes(
@@ -58,20 +60,20 @@ class Scenario:
     ) -> CandidateGone | Rejected | None:
         """Like `passes`, but return why the member does not pass, or None if it does."""
         await self.context.pause()
-        await self.show(victims, earlier)
+        await self.switch_trial_to(victims, earlier)
         return refilter(self._cycle_of(member.item), member.candidate, ignored_codes)
 
     def _cycle_of(self, item: Item) -> Cycle:
         generation = self.units.state.generation
-        cached = self._cached
+        cached = self._cached_cycle
         if cached is not None and cached.item is item and cached.generation == generation:
             return cached.cycle
-        self._cached = _CachedCycle(item, generation, self.context.cycle(item))
-        return self._cached.cycle
+        self._cached_cycle = _CachedCycle(item, generation, self.context.cycle(item))
+        return self._cached_cycle.cycle
 
     async def all_fit(self, victims: Collection[Unit], placed: Sequence[Placed]) -> bool:
         """Whether all members, placed in order, pass all filters once `victims` are gone."""
-        await self.show(victims)
+        await self.switch_trial_to(victims)
         for member in placed:
             await self.context.pause()
             cycle = self.context.cycle(member.item)
@@ -92,14 +94,14 @@ class Scenario:
 
     async def spare_by_capacity(self, victims: Sequence[Unit], placed: Sequence[Placed]) -> list[Unit]:
         """Like `spare`, for members that only capacity can reject. No filter runs."""
-        await self.show(victims)
+        await self.switch_trial_to(victims)
         slack = Slack(self.context, placed)
         return [unit for unit in victims if not slack.try_put_back([unit])]
 
     async def spare(self, victims: Sequence[Unit], placed: Sequence[Placed]) -> list[Unit]:
         """Put back each unit, in order, that the placement does not need. Return the units that must still go."""
-        await self.show(victims)
-        slack = Slack(self.context, placed)
+        await self.switch_trial_to(victims)
+        slack = Slack(self.context, placed)  # reads from the trial what is free without all the victims
 
         async def can_stay(batch: Sequence[Unit], still_removed: Collection[Unit]) -> bool:
             await self.context.pause()
@@ -119,15 +121,15 @@ class Scenario:
                 return remaining
             remaining = needed
 
-    async def show(self, victims: Collection[Unit], placed: Sequence[Placed] = ()) -> None:
+    async def switch_trial_to(self, victims: Collection[Unit], placed: Sequence[Placed] = ()) -> None:
         """Make the trial show exactly these victims as gone, and these members as placed."""
         removed = set(victims)
         if removed != self._removed or self._placed != list(placed):
-            self._cached = None
-        await self._show_removed(removed)
-        self._show_placed(placed)
+            self._cached_cycle = None
+        await self._switch_removed_to(removed)
+        self._switch_placed_to(placed)
 
-    async def _show_removed(self, removed: set[Unit]) -> None:
+    async def _switch_removed_to(self, removed: set[Unit]) -> None:
         trial = self.context.trial
         changed_items = 0
         for unit in self._removed.symmetric_difference(removed):
@@ -144,7 +146,7 @@ class Scenario:
                     await self.context.pause()
         self._removed = removed
 
-    def _show_placed(self, placed: Sequence[Placed]) -> None:
+    def _switch_placed_to(self, placed: Sequence[Placed]) -> None:
         """Keep the placements that the trial and `placed` both begin with, and replace the rest."""
         while not _starts_with(placed, self._placed):
             last = self._placed.pop()
@@ -153,7 +155,7 @@ class Scenario:
             self.place(member)
 
     def place(self, member: Placed) -> None:
-        """Place one more member, until the next `show`."""
+        """Place one more member, until the next `switch_trial_to`."""
         cycle = self.context.cycle(member.item)
         # Only Reserve plugins choose volumes and devices, and only on a candidate that has passed their filters.
         if cycle.profile.reservers and not refilter(cycle, member.candidate):
@@ -170,7 +172,7 @@ class Scenario:
         self._record_placed(member)
 
     def _record_placed(self, member: Placed) -> None:
-        self._cached = None
+        self._cached_cycle = None
         self._placed.append(member)
 
 

@@ -3,7 +3,9 @@
 The round decides when to give up. It cuts off a branch whose lower bound cannot beat the best solution, and it ends
 when its work is used up. On a large problem the result is therefore the best solution found, which may not be optimal.
 
-*Work* is counted in place of time, so that results are repeatable: reading one unit of victims is a work of 1.
+*Work* is counted in place of time, so that results are repeatable: reading one unit of victims is a work of 1. All work
+counts against two limits. `Problem.work_limit` ends the round, and the smaller limit of `BestSoFar` ends only the
+comparison of solutions that cost the same.
 """
 
 from collections.abc import Set as AbstractSet
@@ -30,7 +32,7 @@ class SearchRound:
     """The state that the passes of one round share: the current branch, and the work that is spent."""
 
     def __init__(self, problem: Problem, best: BestSoFar, max_priority: int, only: AbstractSet[Unit] | None) -> None:
-        """With `only`, no other unit may be a victim."""
+        """With `only`, no other unit may be a victim. The problem's ranking must be switched to the same victims."""
         self.problem = problem
         self.best = best
         self.branch = SearchBranch(problem.capacity, problem.scenario.units.budgets, max_priority)
@@ -40,19 +42,18 @@ class SearchRound:
         self._only = only
         self._work = 0
 
-        total_need = problem.ranking.admit(max_priority, only)
-        self._floor = self.branch.lower_bound(total_need)
+        self._least_possible_cost = self.branch.lower_bound(problem.ranking.total_need())
         """No solution of this round costs less."""
 
     def is_promising(self, bound: Cost) -> bool:
         """Whether a branch with this lower bound could beat the best solution, or is still worth a tie."""
         if bound >= HOPELESS or not self.best.is_allowed(bound):
             return False
-        return self.best.can_beat_or_tie(max(bound, self._floor))
+        return self.best.can_beat_or_tie(max(bound, self._least_possible_cost))
 
     def may_be_cheaper(self, bound: Cost) -> bool:
         """Whether a branch with this lower bound could do more than tie with the best solution."""
-        return self.best.is_beaten_by(max(bound, self._floor))
+        return self.best.is_beaten_by(max(bound, self._least_possible_cost))
 
     async def find_covers(self, member: MemberStep, row: int) -> RowCovers:
         """Return the sets of further victims with which a member fits a row in the current branch."""
@@ -73,7 +74,7 @@ class SearchRound:
         self._work += work
         self.best.tie_work += work
 
-    def shorten_if_solved(self) -> None:
+    def cap_remaining_work_if_solved(self) -> None:
         """Once a solution is known, leave the round at most MAX_IMPROVING_WORK, by counting the rest as spent."""
         if self.best.solution is not None:
             self._work = max(self._work, self.problem.work_limit - MAX_IMPROVING_WORK)
@@ -86,6 +87,6 @@ class SearchRound:
         is_for_one_member = len(self.problem.members) == 1 and self._only is None
         if is_for_one_member and not self.best.keeps_budgets():
             return False
-        if self.best.is_beaten_by(self._floor):
+        if self.best.is_beaten_by(self._least_possible_cost):
             self.is_exhaustive = False
         return True

@@ -49,7 +49,7 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
     """Return kube-scheduler's placement and victims for a tree, or None if it does not fit even without any unit."""
     all_units = await _find_all_units(scenario, tree)
     violations = await _count_violations(scenario, all_units)
-    await scenario.show(victims=all_units)  # from now on, the filters see these units as gone
+    await scenario.switch_trial_to(victims=all_units)  # from now on, the filters see these units as gone
 
     # Evaluate as kube-scheduler does: one greedy pass, without Berth's search or steering.
     outcome = await evaluate(scenario.context, tree, search=False, skip=True, steer=False)
@@ -142,7 +142,7 @@ async def _find_needed_victims(scenario: Scenario, placed: tuple[Placed, ...], v
     for member in placed:
         near.update(scenario.units.on(member.candidate))
     # Put all units back, because the next questions are about the filters on the cluster as it is.
-    await scenario.show(victims=())
+    await scenario.switch_trial_to(victims=())
     only_capacity_matters = scenario.is_simple(placed)
     if not only_capacity_matters:
         for member in placed:

@@ -68,9 +68,8 @@ class VictimSearch:
         """Return the priorities up to which the victims could free enough, in ascending order."""
 
         def could_be_enough(max_priority: int) -> bool:
-            # `admit` changes which victims the ranking counts on. That does no harm, as each round calls it again.
-            fewest_evictions = self._problem.ranking.admit(max_priority, self._only)
-            return fewest_evictions < inf
+            self._problem.ranking.switch_admitted_to(max_priority, self._only)
+            return self._problem.ranking.total_need() < inf
 
         # A higher priority only admits more victims, so bisection finds the lowest that could be enough.
         priorities = self._problem.priorities
@@ -84,11 +83,12 @@ class VictimSearch:
         return self.best.cost.priority < priority
 
     async def _search_round(self, max_priority: int) -> None:
+        self._problem.ranking.switch_admitted_to(max_priority, self._only)
         search_round = SearchRound(self._problem, self._best, max_priority, self._only)
         # A greedy solution gives a group's search a bound to prune with. One member needs none.
         if len(self._problem.members) > 1:
             await _GreedyPass(search_round).walk()
-            search_round.shorten_if_solved()
+            search_round.cap_remaining_work_if_solved()
         await _FullPass(search_round, self._visits_by_likeness).walk()
         if not search_round.is_exhaustive:
             self.exact = False
