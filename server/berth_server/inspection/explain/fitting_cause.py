@@ -54,7 +54,7 @@ class FittingCauseFinder:
         """Return a cause if the item waits for another program: a volume provisioner, or its scheduler."""
         item = evaluation.item
         if item.kind == POD:
-            provisioning = stalls.provisioning(item, evaluation.cycle.view)
+            provisioning = stalls.cause_of_provisioning(item, evaluation.cycle.view)
             if provisioning is not None:
                 return provisioning
         return self.find_silent_scheduler(item)

@@ -46,7 +46,7 @@ def _with_stall_of_pod(wait: WaitCause, evaluation: Evaluation) -> WaitCause:
     if item.kind != POD:
         return wait
     if is_waiting(item):
-        stall = stalls.provisioning(item, evaluation.cycle.view)
+        stall = stalls.cause_of_provisioning(item, evaluation.cycle.view)
     else:
         stall = unready.cause_of(item, evaluation.cycle.view)
     if stall is None:

@@ -54,7 +54,7 @@ async def find_stalled(
     notes: list[str] = []
     daemon_pod = _pod_of_requested_daemon_set(reader, request)
     if daemon_pod is not None:
-        notes += stalls.skipped_nodes(daemon_pod, reader.state.view(daemon_pod))
+        notes += stalls.describe_skipped_nodes(daemon_pod, reader.state.view(daemon_pod))
         has_nothing_else = not selected and not controllers
         if has_nothing_else and stalls.wants_no_node(daemon_pod, reader.state.view(daemon_pod)):
             # A DaemonSet that selects no Node lacks no Pod. It becomes the only entry, with the notes as its facts.

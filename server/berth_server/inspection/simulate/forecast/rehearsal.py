@@ -223,7 +223,7 @@ class Rehearsal:
         await self._create_pods(owner, step.create)
         async for pod in self.survey.limits.pause.each(step.delete):
             await self._pods.delete(pod)
-        if step.goes_on:  # the next sync may do more, even if no Pod changes
+        if step.may_do_more:  # the next sync may do more, even if no Pod changes
             self.queue_sync(owner)
 
     async def _create_pods(self, owner: Participant, new_pods: Iterable[NewPod]) -> None:

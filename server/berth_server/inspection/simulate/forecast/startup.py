@@ -89,4 +89,4 @@ def becomes_ready(pod: OwnedPod, census: Census, dead_nodes: Container[str], cha
 
 def _needs_failing_images(pod: OwnedPod, census: Census) -> bool:
     """Whether the Pod needs the images that a real Pod fails to pull, and that no running Pod has."""
-    return any(failing_images.issubset(needs_of(pod.item).images) for failing_images in census.unpulled)
+    return any(failing_images.issubset(needs_of(pod.item).images) for failing_images in census.suspect_image_sets)

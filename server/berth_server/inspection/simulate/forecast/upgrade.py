@@ -26,9 +26,9 @@ from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
 from berth_server.inspection.simulate.forecast.release_workload import ReleaseWorkload
 from berth_server.inspection.simulate.forecast.upgrade_apply import apply_manifest, manifest_after_dry_run
 from berth_server.inspection.simulate.forecast.upgrade_results import build_workload_result
-from berth_server.kinds.pod.controllers.base import SlottedModel
 from berth_server.kinds.pod.controllers.census import OwnerKey
 from berth_server.kinds.pod.controllers.initial_models import MAX_REPLICAS
+from berth_server.kinds.pod.controllers.slotted import SlottedModel
 from berth_server.objects.updates import IntOrPercent, ReleasePhase, Strategy
 
 

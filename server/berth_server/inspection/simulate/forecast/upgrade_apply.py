@@ -97,7 +97,7 @@ def _maybe_keep_omitted_rules(rehearsal: Rehearsal, workload: ReleaseWorkload) -
 def _find_target_revision(rehearsal: Rehearsal, workload: ReleaseWorkload) -> str:
     """Return the existing revision that has the manifest's template, or else NEW."""
     census = workload.owner.census
-    stored_revision = census.revision_with(workload.policy.template)
+    stored_revision = census.revision_with_template(workload.policy.template)
     if stored_revision:
         return stored_revision
 

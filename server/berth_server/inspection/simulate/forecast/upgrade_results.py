@@ -16,7 +16,7 @@ from berth_server.inspection.simulate.forecast import blockers
 from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
 from berth_server.inspection.simulate.forecast.release_workload import ReleaseWorkload
 from berth_server.inspection.simulate.forecast.templates import NEW
-from berth_server.kinds.pod.controllers.base import SlottedModel
+from berth_server.kinds.pod.controllers.slotted import SlottedModel
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.item import Item
 from berth_server.objects.updates import ReleasePhase, Strategy

@@ -1,7 +1,12 @@
 """Explains the waits that are not about fitting: a provisioner, a scheduler or a controller has yet to act.
 
-For example, a Pod names a scheduler that does not run, or a ResourceQuota keeps a ReplicaSet from creating its Pods.
-`inspection.explain` and `inspection.reports` call these functions.
+`inspection.explain` and `inspection.reports` ask about five cases, which do not depend on each other:
+
+- A Pod names a scheduler that does not run: `cause_of_silent_scheduler`.
+- Berth may not list the Nodes, and can only check a Pod's claims and quote its scheduler: `cause_without_listed_nodes`.
+- A controller lacks Pods, for example because of a ResourceQuota: `causes_of_uncreated_pods`.
+- A DaemonSet creates no Pod for some Nodes, or for any: `describe_skipped_nodes` and `wants_no_node`.
+- A claim waits for its provisioner to create the volume: `cause_of_provisioning`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -120,7 +125,7 @@ def _describe_quota_usage(quotas: Mapping[str, JSON]) -> Iterator[str]:
             yield f"ResourceQuota {name} has used {join_first_few(limits, most=8)}."
 
 
-def skipped_nodes(daemon: Item, view: View) -> Iterator[str]:
+def describe_skipped_nodes(daemon: Item, view: View) -> Iterator[str]:
     """Yield sentences on how many Nodes a DaemonSet leaves out, and why. `daemon` is a Pod of that DaemonSet.
 
     Any caller may read the sentences, so they name no Node.
@@ -155,7 +160,7 @@ def wants_no_node(daemon: Item, view: View) -> bool:
     return len(view.columns) > 0 and not daemon_candidates(daemon, view)
 
 
-def provisioning(item: Item, view: View) -> Cause | None:
+def cause_of_provisioning(item: Item, view: View) -> Cause | None:
     """Return a cause if a claim of the Pod has a selected Node and still waits for its new volume, or else None."""
     for use in needs_of(item).claims:
         claim = claim_of(view, use)

@@ -7,9 +7,10 @@ changes no state. docs/design/forecasts.md has the design.
 are below `pkg/controller`. In reading order:
 
 - `base`: the interface of a model, and the Pods that it sees.
+- `slotted`: what the models of StatefulSets and DaemonSets share.
 - `chance`: decides ties, races and unknown facts, repeatably.
 - `plain`, `deployment`, `stateful_set`, `daemon_set`: the models.
-- `census`: finds the workloads in the state.
+- `census`: the Pods and controllers of one running workload. `census_taker` finds the workloads in the state.
 - `initial_models`: builds the model of such a workload as it stands now.
 - `eviction`: PodDisruptionBudgets and the Eviction API.
 - `kubelet`: whether a bound Pod starts, and whether a deleted one goes away.

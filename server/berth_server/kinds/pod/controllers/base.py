@@ -1,8 +1,12 @@
-"""The base classes for models of workload controllers, with which a forecast plays a rollout or a drain.
+"""The base class for models of workload controllers, with which a forecast plays a rollout or a drain.
 
 The caller runs a loop. `sync` returns the Pods that the controller creates and deletes next. The caller places, starts
 or stops those Pods, and reports each change with `observe`. When nothing more happens, either `is_complete` holds, or
-`awaited` names the Pod at which the rollout is stuck.
+`awaited` names the Pod at which the rollout is stuck. For example, with one replica and a new template:
+
+    sync: create a new Pod    the caller places and starts it, and calls `observe` after each of the two
+    sync: delete the old Pod  the caller marks it as terminating, then as gone, and calls `observe` likewise
+    sync: nothing             `is_complete` holds
 
 A *revision* is a string that identifies one version of a workload's Pod template. "Follows" names the function of
 Kubernetes that a rule follows.
@@ -13,8 +17,6 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final, NamedTuple
-
-from typing_extensions import override
 
 from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.kinds.pod.model.objects import POD
@@ -59,7 +61,7 @@ class NextStep(NamedTuple):
 
     create: Iterable[NewPod] = ()
     delete: Iterable[OwnedPod] = ()
-    goes_on: bool = False
+    may_do_more: bool = False
     """Whether the next `sync` may do more even if no Pod changes."""
 
 
@@ -150,7 +152,7 @@ class ControllerModel(ABC):
         is_outdated = pod.revision not in (self.target, pod.item.uid)
         return is_outdated and self.policy.strategy is Strategy.ON_DELETE
 
-    def _surplus(self, pods: list[OwnedPod], size: int, chance: Chance) -> list[OwnedPod]:
+    def _choose_surplus_pods(self, pods: list[OwnedPod], size: int, chance: Chance) -> list[OwnedPod]:
         """Return the Pods that a ReplicaSet deletes to shrink `pods` to `size`. Follows `getPodsToDelete`."""
         surplus_count = len(pods) - size
         if surplus_count <= 0:
@@ -174,48 +176,3 @@ class ControllerModel(ABC):
 
 def _deletion_cost(pod: OwnedPod) -> int:
     return routing_of(pod.item).deletion_cost if pod.item.kind == POD else 0
-
-
-class SlottedModel(ControllerModel):
-    """A controller that wants one Pod in each *slot*: an ordinal of a StatefulSet, or a Node of a DaemonSet.
-
-    It may replace thousands of Pods one at a time, so a sync must not look at every slot. `observe` therefore keeps two
-    sets of slots up to date, `_unsettled` and `_outdated`. A slot that is in neither needs nothing.
-    """
-
-    def __init__(self, policy: UpdatePolicy, wanted: int, target: str) -> None:
-        super().__init__(policy, wanted, target)
-        self._by_slot: dict[int, list[OwnedPod]] = {}
-        self._unsettled: set[int] = set()
-        """The slots that are not wanted but have a Pod, and the wanted ones without exactly one available Pod."""
-        self._outdated: set[int] = set()
-        """The slots with exactly one available Pod, which is to be replaced."""
-
-    @abstractmethod
-    def _is_wanted(self, slot: int) -> bool: ...
-
-    @override
-    def observe(self, pod: OwnedPod) -> None:
-        if pod.is_gone:
-            self._by_slot[pod.slot].remove(pod)
-        elif pod not in self.pods:
-            self._by_slot.setdefault(pod.slot, []).append(pod)
-        super().observe(pod)
-        self._classify([pod.slot])
-
-    @override
-    def keeps(self, pod: OwnedPod) -> bool:
-        return super().keeps(pod) and self._is_wanted(pod.slot)
-
-    def _classify(self, slots: Iterable[int]) -> None:
-        """Put each of the slots into `_unsettled`, into `_outdated`, or into neither."""
-        for slot in slots:
-            self._unsettled.discard(slot)
-            self._outdated.discard(slot)
-            pods = self._by_slot.setdefault(slot, [])
-            wanted_count = 1 if self._is_wanted(slot) else 0
-            is_settled = len(pods) == wanted_count and all(pod.is_available for pod in pods)
-            if not is_settled:
-                self._unsettled.add(slot)
-            elif not all(self.keeps(pod) for pod in pods):
-                self._outdated.add(slot)

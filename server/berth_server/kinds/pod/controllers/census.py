@@ -1,15 +1,20 @@
-"""Finds the workloads of a cluster, and builds the models of their controllers as they stand now.
+"""Describes one running workload, from which a forecast starts: its Pods, its controllers and their revisions.
 
-`take_census` sorts the Pods and controllers of the state into one `Census` for each workload. `Census.model` then
-builds the model from which a forecast starts. It needs no manifest.
+`census_taker` fills one `Census` for each workload of the state. `Census.model` then builds the model of the workload's
+controller as it stands now, which needs no manifest. `is_left_outdated` asks such a model about a single pending Pod.
 
 A *stored controller* is what the state keeps of a ReplicaSet, a StatefulSet or a DaemonSet. Berth does not watch
 Deployments, so a Deployment's census has its ReplicaSets instead. A *revision* identifies one version of the Pod
-template: see `Census.revision_of`. "Follows" names the function of Kubernetes that a rule follows.
+template. What it is depends on the kind of workload:
+
+- StatefulSet, DaemonSet: the hash of the template, which each Pod has in a label.
+- Deployment, ReplicaSet: the `Kind/name` of the ReplicaSet, because each has one template.
+- Any other: the UID of the Pod, because each Pod may have its own template.
+
+"Follows" names the function of Kubernetes that a rule follows.
 """
 
 from collections import Counter
-from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final, NamedTuple
@@ -73,6 +78,7 @@ class Census:
     items: list[Item] = field(default_factory=list)
     """The workload's Pods, including those that have ended."""
     controllers: list[Related] = field(default_factory=list)
+    """The stored controllers, not yet decoded. Only a Deployment has several."""
     idle_selector: Selector | None = None
     """The selector of a ReplicaSet with 0 replicas. Nothing else is known of a Deployment that is scaled to 0."""
 
@@ -104,7 +110,7 @@ class Census:
         return found
 
     @cached_property
-    def unpulled(self) -> set[frozenset[str]]:
+    def suspect_image_sets(self) -> set[frozenset[str]]:
         """The images that may be impossible to pull.
 
         There is one set for each Pod that fails to pull an image. It has those of the Pod's images that no running Pod
@@ -134,18 +140,18 @@ class Census:
             return direct_owner(item.owners)  # each ReplicaSet has one template
         return item.uid  # each Pod of a Job or of an operator may have its own template
 
-    def revision_with(self, template: bytes) -> str:
+    def revision_with_template(self, template: bytes) -> str:
         """Return the stored revision that has a manifest's Pod template, or "" if none is known to have it.
 
         `template` is JSON. Follows `FindNewReplicaSet`.
         """
         if not self.controllers:
             return ""
-        # A digest is computed from the template's content, and is not a revision in this module's sense. Each related
-        # object has the digest of its controller's template in the field `revision`.
+        # Two templates are compared by a digest of their content.
         digest = revisions.revision_of(msgspec.json.decode(template))
         for revision, controller in zip(self.stored, self.controllers, strict=True):
-            if digest and controller.revision == digest:
+            stored_digest = controller.revision
+            if digest and stored_digest == digest:
                 return revision
         return ""
 
@@ -264,68 +270,3 @@ def is_left_outdated(pending: Item, state: ClusterState) -> bool:
     controller_waits = policy.strategy is Strategy.ON_DELETE or rolls_in_order
     has_newer_template = model.target not in (_UNKNOWN_REVISION, pod.revision)
     return controller_waits and has_newer_template and model.must_be_deleted(pod)
-
-
-class _Owners(msgspec.Struct):
-    """The one field of a `StoredController` that `take_census` decodes."""
-
-    owners: tuple[str, ...]
-
-
-def take_census(state: ClusterState, found: dict[OwnerKey, Census], namespace: str = "") -> Iterator[None]:
-    """Fill `found` with the workloads of one namespace, or of all namespaces if none is given.
-
-    It yields after each object, so that the caller can let the event loop run.
-    """
-    sorter = _WorkloadSorter(found)
-    # The loops go over copies, because the state may change while the event loop runs.
-    items = [item for item in state.items.values() if not namespace or item.namespace == namespace]
-    for item in items:
-        sorter.add_item(item)
-        yield
-
-    objects = [related for related in state.related.values() if not namespace or related.namespace == namespace]
-    for related in objects:
-        sorter.add_if_controller(related)
-        yield
-
-
-class _WorkloadSorter:
-    """Puts Pods and controllers into the census of their workload. Add all Pods before the first controller."""
-
-    def __init__(self, censuses: dict[OwnerKey, Census]) -> None:
-        self._censuses = censuses
-        self._by_direct_owner: dict[tuple[str, str], Census] = {}
-        """The census of each controller's Pods, by the controller's namespace and `Kind/name`."""
-
-    def add_item(self, item: Item) -> None:
-        census = self._get_or_create(OwnerKey.of_item(item))
-        census.items.append(item)
-        if item.owners and item.kind == POD:
-            self._by_direct_owner[item.namespace, direct_owner(item.owners)] = census
-
-    def add_if_controller(self, related: Related) -> None:
-        owners = _owners_of_stored_controller(related)
-        if owners:
-            self._census_of_controller(related.namespace, owners).controllers.append(related)
-        elif related.parent is not None and related.parent.kind == "Deployment":
-            # A ReplicaSet with 0 replicas is stored without its template. Its value is its selector.
-            key = OwnerKey(related.namespace, "Deployment", related.parent.name)
-            self._get_or_create(key).idle_selector = related.value
-
-    def _census_of_controller(self, namespace: str, owners: tuple[str, ...]) -> Census:
-        # A ReplicaSet from a file may lack the label that names its Deployment, so it joins the census of its Pods.
-        census_of_pods = self._by_direct_owner.get((namespace, direct_owner(owners)))
-        return census_of_pods or self._get_or_create(OwnerKey.of(namespace, owners))
-
-    def _get_or_create(self, key: OwnerKey) -> Census:
-        if key not in self._censuses:
-            self._censuses[key] = Census(key)
-        return self._censuses[key]
-
-
-def _owners_of_stored_controller(related: Related) -> tuple[str, ...]:
-    """Return the `owners` that the Pods of a stored controller have. Any other related object has none."""
-    if not related.controller:
-        return ()
-    return msgspec.json.decode(related.controller, type=_Owners).owners

@@ -4,37 +4,40 @@ A sync first gives each Node the Pods that it should have. Only then does a roll
 surge it starts new Pods beside old ones, and without one it deletes old Pods, which a later sync replaces.
 
 An *old* Pod has another revision than the target. It is *working* if it is available, and otherwise *broken*. A Node is
-*busy* if its slot is unsettled: its Pod is missing, unavailable or unwanted, or it has two. "Follows" names the
-function of Kubernetes that a rule follows.
+*unsettled* if its Pod is missing, unavailable or unwanted, or if it has two. It is *outdated* if its only Pod is a
+working old one. `SlottedModel` keeps both sets of slots up to date, and a sync looks at no other Node.
+
+"Follows" names the function of Kubernetes that a rule follows.
 """
 
 from collections.abc import Iterable
 
 from typing_extensions import override
 
-from berth_server.kinds.pod.controllers.base import NewPod, NextStep, OwnedPod, RolloutLimits, SlottedModel
+from berth_server.kinds.pod.controllers.base import NewPod, NextStep, OwnedPod, RolloutLimits
 from berth_server.kinds.pod.controllers.chance import Chance
+from berth_server.kinds.pod.controllers.slotted import SlottedModel
 from berth_server.objects.updates import Strategy
 
 _PodsByNode = dict[int, list[OwnedPod]]
-"""The Pods that are not terminating, oldest first, for the slot of each busy Node."""
+"""The Pods that are not terminating, oldest first, for the slot of each unsettled Node."""
 
 
 class DaemonSetModel(SlottedModel):
     """Keeps one Pod on each selected Node. Call `select` after `apply`."""
 
-    _selected: frozenset[int] = frozenset()
-    _allowed: frozenset[int] = frozenset()
+    _slots_that_get_a_pod: frozenset[int] = frozenset()
+    _slots_that_may_keep_a_pod: frozenset[int] = frozenset()
 
     def select(self, rows: Iterable[int], allowed: Iterable[int]) -> None:
         """Set the Nodes that get a Pod (`rows`), and those on which an existing Pod may stay (`allowed`).
 
         They differ because a NoSchedule taint prevents a new Pod, but removes none. Follows `NodeShouldRunDaemonPod`.
         """
-        self._selected = frozenset(rows)
-        self._allowed = frozenset(allowed)
-        self.wanted = len(self._selected)
-        self._classify({*self._by_slot, *self._selected})
+        self._slots_that_get_a_pod = frozenset(rows)
+        self._slots_that_may_keep_a_pod = frozenset(allowed)
+        self.wanted = len(self._slots_that_get_a_pod)
+        self._classify({*self._pods_by_slot, *self._slots_that_get_a_pod})
 
     @property
     @override
@@ -52,18 +55,17 @@ class DaemonSetModel(SlottedModel):
     @override
     def is_complete(self) -> bool:
         """Follows `updateDaemonSetStatus`."""
-        has_working_old_pods = bool(self._outdated)
+        has_working_old_pods = bool(self._outdated_slots)
         if has_working_old_pods:
             return False
-        # The status describes the oldest Pod of each Node, even while it terminates, so a busy Node is not done.
-        busy_slots = self._unsettled
-        return self._selected.isdisjoint(busy_slots)
+        # The status describes the oldest Pod of each Node, even while it terminates, so no unsettled Node is done.
+        return self._slots_that_get_a_pod.isdisjoint(self._unsettled_slots)
 
     @override
     def sync(self, chance: Chance) -> NextStep:
         """Follows `updateDaemonSet`."""
-        busy = {slot: self._active_pods_on(slot) for slot in sorted(self._unsettled)}
-        step = self._fix_pod_counts(busy, chance)
+        unsettled = {slot: self._active_pods_on(slot) for slot in sorted(self._unsettled_slots)}
+        step = self._fix_pod_counts(unsettled, chance)
         if step.create or step.delete:
             return step
         if self.policy.strategy is not Strategy.ROLLING:
@@ -71,30 +73,30 @@ class DaemonSetModel(SlottedModel):
 
         max_surge, max_unavailable = self.limits
         if max_surge:
-            return self._start_beside_old(busy, max_surge, chance)
-        return self._delete_old(busy, max_unavailable, chance)
+            return self._start_beside_old(unsettled, max_surge, chance)
+        return self._delete_old(unsettled, max_unavailable, chance)
 
     def _active_pods_on(self, slot: int) -> list[OwnedPod]:
-        return [pod for pod in self._by_slot[slot] if not pod.is_terminating]
+        return [pod for pod in self._pods_by_slot[slot] if not pod.is_terminating]
 
-    def _fix_pod_counts(self, busy: _PodsByNode, chance: Chance) -> NextStep:
+    def _fix_pod_counts(self, unsettled: _PodsByNode, chance: Chance) -> NextStep:
         """Create the missing Pods, and delete the superfluous ones. Follows `manage`."""
         # The Pods are created at about the same time, so some rehearsals shuffle them.
-        empty_slots = chance.raced(self._empty_slots(busy))
+        empty_slots = chance.raced(self._empty_slots(unsettled))
         create = [NewPod(self.target, slot) for slot in empty_slots if self._is_wanted(slot)]
 
         delete = []
-        for slot, pods in busy.items():
+        for slot, pods in unsettled.items():
             delete += self._superfluous_pods(slot, pods)
         return NextStep(create, delete)
 
-    def _empty_slots(self, busy: _PodsByNode) -> list[int]:
+    def _empty_slots(self, unsettled: _PodsByNode) -> list[int]:
         """Return the slots that can get a new Pod now."""
-        without_active_pod = [slot for slot, pods in busy.items() if not pods]
+        without_active_pod = [slot for slot, pods in unsettled.items() if not pods]
         if self.limits.max_surge:
             return without_active_pod
         # Without a surge, a new Pod waits until the terminating one is gone.
-        return [slot for slot in without_active_pod if not self._by_slot[slot]]
+        return [slot for slot in without_active_pod if not self._pods_by_slot[slot]]
 
     def _superfluous_pods(self, slot: int, pods: list[OwnedPod]) -> list[OwnedPod]:
         """Return the Pods to delete from one Node. Follows `podsShouldBeOnNode`.
@@ -102,7 +104,7 @@ class DaemonSetModel(SlottedModel):
         A Node keeps its oldest Pod. During a surge it keeps one old and one new Pod, until the new one is available or
         the old one is not ready.
         """
-        if slot not in self._allowed:
+        if slot not in self._slots_that_may_keep_a_pod:
             return pods
         if not self.policy.max_surge.amount:
             return pods[1:]  # no surge: all but the oldest
@@ -114,19 +116,19 @@ class DaemonSetModel(SlottedModel):
                 return new[1:] + old
         return new[1:] + old[1:]
 
-    def _delete_old(self, busy: _PodsByNode, max_unavailable: int, chance: Chance) -> NextStep:
+    def _delete_old(self, unsettled: _PodsByNode, max_unavailable: int, chance: Chance) -> NextStep:
         """Delete all broken old Pods, and working ones up to the limit. Follows `rollingUpdate` without a surge."""
         # A Node counts as unavailable while it has a terminating Pod, even if it is to get no new one.
-        unavailable = [slot for slot, pods in busy.items() if not pods or not pods[0].is_available]
-        old = self._lone_old_pods(busy)
+        unavailable = [slot for slot, pods in unsettled.items() if not pods or not pods[0].is_available]
+        old = self._lone_old_pods(unsettled)
         broken = [pod for pod in old if not pod.is_available]
         working = self._pick_working_pods(old, max_unavailable - len(unavailable), chance)
         return NextStep(delete=broken + working)
 
-    def _start_beside_old(self, busy: _PodsByNode, max_surge: int, chance: Chance) -> NextStep:
+    def _start_beside_old(self, unsettled: _PodsByNode, max_surge: int, chance: Chance) -> NextStep:
         """Give successors to all broken old Pods, and to working ones up to the limit. Follows `rollingUpdate`."""
-        surging = [slot for slot, pods in busy.items() if len(pods) > 1]
-        old = self._lone_old_pods(busy)
+        surging = [slot for slot, pods in unsettled.items() if len(pods) > 1]
+        old = self._lone_old_pods(unsettled)
         wanted = [pod for pod in old if self._is_wanted(pod.slot)]
         unwanted = [pod for pod in old if not self._is_wanted(pod.slot)]
         broken = [pod for pod in wanted if not pod.is_available]
@@ -134,27 +136,27 @@ class DaemonSetModel(SlottedModel):
         successors = [NewPod(self.target, pod.slot) for pod in broken + working]
         return NextStep(create=successors, delete=unwanted)
 
-    def _lone_old_pods(self, busy: _PodsByNode) -> list[OwnedPod]:
+    def _lone_old_pods(self, unsettled: _PodsByNode) -> list[OwnedPod]:
         """Return the old Pods that have no successor yet. Follows `findUpdatedPodsOnNode`."""
-        lone = [pods[0] for pods in busy.values() if len(pods) == 1]
+        lone = [pods[0] for pods in unsettled.values() if len(pods) == 1]
         return [pod for pod in lone if pod.revision != self.target]
 
     def _pick_working_pods(self, old: list[OwnedPod], count: int, chance: Chance) -> list[OwnedPod]:
-        """Pick up to `count` working old Pods, from `old` and from the Nodes that are not busy.
+        """Pick up to `count` working old Pods, from `old` and from the outdated Nodes.
 
         The real controller takes the Nodes in no fixed order, so `chance` picks.
         """
         if count <= 0:
             return []
-        of_busy_nodes = [pod.slot for pod in old if pod.is_available]
-        slots = sorted([*self._outdated, *of_busy_nodes])
+        slots_of_working_pods = [pod.slot for pod in old if pod.is_available]
+        slots = sorted([*self._outdated_slots, *slots_of_working_pods])
         picked = []
         for _ in range(min(count, len(slots))):
             position = chance.one_of(range(len(slots)))
             slot = slots.pop(position)
-            picked += [pod for pod in self._by_slot[slot] if pod.is_available]
+            picked += [pod for pod in self._pods_by_slot[slot] if pod.is_available]
         return picked
 
     @override
     def _is_wanted(self, slot: int) -> bool:
-        return slot in self._selected
+        return slot in self._slots_that_get_a_pod

@@ -63,7 +63,7 @@ class DeploymentModel(ControllerModel):
 
         step = self._sync_replica_sets(chance)
         # After a resize, the next sync may resize again even if no Pod has changed.
-        return step._replace(goes_on=has_scaled)
+        return step._replace(may_do_more=has_scaled)
 
     def _sync_replica_sets(self, chance: Chance) -> NextStep:
         """Create and delete Pods until each ReplicaSet has its size. Follows `manageReplicas`."""
@@ -78,7 +78,7 @@ class DeploymentModel(ControllerModel):
             if len(pods) < size:
                 create += [NewPod(revision)] * (size - len(pods))
             else:
-                delete += self._surplus(pods, size, chance)
+                delete += self._choose_surplus_pods(pods, size, chance)
         # The Pods are created at about the same time, so some rehearsals shuffle them.
         return NextStep(chance.raced(create), delete)
 

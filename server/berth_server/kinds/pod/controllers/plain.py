@@ -36,7 +36,7 @@ class PlainModel(ControllerModel):
             return NextStep(delete=[pod for pod in active if not self.keeps(pod)])
         missing = max(self.wanted - len(active), 0)
         new_pods = (NewPod(revision) for revision in self._revisions_to_create(missing))
-        return NextStep(create=new_pods, delete=self._surplus(active, self.wanted, chance))
+        return NextStep(create=new_pods, delete=self._choose_surplus_pods(active, self.wanted, chance))
 
     def _revisions_to_create(self, count: int) -> list[str]:
         if self.target:

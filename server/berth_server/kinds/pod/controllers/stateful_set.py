@@ -4,16 +4,24 @@ A sync first creates the missing Pods and deletes the surplus ones. With the pol
 time, and waits for each. With Parallel it takes all at once. Only then does a rolling update delete outdated Pods, from
 the highest ordinal down to the partition. A later sync creates them again from the new template.
 
-`SlottedModel` keeps two sets of slots. `_unsettled` has those whose Pod is missing, unavailable or surplus. `_outdated`
-has those whose Pod is available, but is to be replaced.
+There are two special cases:
+
+- With the strategy Recreate, all old Pods are deleted first, and nothing is created until they are gone.
+- Without `rollingUpdate` in the spec, a missing Pod may get the old template although the update replaces its ordinal.
+  With Parallel, the real controller deletes that Pod at once and creates it again, without end. The model does not
+  create such a Pod, and `is_looping` reports the case.
+
+A slot is *unsettled* if its Pod is missing, unavailable or surplus. It is *outdated* if its Pod is available, but is to
+be replaced. `SlottedModel` keeps both sets up to date.
 
 "Follows" names the function of Kubernetes that a rule follows.
 """
 
 from typing_extensions import override
 
-from berth_server.kinds.pod.controllers.base import NewPod, NextStep, OwnedPod, RolloutLimits, SlottedModel
+from berth_server.kinds.pod.controllers.base import NewPod, NextStep, OwnedPod, RolloutLimits
 from berth_server.kinds.pod.controllers.chance import Chance
+from berth_server.kinds.pod.controllers.slotted import SlottedModel
 from berth_server.objects.updates import Strategy, UpdatePolicy
 
 
@@ -26,14 +34,14 @@ class StatefulSetModel(SlottedModel):
 
     def __init__(self, policy: UpdatePolicy, wanted: int, target: str, current: str, *, is_serial: bool) -> None:
         super().__init__(policy, wanted, target)
-        self._current = current
+        self._last_complete_revision = current
         self._is_serial = is_serial
         self._classify(self._ordinals)
 
     @override
     def apply(self, policy: UpdatePolicy, wanted: int, target: str) -> None:
         super().apply(policy, wanted, target)
-        self._classify({*self._by_slot, *self._ordinals})
+        self._classify({*self._pods_by_slot, *self._ordinals})
 
     @property
     @override
@@ -54,7 +62,7 @@ class StatefulSetModel(SlottedModel):
     @property
     @override
     def is_complete(self) -> bool:
-        return not self._unsettled and not self._outdated
+        return not self._unsettled_slots and not self._outdated_slots
 
     @override
     def awaited(self) -> OwnedPod | None:
@@ -76,25 +84,25 @@ class StatefulSetModel(SlottedModel):
             return NextStep(delete=[pod for pod in self.active if pod.revision != self.target])
         if self.policy.is_parallel:
             return self._sync_in_parallel()
-        if self._unsettled:
+        if self._unsettled_slots:
             return self._scale_in_order()
         return self._delete_outdated()
 
     @property
     def is_looping(self) -> bool:
         """Whether the controller creates a Pod from the old template and deletes it as outdated, without end."""
-        empty_slots = [slot for slot in self._unsettled if not self._by_slot[slot]]
+        empty_slots = [slot for slot in self._unsettled_slots if not self._pods_by_slot[slot]]
         return any(self._is_deleted_at_once(self._new_pod(slot)) for slot in empty_slots)
 
     def _sync_in_parallel(self) -> NextStep:
         """Delete all surplus Pods, or else create all missing ones, or else go on with the update."""
-        slots = sorted(self._unsettled)
+        slots = sorted(self._unsettled_slots)
         unwanted_slots = [slot for slot in slots if not self._is_wanted(slot)]
         surplus_pods = self._active_pods_in(unwanted_slots)
         if surplus_pods:
             return NextStep(delete=surplus_pods)
 
-        missing_pods = [self._new_pod(slot) for slot in slots if not self._by_slot[slot]]
+        missing_pods = [self._new_pod(slot) for slot in slots if not self._pods_by_slot[slot]]
         lasting_pods = [new for new in missing_pods if not self._is_deleted_at_once(new)]
         if lasting_pods:
             return NextStep(create=lasting_pods)
@@ -112,16 +120,16 @@ class StatefulSetModel(SlottedModel):
 
         Follows `processReplica` and `processCondemned`.
         """
-        for slot in sorted(self._unsettled):
+        for slot in sorted(self._unsettled_slots):
             if not self._is_wanted(slot):
                 continue
-            if self._by_slot[slot]:
+            if self._pods_by_slot[slot]:
                 return NextStep()  # wait for that Pod to become available
             return NextStep(create=[self._new_pod(slot)])
 
         # Only surplus Pods are left.
-        highest_slot = max(self._unsettled)
-        pod = self._by_slot[highest_slot][0]
+        highest_slot = max(self._unsettled_slots)
+        pod = self._pods_by_slot[highest_slot][0]
         if pod.is_terminating:
             return NextStep()
         # An unavailable Pod goes only if no lower Pod is unavailable too.
@@ -139,19 +147,19 @@ class StatefulSetModel(SlottedModel):
         return NextStep(delete=[pod for pod in pods if not self.keeps(pod)])
 
     def _slots_to_update_now(self) -> list[int]:
-        unavailable_slots = sorted(slot for slot in self._unsettled if slot in self._ordinals_to_update)
+        unavailable_slots = sorted(slot for slot in self._unsettled_slots if slot in self._ordinals_to_update)
         if self._is_serial:
-            slots = [*unavailable_slots, *self._outdated]
+            slots = [*unavailable_slots, *self._outdated_slots]
             return [max(slots)] if slots else []
 
         stops_allowed = max(self.limits.max_unavailable - len(unavailable_slots), 0)
-        highest_first = sorted(self._outdated, reverse=True)
+        highest_first = sorted(self._outdated_slots, reverse=True)
         return unavailable_slots + highest_first[:stops_allowed]
 
     def _active_pods_in(self, slots: list[int]) -> list[OwnedPod]:
         pods = []
         for slot in slots:
-            pods += [pod for pod in self._by_slot[slot] if not pod.is_terminating]
+            pods += [pod for pod in self._pods_by_slot[slot] if not pod.is_terminating]
         return pods
 
     def _new_pod(self, slot: int) -> NewPod:
@@ -160,18 +168,18 @@ class StatefulSetModel(SlottedModel):
         Follows `newVersionedStatefulSetPod`.
         """
         old_ordinals = self._ordinals[: self._partition_for_new_pods()]
-        if self._current and slot in old_ordinals:
-            return NewPod(self._current, slot)
+        if self._last_complete_revision and slot in old_ordinals:
+            return NewPod(self._last_complete_revision, slot)
         return NewPod(self.target, slot)
 
     def _partition_for_new_pods(self) -> int:
         if self.policy.partition is not None:
             return self.policy.partition
-        is_updating = self._current and self._current != self.target
+        is_updating = self._last_complete_revision and self._last_complete_revision != self.target
         if not is_updating:
             return 0
         # Without `rollingUpdate` in the spec, the controller takes the number of Pods that it has not updated.
-        return sum(1 for pod in self.active if pod.revision == self._current)
+        return sum(1 for pod in self.active if pod.revision == self._last_complete_revision)
 
     @override
     def _is_wanted(self, slot: int) -> bool:

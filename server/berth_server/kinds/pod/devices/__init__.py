@@ -17,7 +17,7 @@ Knowing which devices exist and which are free:
 
 - `index`: keeps all of the above current.
 - `uses`, `usage`: the allocations of each device, stored or only reserved.
-- `layout`: the Site of each Node, and the cached search results.
+- `layout`, `site_results`: the Site of each Node, and the cached search results of each Site.
 - `kept_counters`: remembers what an allocated device consumes if its driver stops publishing it.
 - `stored_counters`: the form in which the state keeps that.
 

@@ -111,7 +111,7 @@ def _why_class_cannot_serve(device_class: Class, item: Item, view: View) -> str:
         return f"cannot list {missing}"
     if reason := _why_class_is_unevaluable(device_class, request_selectors=()):
         return reason
-    if reason := extended.why_unavailable(view):
+    if reason := extended.why_claims_cannot_serve(view):
         return reason
     return _why_allocation_is_barred(item, view)
 

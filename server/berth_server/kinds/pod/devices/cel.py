@@ -2,6 +2,15 @@
 
 A selector is an expression such as `device.attributes["gpu.example.com"].model == "a100"`. The library is optional and
 large, so only `selectors` imports this module, and only on first use. `cel_functions` adds Kubernetes' own functions.
+
+Compiling has three stages, each of which can refuse the expression:
+
+1. Parse it, and estimate its work. A syntax error is a ValueError, and too much work a TooExpensiveError.
+2. Check its types. A mistake is a ValueError, and a function that only Kubernetes may have is an UnsupportedError.
+3. Rewrite its lookups of domains, and load it without type checks. What the library cannot load is an UnsupportedError.
+
+The work depends on the size of the device, which is an `Extent`. Stage 1 assumes the smallest size, and `Program.steps`
+repeats the estimate for the size of the cluster's devices.
 """
 
 import re
@@ -20,7 +29,7 @@ from berth_server.kinds.pod.devices.inventory import AttributeValue, Extent, Pro
 from berth_server.kinds.pod.devices.semver import Version
 
 # These patterns read the errors of the library's type checker.
-_PROBLEM: Final = re.compile(r"ERROR: <input>:(.*)")
+_TYPE_PROBLEM: Final = re.compile(r"ERROR: <input>:(.*)")
 _UNKNOWN_CALL: Final = re.compile(r"(?:undeclared reference to|no matching overload for) '(?:\w+\.)*([a-zA-Z]\w*)'")
 _FALSE_ALARM: Final = re.compile(
     r"overload for '_[<>]=?_' applied to '\((u?int|double), (u?int|double)\)"
@@ -52,11 +61,11 @@ class Program:
 
     def __init__(self, expression: str) -> None:
         """Compile an expression. Raises ValueError for a mistake in it, UnsupportedError or TooExpensiveError."""
-        self._estimated_extent = Extent()
-        """The size of device for which `_estimated_steps` holds. At first, that is the smallest size."""
+        self._cached_extent = Extent()
+        """The size of device for which `_cached_steps` was estimated. At first, that is the smallest size."""
         try:
             self._tree = tree_of(_parse(expression))
-            self._estimated_steps = steps_of(self._tree, self._estimated_extent)
+            self._cached_steps = steps_of(self._tree, self._cached_extent)
         except RecursionError:
             raise TooExpensiveError from None
         except RuntimeError as error:
@@ -74,15 +83,15 @@ class Program:
 
     def steps(self, extent: Extent) -> float:
         """Return the most work of `evaluate` on a device of this size, or infinity if that is above the limit."""
-        if self._estimated_extent != extent:
+        if self._cached_extent != extent:
             try:
-                self._estimated_steps = steps_of(self._tree, extent)
+                self._cached_steps = steps_of(self._tree, extent)
             except TooExpensiveError:
                 return inf
-            self._estimated_extent = extent
+            self._cached_extent = extent
         # `names` counts the device's attributes and capacities, and `items` the values of its list attributes.
         entry_count = extent.names + extent.items
-        return self._estimated_steps + _START_STEPS + _ENTRY_STEPS * entry_count
+        return self._cached_steps + _START_STEPS + _ENTRY_STEPS * entry_count
 
     def evaluate(self, device: Properties) -> bool | str:
         """Return whether the expression selects the device, or an error message."""
@@ -121,7 +130,7 @@ def _find_type_problems(expression: str) -> list[str]:
     try:
         compiler_environment().compile(expression)
     except RuntimeError as error:
-        problems = _PROBLEM.findall(str(error)) or [str(error)]
+        problems = _TYPE_PROBLEM.findall(str(error)) or [str(error)]
         return [problem for problem in problems if not _FALSE_ALARM.search(problem)]
     return []
 

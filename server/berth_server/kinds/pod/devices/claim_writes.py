@@ -9,6 +9,10 @@ each call compares the assumptions with the view. A claim goes through these ste
 3. Wait until the driver reports the binding conditions of the devices, if they have any.
 4. If the claim is for extended resources, name it in the Pod's status.
 
+Other writers may act between Reserve and any of these steps. So PreBind fails if a claim has been replaced, if another
+Pod's assumption for it has won, if it has been allocated for other Nodes, or if a chosen device is gone or taken. It
+also fails if a device reports a failure, has a taint that would evict the Pod, or is not ready in time.
+
 If the Pod is not bound after all, `roll_back` undoes the writes.
 """
 
@@ -38,6 +42,7 @@ from berth_server.kinds.pod.devices.picks import PickStack
 from berth_server.kinds.pod.devices.pod_claims import PodClaim, group_of, pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
 from berth_server.kinds.pod.devices.usage import devices_of
+from berth_server.kinds.pod.devices.uses import Uses
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.objects.assumptions import Assumption, Assumptions
@@ -92,9 +97,12 @@ class _DevicePreBind(Frozen):
 
     item: Item
     row: int
+    """The row of the Pod's Node."""
     view: View
     wall: int
+    """The time now, in microseconds."""
     timeout: float
+    """The seconds that a device has, from its allocation, to meet its binding conditions."""
 
     def step_for(self, assumption: Assumption, pod_claim: PodClaim | None) -> PreBindStep:
         """Return the next step for one assumption. `pod_claim` is its claim, or None if the Pod's spec lacks it."""
@@ -161,14 +169,14 @@ class _DevicePreBind(Frozen):
         # check would find the chosen devices taken.
         index.usage.switch_to(other_assumptions, released=frozenset())
         allocation = allocation_of(devices_of(assumption).allocation)
-        if loss := self._describe_lost_device(claim, allocation):
+        if loss := self._describe_lost_device(claim, allocation, index.usage.uses):
             return Fail(f"{loss}, so it cannot be allocated to {claim.title}")
 
         timestamp = format_time(datetime.fromtimestamp(self.wall // SECOND, UTC))
         status = as_status(claim, allocation, index.classes, timestamp)
         return Send(store_allocation(claim, status, consumer))
 
-    def _describe_lost_device(self, claim: Claim, allocation: Allocation) -> str:
+    def _describe_lost_device(self, claim: Claim, allocation: Allocation, uses_of_others: Uses) -> str:
         """Describe a chosen device that the claim can no longer get, or return "".
 
         For example, another scheduler may have allocated the device since Reserve.
@@ -178,7 +186,7 @@ class _DevicePreBind(Frozen):
         reachable_devices = {device.id: device for device in site.devices}
         options = {option.name: option for option in chosen_options(claim, allocation)}
         # Without any picks, the stack tells what would keep a new search from taking a device.
-        empty_stack = PickStack(claims=(), site=site, uses=index.usage.uses)
+        empty_stack = PickStack(claims=(), site=site, uses=uses_of_others)
 
         for result in allocation.results:
             option = options[result.request]
@@ -221,14 +229,16 @@ def roll_back(item: Item, assumed: Assumptions, view: View) -> Iterator[ObjectWr
             continue  # the claim is gone, or another of the same name has replaced it
         if claim.stored.extended and claim.stored.controller == item.uid:
             yield from deletion_writes(claim)
-        elif is_idle(item, claim, view) and FINALIZER in claim.finalizers:  # a scheduler has allocated the claim
+        elif (
+            has_unneeded_allocation(item, claim, view) and FINALIZER in claim.finalizers
+        ):  # a scheduler has allocated the claim
             yield deallocation_write(claim)
         elif any(consumer.uid == item.uid for consumer in claim.consumers):
             other_consumers = [consumer for consumer in claim.consumers if consumer.uid != item.uid]
             yield set_consumers(claim, other_consumers)
 
 
-def is_idle(item: Item, claim: Claim, view: View) -> bool:
+def has_unneeded_allocation(item: Item, claim: Claim, view: View) -> bool:
     """Whether a claim is allocated, but no placed Pod depends on that allocation.
 
     No other reservation may use the claim. Its consumers may be this Pod, members of the Pod's group that are not

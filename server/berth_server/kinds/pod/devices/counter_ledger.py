@@ -2,15 +2,27 @@
 
 For example, each partition of a GPU consumes some of a counter for the GPU's memory. Once the whole GPU is allocated,
 that counter is used up, and no partition of the GPU can be allocated.
+
+A whole pool is *blocked*, so that no further device gets counters from it, in two cases: a counter is overcommitted
+already, or Berth does not know what an allocated device consumes.
 """
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.kinds.pod.devices.inventory import Counters, Device, DevicePool, PoolId
 from berth_server.kinds.pod.devices.uses import Uses
 
 _SHORT_OF_COUNTERS: Final = "short of shared counters"
+
+
+class _PoolAccount(NamedTuple):
+    """The counters of one pool during a search."""
+
+    balance: Counters
+    """What is left of each counter. `take` and `put_back` change it in place."""
+    why_blocked: str
+    """Why none of the pool's devices can get counters, or empty. The search's own picks do not change this."""
 
 
 class CounterLedger:
@@ -23,28 +35,22 @@ class CounterLedger:
         """`uses` has the devices that were allocated before the search."""
         self._pools = pools
         self._uses = uses
-        self._balances: dict[PoolId, Counters] = {}
-        self._pool_obstacles: dict[PoolId, str] = {}
-        """For a blocked pool, why none of its devices can get counters."""
+        self._accounts: dict[PoolId, _PoolAccount] = {}
         self._times_picked: dict[Device, int] = {}
 
     def balance(self, device: Device) -> Counters:
         """Return what is left of the counters of the device's pool."""
-        pool_id = device.pool_id
-        if pool_id not in self._balances:
-            pool = next(pool for pool in self._pools if pool.id == pool_id)
-            self._compute_balance(pool)
-        return self._balances[pool_id]
+        return self._account_of(device.pool_id).balance
 
     def obstacle(self, device: Device) -> str:
         """Return why the counters do not suffice for the device, or "" if they do."""
         if self._is_charged(device):
             return ""
-        balance = self.balance(device)
+        account = self._account_of(device.pool_id)
         for counter, amount in device.counters.items():
-            if balance[counter] < amount:
+            if account.balance[counter] < amount:
                 return _SHORT_OF_COUNTERS
-        return self._pool_obstacles.get(device.pool_id, "")
+        return account.why_blocked
 
     def take(self, device: Device) -> None:
         """Subtract the counters of a device that the search has picked."""
@@ -61,24 +67,31 @@ class CounterLedger:
     def _is_charged(self, device: Device) -> bool:
         return device.id in self._uses or self._times_picked.get(device, 0) > 0
 
-    def _compute_balance(self, pool: DevicePool) -> None:
-        """Subtract the pool's allocated devices from its counters, and note whether the pool is blocked."""
-        balance = dict(pool.counters)
-        self._balances[pool.id] = balance
+    def _account_of(self, pool_id: PoolId) -> _PoolAccount:
+        if pool_id not in self._accounts:
+            pool = next(pool for pool in self._pools if pool.id == pool_id)
+            self._accounts[pool_id] = _open_account(pool, self._uses)
+        return self._accounts[pool_id]
 
-        for device_id in sorted(self._uses.in_pool(pool.id)):
-            consumed = pool.consumption.get(device_id)
-            if consumed is not None and consumed.keys() <= balance.keys():
-                _subtract(balance, consumed)
-            else:
-                # The driver has removed this device or its counters, and Berth does not remember what the device
-                # consumes. So the device may overlap with any other.
-                _, _, name = device_id
-                self._pool_obstacles[pool.id] = f"in a pool that no longer has the counters of its allocated {name}"
 
-        # As in kube-scheduler, an overcommitted counter also blocks the devices that use other counters.
-        if min(balance.values()) < 0:
-            self._pool_obstacles[pool.id] = _SHORT_OF_COUNTERS
+def _open_account(pool: DevicePool, uses: Uses) -> _PoolAccount:
+    """Subtract the pool's allocated devices from its counters, and find out whether the pool is blocked."""
+    balance = dict(pool.counters)
+    why_blocked = ""
+    for device_id in sorted(uses.in_pool(pool.id)):
+        consumed = pool.consumption.get(device_id)
+        if consumed is not None and consumed.keys() <= balance.keys():
+            _subtract(balance, consumed)
+        else:
+            # The driver has removed this device or its counters, and Berth does not remember what the device
+            # consumes. So the device may overlap with any other.
+            _, _, name = device_id
+            why_blocked = f"in a pool that no longer has the counters of its allocated {name}"
+
+    # As in kube-scheduler, an overcommitted counter also blocks the devices that use other counters.
+    if min(balance.values()) < 0:
+        why_blocked = _SHORT_OF_COUNTERS
+    return _PoolAccount(balance, why_blocked)
 
 
 def _subtract(balance: Counters, consumed: Counters) -> None:

@@ -7,6 +7,10 @@
 
 A Pod usually has the same claims on all Nodes. The exception is an extended resource such as `example.com/gpu`. A Node
 that advertises the resource serves it without a claim, and the other Nodes need one. Each case is a `Variant`.
+
+A search reads which devices are in use from `index.usage`. All Demands share that one table, although they differ in
+what counts as in use: a what-if may have freed devices, and a hold may keep some from this Pod. So a method switches
+the table to its own Demand before it searches or builds a variant. The table stays so until anybody switches it again.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -21,7 +25,7 @@ from berth_server.kinds.pod.devices.claims import Claim
 from berth_server.kinds.pod.devices.conditions import failed_device
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.inventory import DeviceId, Site
-from berth_server.kinds.pod.devices.layout import nodes_matching_selector, skipping_nodes
+from berth_server.kinds.pod.devices.layout import nodes_matching_selector, nodes_that_can_skip_operations
 from berth_server.kinds.pod.devices.objects import Allocation
 from berth_server.kinds.pod.devices.picks import Pick
 from berth_server.kinds.pod.devices.pod_claims import released_claims
@@ -59,25 +63,28 @@ class Demand:
     refusal: DeviceRefusal | None = None
     """Set if the Pod fits on no Node whatever its devices are, for example because a claim does not exist."""
     variants: list[Variant] = field(default_factory=list)
-    invalid: DeviceRefusal | None = None
-    """The last error in a request or selector that `filter` met."""
-    first: Sequence[DeviceId] = ()
-    """The devices that `reserve` tries before all others."""
+    """Together they cover each Node once. `pre_filter` adds them, with `add_variant`."""
+    last_filter_error: DeviceRefusal | None = None
+    """The last error in a request or selector that `filter` met. `explain` quotes it."""
+    preferred_devices: Sequence[DeviceId] = ()
+    """The devices that `reserve` tries before all others. `reserved` sets them, so that a reservation keeps its own."""
 
     def __post_init__(self) -> None:
         self.index = self.view.index(DeviceIndex)
         self._released = released_claims(self.view)
         """The claims that count as deallocated, because a what-if has removed all their consumers."""
 
-    def add(self, rows: Mask | None, claims: Sequence[Claim], extra: Claim | None, spec: str) -> None:
-        """Add the variant for the Nodes `rows`, on which the Pod has `claims`.
+    def add_variant(
+        self, rows: Mask | None, claims: Sequence[Claim], extended_claim: Claim | None, extended_spec: str
+    ) -> None:
+        """Add the variant for the Nodes `rows`, on which the Pod has `claims`. None means all Nodes.
 
-        If these Nodes need a claim for extended resources, `extra` is that claim and `spec` is its ExtendedClaim as
-        JSON.
+        If these Nodes need a claim for extended resources, that is `extended_claim`, and `extended_spec` is its
+        ExtendedClaim as JSON. Sets `refusal` if a pending claim can be allocated on no Node.
         """
         self._switch_shared_usage()
         builder = VariantBuilder(self.item, self.view, self.index, self._assumed)
-        variant = builder.build(rows, claims, extra, spec)
+        variant = builder.build(rows, claims, extended_claim, extended_spec)
         self.variants.append(variant)
         if self.refusal is None:
             self.refusal = builder.first_refusal(variant.pending)
@@ -102,7 +109,7 @@ class Demand:
         invalid_rows = rows[codes == DeviceReason.INVALID]
         if invalid_rows.size:
             # The cache has only codes. Search one of the Nodes again to get the error's text.
-            self.invalid = self.solve(int(invalid_rows[0])).invalid
+            self.last_filter_error = self.solve(int(invalid_rows[0])).invalid
             codes[:] = DeviceReason.INVALID
         return codes
 
@@ -114,7 +121,7 @@ class Demand:
 
         is_usable = np.ones(len(rows), np.bool_)
         for claim, allocation in variant.allocated:
-            is_usable &= self.available(claim, allocation)[rows]
+            is_usable &= self.nodes_that_can_use(claim, allocation)[rows]
 
         codes = np.zeros(len(rows), np.uint8)
         codes[~is_usable] = DeviceReason.UNAVAILABLE
@@ -122,14 +129,14 @@ class Demand:
             codes[is_usable] = self._search_nodes(variant, rows[is_usable])
         return codes
 
-    def available(self, claim: Claim, allocation: Allocation) -> Mask:
+    def nodes_that_can_use(self, claim: Claim, allocation: Allocation) -> Mask:
         """Return the Nodes on which an allocated claim can be used."""
         if failed_device(claim, allocation, self.index):
             return np.zeros(len(self.view.columns), np.bool_)
         nodes = nodes_matching_selector(allocation.node_selector, self.view)
         # A device with `skipNodeOperations` needs a Node whose kubelet supports that.
         if any(result.skip_node_operations for result in allocation.results):
-            return nodes & skipping_nodes(self.view)
+            return nodes & nodes_that_can_skip_operations(self.view)
         return nodes
 
     # --- score ----------------------------------------------------------------------------------------------------
@@ -154,7 +161,7 @@ class Demand:
         return scores
 
     def _score_pending_claims(self, variant: Variant, rows: Rows) -> Int64s:
-        self._search_nodes(variant, rows)  # caches the scores that are missing
+        self._search_nodes(variant, rows)  # called only to fill the cache that is read below
         layout = self.index.layout(self.view)
         cache = layout.results(shape_of(variant.pending))
         site_numbers = layout.site_of[rows]
@@ -166,16 +173,16 @@ class Demand:
         """Return an assumption for each of the Pod's claims on a feasible row."""
         if not self.variant(row).pending:
             return self.assumptions(row, picks=())
-        return self.assumptions(row, self.preferred(row).picks)
+        return self.assumptions(row, self.solve_with_preferences(row).picks)
 
-    def preferred(self, row: int) -> DeviceSolution:
-        """Search one Node. Prefer the devices in `self.first`, and avoid those on which an earlier bind has failed."""
+    def solve_with_preferences(self, row: int) -> DeviceSolution:
+        """Search one Node. Try `preferred_devices` first, and avoid those on which an earlier bind has failed."""
         failed_devices: list[DeviceId] = []
         for refusal in self.view.index(Refusals).of(self.item, self.item.claim_names):
             failed_devices += refusal.devices
 
-        solution = self.solve(row, first=self.first, last=failed_devices)
-        is_reordered = bool(self.first or failed_devices)
+        solution = self.solve(row, first=self.preferred_devices, last=failed_devices)
+        is_reordered = bool(self.preferred_devices or failed_devices)
         has_failed = solution.code != 0
         if is_reordered and has_failed:
             # In another order, the search may reach its limit where the filter's did not.
@@ -224,6 +231,7 @@ class Demand:
         return DeviceSearch(shape_of(claims), self.index.classes, site, self.index.usage.uses, NODE_STEPS)
 
     def _search_nodes(self, variant: Variant, rows: Rows) -> Codes:
+        """Return the code of each row. Sites without a cached result are searched, which caches their scores too."""
         self._switch_shared_usage()
         return search_nodes(variant.pending, rows, self.index.layout(self.view), self.index)
 

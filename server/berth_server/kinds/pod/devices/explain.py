@@ -104,7 +104,7 @@ def nearest(demand: Demand, rows: Rows, code: int) -> Nearest:
 def _refusal_on_all_nodes(demand: Demand, code: int) -> DeviceRefusal | None:
     if demand.refusal is not None:
         return demand.refusal
-    return demand.invalid if code == DeviceReason.INVALID else None
+    return demand.last_filter_error if code == DeviceReason.INVALID else None
 
 
 # --- finding the nearest Node -------------------------------------------------------------------------------------
@@ -170,7 +170,9 @@ def _describe_unavailable_claim(demand: Demand, row: int) -> str:
         return f"{variant.leftover_claim.title} is left from an earlier attempt and has to be deleted"
 
     claim, allocation = next(
-        (claim, allocation) for claim, allocation in variant.allocated if not demand.available(claim, allocation)[row]
+        (claim, allocation)
+        for claim, allocation in variant.allocated
+        if not demand.nodes_that_can_use(claim, allocation)[row]
     )
     if failure := failed_device(claim, allocation, demand.index):
         return failure

@@ -2,8 +2,13 @@
 
 A container may ask for `example.com/gpu: 2`. A Node with a device plugin lists that resource as allocatable, and
 NodeResourcesFit checks it. On other Nodes, a DeviceClass with `extendedResourceName: example.com/gpu` can *back* the
-resource: the scheduler then creates a claim for two devices of that class. This module decides which resources are
-served in that way, and builds the claim. `claim_writes` creates it.
+resource: the scheduler then creates a claim for two devices of that class. This module only builds the claim, and
+`claim_writes` creates it. It answers three questions, in this order:
+
+1. Which of the Pod's resources does Berth serve with devices? `delegated_resources`.
+2. Which claim does the Pod need on which Nodes? That depends on what each Node lacks: `claims_needed_by_nodes`.
+3. Which container gets which of the claim's devices? Init containers borrow from later ones, so the claim may be
+   smaller than the sum of the requests: `_share_between_containers`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -47,6 +52,16 @@ class ExtendedClaim(msgspec.Struct, frozen=True):
     mappings: list[RequestMapping]
 
 
+class ClaimNeed(NamedTuple):
+    """The claim for extended resources that a Pod needs on some of the Nodes."""
+
+    nodes: Mask
+    claim: Claim | None
+    """None if these Nodes advertise all the resources themselves."""
+    spec_json: str
+    """The claim's ExtendedClaim as JSON, or empty without a claim."""
+
+
 class _BackedResource(NamedTuple):
     """An extended resource, and the name of the DeviceClass that backs it."""
 
@@ -82,7 +97,7 @@ def backing_classes(item: Item, view: View) -> dict[str, Class]:
     return classes
 
 
-def why_unavailable(view: View) -> str:
+def why_claims_cannot_serve(view: View) -> str:
     """Return why this cluster cannot serve extended resources with claims, or "" if it can."""
     if reason := why_claims_unwritable(view):
         return reason
@@ -105,7 +120,7 @@ def delegated_resources(item: Item, view: View) -> Mapping[str, Class]:
     classes = backing_classes(item, view)
     if not classes:
         return {}
-    if unlisted_resource(view) or why_unavailable(view):
+    if unlisted_resource(view) or why_claims_cannot_serve(view):
         return {}  # Berth cannot list the devices, or the cluster cannot take such a claim
     return {resource: device_class for resource, device_class in classes.items() if _can_evaluate(device_class)}
 
@@ -117,26 +132,23 @@ def _can_evaluate(device_class: Class) -> bool:
 
 def find_extended_claim(index: DeviceIndex, item: Item) -> Claim | None:
     """Return the claim that a scheduler has created for the Pod's extended resources, or None."""
-    for claim in index.linked(item.uid):
+    for claim in index.claims_owned_or_used_by(item.uid):
         if claim.stored.extended and claim.stored.controller == item.uid:
             return claim
     return None
 
 
-def variants(item: Item, view: View, classes: Mapping[str, Class]) -> Iterator[tuple[Mask, Claim | None, str]]:
-    """Group the Nodes by which of the resources in `classes` they lack.
-
-    Yield each group's mask, the claim that the Pod needs there, and the claim's ExtendedClaim as JSON. For the Nodes
-    that lack nothing, the claim is None and the JSON is empty.
-    """
+def claims_needed_by_nodes(item: Item, view: View, classes: Mapping[str, Class]) -> Iterator[ClaimNeed]:
+    """Group the Nodes by which of the resources in `classes` they lack, and yield what the Pod needs on each group."""
     for lacked_resources, rows in _group_nodes_by_lack(view, classes).items():
         if not lacked_resources:
-            yield rows, None, ""
+            yield ClaimNeed(rows, claim=None, spec_json="")
             continue
         requests, spec_json = _build_spec(needs_of(item).extended, lacked_resources)
         resource_names = ", ".join(lacked.resource for lacked in lacked_resources)
         origin = f"extended resource {resource_names}"
-        yield rows, Claim(item.namespace, _claim_name(item, spec_json), requests, origin=origin), spec_json
+        claim = Claim(item.namespace, _claim_name(item, spec_json), requests, origin=origin)
+        yield ClaimNeed(rows, claim, spec_json)
 
 
 def _group_nodes_by_lack(view: View, classes: Mapping[str, Class]) -> dict[tuple[_BackedResource, ...], Mask]:
@@ -221,12 +233,12 @@ def _request_for_largest_shortfall(
     lenders_of: Mapping[ExtendedRequest, Sequence[ExtendedRequest]],
 ) -> ExtendedRequest | None:
     """Return the extra request that the init containers share, or None if each can borrow enough."""
-    candidates = []
+    shortfall_requests = []
     for borrower, lenders in lenders_of.items():
         shortfall = _shortfall(borrower, lenders)
         if shortfall > 0:
-            candidates.append(replace(borrower, count=shortfall))
-    return max(candidates, key=lambda request: request.count, default=None)
+            shortfall_requests.append(replace(borrower, count=shortfall))
+    return max(shortfall_requests, key=lambda request: request.count, default=None)
 
 
 def _request_name(request: ExtendedRequest) -> str:

@@ -1,7 +1,12 @@
 """An incremental index of the device pools, DeviceClasses and ResourceClaims of a cluster.
 
 The state calls `apply` for each change of such an object. Claims and classes are parsed at once. Pools and the layout
-of the Nodes cost more, so a change only marks them as outdated, and they are rebuilt when a Pod next needs them.
+of the Nodes cost more, so a change only marks them as outdated, and they are rebuilt when a Pod next needs them:
+
+    slices, taint rules, kept counters  ->  pools (`build_pools`)  ->  the devices that each Node reaches (`layout`)
+
+The index also owns `usage`, the one table of the devices that are in use. Views differ in that, so each reader switches
+the table to its own view first. A change of the table makes the layout forget the cached searches of the device's pool.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -54,7 +59,7 @@ class DeviceIndex:
         # What the pools of devices are built from.
         self._slices: dict[PoolId, dict[str, SliceSpec]] = {}
         self._rules: dict[str, RuleSpec] = {}
-        self.kept: dict[PoolId, dict[str, Counters]] = {}
+        self.kept_counters: dict[PoolId, dict[str, Counters]] = {}
         """The counters of allocated devices that their slices no longer show, by pool and device name.
 
         Without them, the devices that overlap with such a device would look free. The module `kept_counters` stores
@@ -83,7 +88,7 @@ class DeviceIndex:
         """Return the devices that each of the view's Nodes reaches. An outdated layout is rebuilt first."""
         if self._facets_of_layout is not view.pool.facets:
             for _ in self.build_pools():
-                pass
+                pass  # build them all now, without a pause
             self._layout.rebuild(self._built_pools.values(), view)
             self._facets_of_layout = view.pool.facets
         return self._layout
@@ -96,11 +101,11 @@ class DeviceIndex:
             # During an earlier yield, the pool may have been removed, or built by another caller.
             if pool_id not in self._slices or pool_id in self._built_pools:
                 continue
-            kept_counters = self.kept.get(pool_id, {})
+            kept_counters = self.kept_counters.get(pool_id, {})
             self._built_pools[pool_id] = build_pool(pool_id, self._slices[pool_id], self._rules.values(), kept_counters)
             yield
 
-    def linked(self, uid: str) -> list[Claim]:
+    def claims_owned_or_used_by(self, uid: str) -> list[Claim]:
         """Return the claims that the object with this UID controls or is a consumer of, ordered by name."""
         return [self.claims[key] for key in sorted(self._claim_keys_by_uid.get(uid, ()))]
 
@@ -108,13 +113,9 @@ class DeviceIndex:
         """Return the slices of all generations of a pool, by name."""
         return self._slices.get(pool, {})
 
-    def allocated(self, pool: PoolId) -> set[str]:
-        """Return the names of the pool's devices that are in a stored allocation. Reservations do not count.
-
-        This switches the shared `usage` to a view without assumptions.
-        """
+    def switch_usage_to_stored_allocations(self) -> None:
+        """Make the shared `usage` count what the API server has stored, without reservations or what-ifs."""
         self.usage.switch_to(assumed={}, released=frozenset())
-        return {name for _, _, name in self.usage.uses.in_pool(pool)}
 
     def taints(self, device: DeviceId) -> list[DeviceTaint]:
         """Return the taints of a device, also if its pool is incomplete or no longer has it."""
@@ -143,7 +144,7 @@ class DeviceIndex:
 
         This switches the shared `usage` to a view without assumptions.
         """
-        self.usage.switch_to(assumed={}, released=frozenset())
+        self.switch_usage_to_stored_allocations()
         claims_by_device: dict[DeviceId, list[Claim]] = {}
         for device, shares in self.usage.uses.items():
             if len(shares) > 1 and None in shares:  # an exclusive allocation is listed as None, in place of a share
@@ -174,7 +175,7 @@ class DeviceIndex:
                 self._outdate_pools(self._slices.keys())  # a rule may taint devices of any pool
             case _:  # KEPT_COUNTERS
                 pool_id, counters = kept_of(related)
-                self.kept[pool_id] = counters
+                self.kept_counters[pool_id] = counters
                 self._outdate_pools([pool_id])
 
     def _remove(self, related: Related) -> None:
@@ -191,7 +192,7 @@ class DeviceIndex:
                 self._outdate_pools(self._slices.keys())
             case _:  # KEPT_COUNTERS
                 pool_id, _ = kept_of(related)
-                del self.kept[pool_id]
+                del self.kept_counters[pool_id]
                 self._outdate_pools([pool_id])
 
     def _add_claim(self, claim: Claim) -> None:

@@ -2,7 +2,7 @@
 
 Counters are resources that devices share, such as the memory that the partitions of one GPU consume. An allocation
 names its devices, but not what they consume. If a driver removes an allocated partition from its slices, or publishes
-it with fewer counters, the partitions that overlap it would look free. The earlier consumption is then stored as a
+it with fewer counters, the partitions that overlap it would look free. The earlier consumption is then *kept*, as a
 related object for the pool, until the device is deallocated or is published as before.
 
 This memory does not survive a restart. `counter_ledger` then does not guess what a removed device consumes: it allows
@@ -25,7 +25,7 @@ from berth_server.state.cluster import ClusterState
 
 
 def remember_counters(state: ClusterState, before: Related | None, after: Related | None) -> None:
-    """Update the remembered counters after a related object was added, changed or removed.
+    """Update the kept counters after a related object was added, changed or removed.
 
     The state must already show the change. Only slices and claims matter.
     """
@@ -41,6 +41,7 @@ def _update_after_slice_change(state: ClusterState, changed_slice: Related, *, e
     """`changed_slice` is the slice as it was before the change, or the new slice if it did not exist before."""
     spec = slice_of(changed_slice)
     pool = (spec.driver, spec.pool.name)
+    # The index shows the change already. Undo it in a copy, to get the pool's slices as they were.
     earlier_slices = dict(_index(state).slices(pool))
     earlier_slices.pop(changed_slice.name, None)
     if existed_before:
@@ -50,7 +51,7 @@ def _update_after_slice_change(state: ClusterState, changed_slice: Related, *, e
 
 def _update_after_claim_change(state: ClusterState, earlier_claim: Related) -> None:
     """Forget the devices of a claim that has been deallocated."""
-    if not _index(state).kept:
+    if not _index(state).kept_counters:
         return
     pools = set()
     for device_id, _ in uses_of(claim_of(earlier_claim).allocation):
@@ -63,36 +64,37 @@ def _update_after_claim_change(state: ClusterState, earlier_claim: Related) -> N
 def _update_pool(state: ClusterState, pool: PoolId, earlier_slices: Mapping[str, SliceSpec]) -> None:
     """Store what the pool's allocated devices consumed, if that is more than the driver publishes now."""
     index = _index(state)
-    remembered = index.kept.get(pool, {})
+    kept = index.kept_counters.get(pool, {})
     had_counters = any(device.consumes_counters for spec in earlier_slices.values() for device in spec.devices or ())
-    if not remembered and not had_counters:
+    if not kept and not had_counters:
         return
 
-    to_remember = _counters_to_remember(index, pool, earlier_slices)
-    related = kept_object(pool, to_remember)
-    if not to_remember:
+    index.switch_usage_to_stored_allocations()  # reservations do not count
+    allocated_names = {name for _driver, _pool, name in index.usage.uses.in_pool(pool)}
+    to_keep = _counters_to_keep(index, pool, allocated_names, earlier_slices)
+    related = kept_object(pool, to_keep)
+    if not to_keep:
         state.remove_related(related.key)
-    elif to_remember != remembered:
+    elif to_keep != kept:
         state.put_related(related)
 
 
-def _counters_to_remember(
-    index: DeviceIndex, pool: PoolId, earlier_slices: Mapping[str, SliceSpec]
+def _counters_to_keep(
+    index: DeviceIndex, pool: PoolId, allocated_names: set[str], earlier_slices: Mapping[str, SliceSpec]
 ) -> dict[str, Counters]:
     """Return, by name, the allocated devices that are no longer published, or are published with fewer counters."""
-    allocated_names = index.allocated(pool)
-    remembered = index.kept.get(pool, {})
+    kept = index.kept_counters.get(pool, {})
     published_before = _published_counters(earlier_slices, allocated_names)
     published_now = _published_counters(index.slices(pool), allocated_names)
 
-    to_remember = {}
+    to_keep = {}
     for name in sorted(allocated_names):
-        if name not in remembered and name not in published_before:
+        if name not in kept and name not in published_before:
             continue  # nothing is known about what the device consumed earlier
-        consumed = larger_counters(remembered.get(name, {}), published_before.get(name, {}))
+        consumed = larger_counters(kept.get(name, {}), published_before.get(name, {}))
         if name not in published_now or not _covers(published_now[name], consumed):
-            to_remember[name] = consumed
-    return to_remember
+            to_keep[name] = consumed
+    return to_keep
 
 
 def _covers(published: Counters, consumed: Counters) -> bool:

@@ -6,6 +6,9 @@ A *Site* is the list of devices that a Node reaches. Nodes with the same list sh
 Results are cached for each shape and Site. An allocation outdates only the results of the Sites that reach its pools.
 For example, with 1,000 Nodes that each have their own GPUs, the first replica searches 1,000 Sites. The second replica
 searches only the Site on which the first was placed.
+
+Two Nodes that reach the same devices still get different Sites if one of the devices has `skipNodeOperations`, and only
+one of the two kubelets supports that.
 """
 
 from collections.abc import Collection, Iterable
@@ -18,63 +21,21 @@ from berth_server.kinds.pod.devices.claims import Requests
 from berth_server.kinds.pod.devices.cost_limit import SelectorCostLimit
 from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS, Device, DevicePool, PoolId, Site
 from berth_server.kinds.pod.devices.objects import Reach
+from berth_server.kinds.pod.devices.site_results import NEW_SITE, SiteResults
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.node_masks import any_term
 from berth_server.kinds.pod.model.node_selectors import compile_node_selector
 from berth_server.objects.faults import Faults
-from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows, View
 
-UNKNOWN: Final = -1
-"""The filter code of a Site that has no cached result."""
-
-# Evaluating selectors on many devices would block the event loop, and a search cannot pause. So the module `warm_up`
-# evaluates them beforehand in short steps, which fills the devices' caches. These are the values of
-# `SiteResults.warmth`, which says on which of a Site's devices that has been done.
-COLD = 0
-"""On no device."""
-FIRST_FREE = 1
-"""On the first free devices, which are all that the search is likely to look at."""
-ALL_DEVICES = 2
-"""On every device, so that no allocation makes the Site cold again."""
-
 _MAX_SHAPES: Final = 64
-_NEW_SITE: Final = -1
-"""The earlier number of a Site that did not exist before. As an index, it selects the last entry of an array."""
 
 Shape = tuple[Requests, ...]
+"""The requests of each claim that a Pod needs allocated."""
 _PartRef = tuple[DevicePool, int]
 """A pool, and an index into its `parts`. A part is a group of devices that the same Nodes reach."""
 _SiteKey = tuple[tuple[_PartRef, ...], bool]
 """Identifies a Site: the parts that a Node reaches, and `Site.skips_operations`."""
-
-
-class SiteResults(Frozen):
-    """The cached search results of one shape. Each array has one entry for each Site."""
-
-    codes: NDArray[np.int8]
-    """0 if the claims can be allocated, a DeviceReason if they cannot, or UNKNOWN."""
-    scores: NDArray[np.int64]
-    """The score of the allocation that the search found. Earlier entries of prioritized lists score higher."""
-    warmth: NDArray[np.int8]
-    """COLD, FIRST_FREE or ALL_DEVICES."""
-
-    @classmethod
-    def unknown(cls, site_count: int) -> "SiteResults":
-        """Return the results before any search."""
-        return cls(
-            codes=np.full(site_count, UNKNOWN, np.int8),
-            scores=np.zeros(site_count, np.int64),
-            warmth=np.full(site_count, COLD, np.int8),
-        )
-
-    def renumbered(self, old_numbers: list[int]) -> "SiteResults":
-        """Return the results for a rebuilt list of Sites, given each Site's earlier number or _NEW_SITE."""
-        # Append the values of a new Site, so that the index _NEW_SITE selects them.
-        codes = np.append(self.codes, np.int8(UNKNOWN))
-        scores = np.append(self.scores, 0)
-        warmth = np.append(self.warmth, np.int8(COLD))
-        return SiteResults(codes[old_numbers], scores[old_numbers], warmth[old_numbers])
 
 
 class Layout:
@@ -102,9 +63,9 @@ class Layout:
         sites = []
         old_numbers = []
         for key in number_by_key:
-            old_number = self._number_by_key.get(key, _NEW_SITE)
+            old_number = self._number_by_key.get(key, NEW_SITE)
             old_numbers.append(old_number)
-            sites.append(_build_site(key) if old_number == _NEW_SITE else self.sites[old_number])
+            sites.append(_build_site(key) if old_number == NEW_SITE else self.sites[old_number])
 
         self.sites = sites
         self.site_of = np.array(number_of_row, np.intp)
@@ -135,10 +96,7 @@ class Layout:
         if not numbers:
             return
         for results in self._results.values():
-            results.codes[numbers] = UNKNOWN
-            # Other devices may be the first free ones now. This bit mask turns FIRST_FREE (1) into COLD (0), and leaves
-            # ALL_DEVICES (2) as it is.
-            results.warmth[numbers] &= ALL_DEVICES
+            results.outdate(numbers)
 
     def outdate_all(self) -> None:
         """Forget all results."""
@@ -157,7 +115,7 @@ def nodes_matching_selector(selector: Any, view: View) -> NDArray[np.bool_]:
     return any_term(view, terms or ())
 
 
-def skipping_nodes(view: View) -> NDArray[np.bool_]:
+def nodes_that_can_skip_operations(view: View) -> NDArray[np.bool_]:
     """Return the mask of the Nodes whose kubelet can use a device without calling its driver's plugin.
 
     The mask is cached, so the caller must not change it.
@@ -181,7 +139,7 @@ def _site_keys_of_nodes(pools: Collection[DevicePool], view: View) -> Iterable[_
             for row in _rows_that_reach(part.reach, view):
                 parts_of_row[row].append((pool, part_index))
                 if needs_support:
-                    skips_operations[row] = bool(skipping_nodes(view)[row])
+                    skips_operations[row] = bool(nodes_that_can_skip_operations(view)[row])
     return zip(map(tuple, parts_of_row), skips_operations, strict=True)
 
 

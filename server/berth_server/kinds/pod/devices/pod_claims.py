@@ -81,7 +81,7 @@ def freed_by(index: DeviceIndex, removed: Collection[str]) -> frozenset[ClaimKey
     """Return the claims that would lose their last consumer if the objects with the UIDs `removed` were gone."""
     freed = set()
     for uid in removed:
-        for claim in index.linked(uid):
+        for claim in index.claims_owned_or_used_by(uid):
             if claim.consumers and all(consumer.uid in removed for consumer in claim.consumers):
                 freed.add(claim.key)
     return frozenset(freed)
@@ -174,7 +174,7 @@ class _TemplateEntry(Frozen):
             name = unused_name(self.item, self.entry.name, self.view.assumed(DYNAMIC_RESOURCES))
             return Claim(self.item.namespace, name, requests, origin=origin)
 
-        for claim in self.index.linked(self.group.uid):
+        for claim in self.index.claims_owned_or_used_by(self.group.uid):
             if claim.stored.controller == self.group.uid and claim.stored.entry == self.entry.name:
                 return claim
         # All members get the same made-up name, so that they share one imagined claim. The prefix OF_GROUP has a

@@ -48,12 +48,12 @@ def demand_of(item: Item, view: View, assumed: Assumed | None = None) -> Demand 
         assumed = _allocations_of_others(item, view, {claim.key for claim in claims})
     demand = Demand(item, view, assumed)
     if not extended_classes:
-        demand.add(rows=None, claims=claims, extra=None, spec="")  # the same claims on all Nodes
+        demand.add_variant(rows=None, claims=claims, extended_claim=None, extended_spec="")  # the same on all Nodes
         return demand
 
     # The Nodes that do not advertise an extended resource need an extra claim for it.
-    for rows, extra_claim, extra_claim_json in extended.variants(item, view, extended_classes):
-        demand.add(rows, claims, extra_claim, extra_claim_json)
+    for need in extended.claims_needed_by_nodes(item, view, extended_classes):
+        demand.add_variant(need.nodes, claims, need.claim, need.spec_json)
     return demand
 
 
@@ -115,7 +115,7 @@ def held_devices(demand: Demand, row: int) -> Assumptions:
     if variant.excess_selector_cost:
         return ()  # no search may run
 
-    solution = demand.preferred(row)
+    solution = demand.solve_with_preferences(row)
     if not _has_succeeded(solution):
         solution = _solve_as_pods_end(demand, row)
     if not _has_succeeded(solution):

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 from berth_server.kinds.pod.devices import extended
 from berth_server.kinds.pod.devices.claim_patches import deallocation_write, deletion_writes
-from berth_server.kinds.pod.devices.claim_writes import is_idle
+from berth_server.kinds.pod.devices.claim_writes import has_unneeded_allocation
 from berth_server.kinds.pod.devices.claims import Claim
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.resources import why_claims_unwritable
@@ -48,9 +48,9 @@ def _find_restricting_claim(demand: Demand, reached: Callable[[], Rows]) -> Clai
     # A variant has the claims that the Pod needs on one subset of the Nodes.
     for variant in demand.variants:
         for claim, allocation in variant.allocated:
-            if not is_idle(demand.item, claim, demand.view):
+            if not has_unneeded_allocation(demand.item, claim, demand.view):
                 continue
-            is_usable_by_row = demand.available(claim, allocation)
+            is_usable_by_row = demand.nodes_that_can_use(claim, allocation)
             if not is_usable_by_row[reached()].all():
                 return claim
     return None

@@ -56,5 +56,5 @@ def reserve_preferring(cycle: Cycle, row: int, devices: Sequence[ReservedDevice]
     # Each plugin that reserves something has a PreFilter result. That of the plugin for devices is a Demand.
     for _, _, prepared in cycle.reservers():
         if isinstance(prepared, Demand):
-            prepared.first = [device.id for device in devices]  # its search tries these before all others
+            prepared.preferred_devices = [device.id for device in devices]
     return cycle.reserve(row)

@@ -18,9 +18,10 @@ from berth_server.kinds.pod.devices.allocator import AllocationError, DeviceSear
 from berth_server.kinds.pod.devices.claims import Claim, Option
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.inventory import INCOMPLETE, DeviceId, Site
-from berth_server.kinds.pod.devices.layout import UNKNOWN, Layout, Shape
+from berth_server.kinds.pod.devices.layout import Layout, Shape
 from berth_server.kinds.pod.devices.picks import Pick
 from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
+from berth_server.kinds.pod.devices.site_results import UNKNOWN
 from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows
 

@@ -24,10 +24,10 @@ from berth_server.kinds.pod.devices.claims import Claim, Option, Requests
 from berth_server.kinds.pod.devices.cost_limit import is_oversized, selectors_of
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.inventory import Site
-from berth_server.kinds.pod.devices.layout import ALL_DEVICES, COLD, FIRST_FREE
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
 from berth_server.kinds.pod.devices.selectors import Selectors, compile_device_selector
+from berth_server.kinds.pod.devices.site_results import ALL_DEVICES, COLD, FIRST_FREE
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.item import Item
 from berth_server.state.view import View
@@ -64,7 +64,7 @@ def _extra_claims(item: Item, view: View) -> list[Claim | None]:
     extended_classes = extended.delegated_resources(item, view)
     if not extended_classes:
         return [None]
-    return [claim for _rows, claim, _json in extended.variants(item, view, extended_classes)]
+    return [need.claim for need in extended.claims_needed_by_nodes(item, view, extended_classes)]
 
 
 def _warm_up_claims(claims: Sequence[Claim], view: View) -> Iterator[None]:
