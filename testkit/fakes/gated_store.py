@@ -84,8 +84,8 @@ class GatedStore:
         write = HeldWrite(ref, dict(status), version, asyncio.get_running_loop().create_future())
         return await self._hold(write)
 
-    async def minor(self) -> int:
-        return await self.api.minor()
+    async def minor_version(self) -> int:
+        return await self.api.minor_version()
 
     async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:
         if error := self.admit(ref.name, target):

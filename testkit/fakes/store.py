@@ -31,7 +31,7 @@ class DeafStore:
     async def apply(self, write: ObjectWrite) -> Identity:
         raise AssertionError(f"nobody writes {write.title} in this test")
 
-    async def minor(self) -> int:
+    async def minor_version(self) -> int:
         return 38
 
     async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:

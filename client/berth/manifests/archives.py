@@ -1,7 +1,13 @@
 """Unpacks gzip files, and lists the members of tar and zip archives, for `sources`.
 
-An archive may be damaged or hostile, and the standard library reads whatever a header announces, even a file name of
-gigabytes. It therefore gets the archive wrapped in a `_LimitedReader`, which limits its reads.
+An archive may be damaged or hostile. `sources` limits the content of the members that it reads, but the standard
+library can use up memory or time before it returns any content. This module guards against that:
+
+- Huge headers, such as a file name of gigabytes. The library gets the archive wrapped in a `_LimitedReader`.
+- A single read that unpacks to far more than was asked for, as with bzip2 in a zip archive. The same wrapper then
+  returns only a few compressed bytes at a time.
+- Very many empty entries, and large tar members that are skipped but must still be decompressed.
+- Tar headers that lead back to an earlier entry, and a truncated tar archive that seems complete.
 """
 
 import gzip
@@ -22,16 +28,16 @@ _MAX_HEADER_BYTES: Final = 2**20
 """The most bytes in the headers of one tar entry, and in the headers and padding of a gzip file."""
 _MAX_TAR_GLOBAL_FIELDS: Final = 100
 """The most global pax fields of a tar archive. tarfile copies them for each entry. `git archive` writes one."""
-_ZIP_INDEX: Final = 32 * 2**20
+_MAX_ZIP_INDEX_BYTES: Final = 32 * 2**20
 """The most bytes in the index of a zip archive, which lists its entries. This is enough for about 250,000 entries."""
 _MAX_UNSIZED_READ: Final = 2**17
 """What `read()` without a size returns at most. zipfile reads only its smaller end record and comment that way."""
 _MANY_ENTRIES: Final = 50_000
 _MIN_AVERAGE_BYTES: Final = 256
 """Empty entries take time but count towards no size limit, so many entries must have this many bytes on average."""
-_STEP_BY_ZIP_METHOD: Final = {zipfile.ZIP_STORED: None, zipfile.ZIP_DEFLATED: None, zipfile.ZIP_LZMA: 4096}
-"""A step is the most compressed bytes that one read may return. None means no limit."""
-_SMALLEST_STEP: Final = 64
+_MAX_READ_BY_ZIP_METHOD: Final = {zipfile.ZIP_STORED: None, zipfile.ZIP_DEFLATED: None, zipfile.ZIP_LZMA: 4096}
+"""The most compressed bytes that one read may return, by compression method. None means no limit."""
+_MAX_READ_OF_OTHER_METHODS: Final = 64
 """The limit of one read for any other compression method.
 
 Except for deflate, zipfile decompresses all that it reads at once, and 40 bytes of bzip2 can hold 45 MB.
@@ -42,7 +48,7 @@ class _LimitedReader(io.BufferedIOBase):
     """A file with limited reads. It is in one of two modes, and starts in the first.
 
     While headers are read, `header_bytes` counts them, and more than `header_limit` raises TooLargeError. While content
-    is read, nothing is counted, but one read returns at most `step` bytes, if that is set.
+    is read, nothing is counted, but one read returns at most `max_read` bytes, if that is set.
     """
 
     def __init__(self, file: IO[bytes], header_limit: int) -> None:
@@ -50,7 +56,7 @@ class _LimitedReader(io.BufferedIOBase):
         self._header_limit = header_limit
         self._is_reading_headers = True
         self.header_bytes = 0
-        self.step: int | None = None
+        self.max_read: int | None = None
 
     def start_headers(self) -> None:
         """Count the following reads as the headers of a new entry."""
@@ -66,7 +72,7 @@ class _LimitedReader(io.BufferedIOBase):
             size = _MAX_UNSIZED_READ
         if self._is_reading_headers:
             return self._read_headers(size)
-        return self._file.read(min(size, self.step) if self.step else size)
+        return self._file.read(min(size, self.max_read) if self.max_read else size)
 
     def _read_headers(self, size: int) -> bytes:
         allowed_bytes = self._header_limit - self.header_bytes
@@ -109,6 +115,7 @@ def tar_members(file: IO[bytes], budget: Budget) -> Iterator[Member]:
     """Yield the files of a tar archive. Each must be read before the next one is taken."""
     limited = _LimitedReader(file, _MAX_HEADER_BYTES)
     totals = _TarTotals(budget)
+    # tarfile reads the headers of the first entry on opening, and those of each further entry in `next`.
     with tarfile.open(fileobj=limited, mode="r:") as archive:
         extract = cast("Callable[..., IO[bytes]]", archive.extractfile)  # it returns None only for what is no file
         while entry := archive.next():
@@ -139,9 +146,9 @@ class _TarTotals:
         _refuse_many_empty_entries(self._entries, self._content_bytes)
         self._budget.check_expansion(self._header_bytes)  # headers, too, can be a decompression bomb
         # Members that are skipped count here too, because they must be decompressed to reach the next one. The offset
-        # includes the earlier members, so `alone` keeps the budget from adding them again.
+        # includes the earlier members, so the budget must not add them again.
         end_of_entry = entry.offset_data + entry.size
-        self._budget.check_size(end_of_entry, alone=True)
+        self._budget.check_size_alone(end_of_entry)
 
 
 def _refuse_hostile_header(archive: tarfile.TarFile, entry: tarfile.TarInfo) -> None:
@@ -163,7 +170,7 @@ def _refuse_truncated_tar(archive: tarfile.TarFile, file: IO[bytes]) -> None:
 
 def zip_members(file: IO[bytes]) -> Iterator[Member]:
     """Yield the files of a zip archive. Each must be read before the next one is opened."""
-    limited = _LimitedReader(file, _ZIP_INDEX)
+    limited = _LimitedReader(file, _MAX_ZIP_INDEX_BYTES)
     with zipfile.ZipFile(limited) as archive:  # reads the list of entries
         limited.start_content()
         entries = archive.infolist()
@@ -175,12 +182,12 @@ def zip_members(file: IO[bytes]) -> Iterator[Member]:
 
 
 def _open_zip_entry(archive: zipfile.ZipFile, entry: zipfile.ZipInfo, limited: _LimitedReader) -> IO[bytes]:
-    limited.step = None  # the entry's own header must be read whole
+    limited.max_read = None  # the entry's own header must be read whole
     try:
         member = archive.open(entry)
     except RuntimeError:
         raise ValueError(f"{entry.filename} is encrypted or in an unknown format; unpack the archive") from None
-    limited.step = _STEP_BY_ZIP_METHOD.get(entry.compress_type, _SMALLEST_STEP)
+    limited.max_read = _MAX_READ_BY_ZIP_METHOD.get(entry.compress_type, _MAX_READ_OF_OTHER_METHODS)
     return member
 
 

@@ -9,12 +9,17 @@ from typing import Any, Final
 
 from berth.manifests.scalars import resolve
 
-NESTED: Final = object()
+NO_VALUE_ON_LINE: Final = object()
 """Stands for a value that is on the following lines, or is null."""
-COMPLEX: Final = object()
+NEEDS_FULL_PARSER: Final = object()
 """Stands for a value that needs the full parser, such as a block scalar or a string with escapes."""
 ParsedLine = tuple[int, bool, str | None, Any]
-"""The column of the key or value, whether a dash precedes it, the key, and the value. A plain tuple unpacks fastest."""
+"""The column of the key or value, whether a dash precedes it, the key, and the value. A plain tuple unpacks fastest.
+
+For example, `  - name: web` is `(4, True, "name", "web")`, and `- 5` is `(2, True, None, 5)`. In place of a scalar, the
+value may be one of the two markers above, or the class `dict` for `{}` or `list` for `[]`. A result is cached and
+shared, so it cannot hold a container that the reader's caller may change.
+"""
 
 # An unquoted word in which no character has a special meaning in YAML, such as `nginx:1.27`.
 _WORD: Final = (
@@ -49,7 +54,7 @@ class UnusualError(Exception):
 def parse_line(line: str) -> ParsedLine:
     """Split one line into its parts. Raises UnusualError, also for a key that is not a string, such as `1` or `on`."""
     full_match = _LINE.fullmatch(line)
-    # If only the start of the line matches, the dash and the key are still known, and the value is complex.
+    # If only the start of the line matches, the dash and the key are still known, and the value is not.
     match = full_match or _LINE.match(line)
     assert match is not None
     indentation, dash, key = match.group("indentation", "dash", "key")
@@ -60,12 +65,12 @@ def parse_line(line: str) -> ParsedLine:
         raise UnusualError
 
     column = len(indentation) + len(dash) if dash else len(indentation)
-    value = COMPLEX if full_match is None else _value_of(full_match)
+    value = NEEDS_FULL_PARSER if full_match is None else _value_of(full_match)
     return column, bool(dash), key, value
 
 
 def _value_of(line: re.Match[str]) -> Any:
-    """Return the scalar of a line, `dict` for `{}`, `list` for `[]`, or else NESTED or COMPLEX."""
+    """Return the scalar of a line, `dict` for `{}`, `list` for `[]`, or else NO_VALUE_ON_LINE or NEEDS_FULL_PARSER."""
     _indentation, _dash, key, plain, double_quoted, single_quoted, empty_container, other = line.groups()
     if plain is not None:
         return resolve(plain)
@@ -76,4 +81,4 @@ def _value_of(line: re.Match[str]) -> Any:
     if empty_container is not None:
         return dict if empty_container == "{}" else list
     is_bare_key = key is not None and not other  # such as `metadata:`
-    return NESTED if is_bare_key else COMPLEX
+    return NO_VALUE_ON_LINE if is_bare_key else NEEDS_FULL_PARSER

@@ -3,13 +3,23 @@
 `block_lines` parses each line, and this module nests the lines by their indentation. Whatever is not one plain
 `key: value` or `- value` on one line goes to the full parser, `yaml_value`, so both readers give equal results. If the
 layout is unusual in any way, this reader gives up, and the caller uses `yaml_value` for the whole text.
+
+Each mapping and sequence has a *level*, which grows with its nesting. The column alone would not do, because kubectl
+puts the dashes of a sequence in the same column as the key that has the sequence. So a mapping's level is twice the
+column of its keys, and a sequence's level is twice the column of its dashes plus one:
+
+    spec:              a key of the mapping at level 0
+      containers:      a key of the mapping at level 4
+      - name: web      an entry of the sequence at level 5, which opens a mapping at level 8
+        image: nginx   a key of the mapping at level 8
+      nodeName: a      a key at level 4 again, which closes the levels 8 and 5
 """
 
 from typing import Any, Final
 
-from berth.manifests.block_lines import COMPLEX, NESTED, UnusualError, parse_line
+from berth.manifests.block_lines import NEEDS_FULL_PARSER, NO_VALUE_ON_LINE, UnusualError, parse_line
 from berth.manifests.faults import UnreadableError
-from berth.manifests.yaml_values import Aliases, yaml_value
+from berth.manifests.yaml_values import AliasBudget, yaml_value
 
 _END: Final = "end"
 """Stands after the last line. It is not indented, so it continues no value."""
@@ -17,7 +27,7 @@ _ABOVE_ALL_LEVELS: Final = -1
 """The level around the whole document. Even a line in the first column is deeper."""
 
 
-def block_value(text: str, aliases: Aliases | None = None) -> Any:
+def block_value(text: str, aliases: AliasBudget | None = None) -> Any:
     """Return the mapping or sequence in `text`, which starts in the first column. Raises UnusualError."""
     lines = text.removesuffix("\n").split("\n")
     try:
@@ -26,12 +36,8 @@ def block_value(text: str, aliases: Aliases | None = None) -> Any:
         raise UnusualError from None
 
 
-def _build_document(lines: list[str], aliases: Aliases | None, *, ends_with_newline: bool) -> Any:
+def _build_document(lines: list[str], aliases: AliasBudget | None, *, ends_with_newline: bool) -> Any:
     """Build the value in one loop, because a call for each line would double the time.
-
-    Each mapping and sequence has a *level*, which grows with its nesting. A mapping's level is twice the column of its
-    keys. A sequence's level is twice the column of its dashes plus one, because kubectl puts the dashes in the same
-    column as the key that has the sequence.
 
     `ends_with_newline` says whether the text ended with a newline, which is part of a block scalar at its end.
     """
@@ -73,7 +79,7 @@ def _build_document(lines: list[str], aliases: Aliases | None, *, ends_with_newl
             level = 2 * column
 
         # 4. Find the line's value, and store it.
-        if value is NESTED:
+        if value is NO_VALUE_ON_LINE:
             value = None
             key_without_value = (container, key)
         elif type(value) is type:  # `dict` or `list`: the lines are cached, so each `{}` and `[]` needs a new container
@@ -83,7 +89,7 @@ def _build_document(lines: list[str], aliases: Aliases | None, *, ends_with_newl
             deeper_column = level // 2 + 1
             start_of_next_line = lines[next_line][:deeper_column]
             may_continue = start_of_next_line in (" " * deeper_column, "")
-            if value is COMPLEX or may_continue:
+            if value is NEEDS_FULL_PARSER or may_continue:
                 next_line = _end_of_value(lines, next_line, deeper_column)
                 has_final_newline = ends_with_newline or next_line < line_count
                 value = _parse_with_full_parser(
@@ -122,7 +128,7 @@ def _end_of_value(lines: list[str], first_line: int, deeper_column: int) -> int:
 
 
 def _parse_with_full_parser(
-    lines: list[str], aliases: Aliases | None, *, ends_with_newline: bool, has_key: bool
+    lines: list[str], aliases: AliasBudget | None, *, ends_with_newline: bool, has_key: bool
 ) -> Any:
     """Parse the lines of one entry, and return its value without the dash or key around it."""
     ending = "\n" if ends_with_newline else ""

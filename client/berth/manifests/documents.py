@@ -14,7 +14,7 @@ from berth.manifests.faults import NO_LINE, Fault, UnreadableError, shown
 from berth.manifests.json_values import DuplicateKeyError, NotJsonError, json_values
 from berth.manifests.limits import OUT_OF_MEMORY, TOO_DENSE, is_dense
 from berth.manifests.places import Path, line_at, lines_of
-from berth.manifests.yaml_values import Aliases, yaml_value
+from berth.manifests.yaml_values import AliasBudget, yaml_value
 
 _SEPARATOR: Final = re.compile(r"^\ufeff?---(.*)$", re.MULTILINE)
 _LONE_CARRIAGE_RETURN: Final = re.compile(r"\r(?!\n)")
@@ -50,7 +50,12 @@ class Document:
 
 
 def documents(
-    source: str, data: bytes | str, *, json_only: bool = False, unique_keys: bool = True, aliases: Aliases | None = None
+    source: str,
+    data: bytes | str,
+    *,
+    json_only: bool = False,
+    unique_keys: bool = True,
+    aliases: AliasBudget | None = None,
 ) -> Iterator[Document | Fault]:
     """Yield the non-empty documents of a source, which is YAML or a sequence of JSON values.
 
@@ -65,7 +70,7 @@ def documents(
         yield Fault(shown(source), NO_LINE, TOO_DENSE)
         return
 
-    parser = _SourceParser(shown(source), aliases or Aliases(), json_only=json_only, unique_keys=unique_keys)
+    parser = _SourceParser(shown(source), aliases or AliasBudget(), json_only=json_only, unique_keys=unique_keys)
     is_out_of_memory = False
     try:
         yield from parser.parse(data)
@@ -102,7 +107,7 @@ class _ChunkValue(NamedTuple):
 class _SourceParser:
     """Parses and numbers the documents of one source. The arguments are those of `documents`."""
 
-    def __init__(self, source: str, aliases: Aliases, *, json_only: bool, unique_keys: bool) -> None:
+    def __init__(self, source: str, aliases: AliasBudget, *, json_only: bool, unique_keys: bool) -> None:
         self._source = source
         self._aliases = aliases
         self._json_only = json_only

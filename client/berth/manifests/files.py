@@ -6,14 +6,14 @@ from typing import BinaryIO
 from berth.manifests.documents import Document, documents
 from berth.manifests.faults import Fault
 from berth.manifests.sources import files
-from berth.manifests.yaml_values import Aliases
+from berth.manifests.yaml_values import AliasBudget
 
 
 def read(
     source: str, stdin: BinaryIO | None, *, recursive: bool = True, limit: int | None = None, stdin_name: str = "stdin"
 ) -> Iterator[Document | Fault]:
     """Yield the documents of a source, and a Fault for each unreadable file or document. See `sources.files`."""
-    aliases = Aliases()
+    aliases = AliasBudget()
     for file in files(source, stdin, recursive=recursive, limit=limit, stdin_name=stdin_name):
         if isinstance(file, Fault):
             yield file

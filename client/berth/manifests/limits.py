@@ -1,7 +1,15 @@
 """Opens a user's files, and keeps a wrong or hostile file from using up the memory.
 
 A path may name a pipe or a device, and the headers of an archive may lie, so the limits apply to the bytes that arrive.
-All such files are opened here. This module needs only the standard library.
+A file is refused in three cases:
+
+- It is too large. A `Budget` adds up the content of all files of a source, after decompression.
+- It is a decompression bomb: a small file that unpacks to gigabytes. The Budget also compares the content with the
+  *stored* bytes, which are those on disk. For example, 1 GiB of content from a file of 1 MiB is refused.
+- It is too dense: it has so many tiny values that parsing them would take too much memory. See `is_dense`.
+
+Small files of settings are read whole by `read_bytes` and `read_utf8`. Other files are opened with `open_file`. This
+module needs only the standard library.
 """
 
 import codecs
@@ -24,7 +32,7 @@ PIECE: Final = 2**20
 
 _MAX_COMPRESSION_RATIO: Final = 400
 """The most that compression may shrink content. Dumps shrink less than 100 times."""
-_ANY_RATIO: Final = 8 * 2**20
+_MAX_BYTES_AT_ANY_RATIO: Final = 8 * 2**20
 """The size in bytes up to which content may have any compression ratio, because it is cheap to parse."""
 _READ_AHEAD: Final = 2**17
 """A decompressor may have taken this much of a member of an archive along with the member before it."""
@@ -59,7 +67,7 @@ class _StoredBytes:
         self._total_of_earlier_files = 0
         self._current_file: IO[bytes] | None = None
 
-    def begin_file(self, file: IO[bytes]) -> None:
+    def switch_to_file(self, file: IO[bytes]) -> None:
         self._current_file = file
         self._total_of_earlier_files = self._total
 
@@ -73,31 +81,37 @@ class _StoredBytes:
 class Budget:
     """Counts the content of one source against its size limit, and against the bytes in which it is stored.
 
-    A source is what one argument names: a file, a folder or an archive. The second check refuses a decompression bomb,
-    which is a small file that unpacks to gigabytes. `fix` ends the message about the size limit.
+    A source is what one argument names: a file, a folder or an archive. `fix` ends the message about the size limit.
+
+    For each file on disk, a reader calls `switch_to_file`. It then measures each content in that file with `pieces`,
+    which checks the limits but spends nothing, and calls `spend` for the content that it keeps.
     """
 
     def __init__(self, limit: int, fix: str = "leave out the objects that Berth does not need") -> None:
         self._limit = limit
         self._fix = fix
-        self._used = 0
+        self._spent = 0
         """The bytes of content that were accepted so far, after decompression."""
         self._stored = _StoredBytes()
 
-    def begin(self, file: IO[bytes]) -> None:
-        """Note the seekable file that stores the content which is read next."""
-        self._stored.begin_file(file)
+    def switch_to_file(self, file: IO[bytes]) -> None:
+        """Take `file` as the seekable file on disk that is read next. From now on, its position counts stored bytes."""
+        self._stored.switch_to_file(file)
 
     def pieces(self, stream: IO[bytes], packed: IO[bytes] | None = None) -> Iterator[bytes]:
-        """Yield a stream in pieces, until it is past a limit. `packed` is the file that it is unpacked from, if any."""
+        """Yield a stream in pieces. Raises TooLargeError as soon as the stream is past a limit.
+
+        `packed` is the file that the stream is unpacked from, if any. Reading the stream moves the position in that
+        file, which shows how many compressed bytes the pieces so far have taken.
+        """
         size = 0
-        start = packed.tell() if packed else 0
+        packed_start = packed.tell() if packed else 0
         while piece := stream.read(PIECE):
             size += len(piece)
             self.check_size(size)
             if packed:
                 # This stream's own ratio finds a bomb among ordinary files.
-                packed_size = packed.tell() - start + _READ_AHEAD
+                packed_size = packed.tell() - packed_start + _READ_AHEAD
                 _check_ratio(size, packed_size)
                 # The ratio of the whole source finds many small bombs, and nested ones.
                 self.check_expansion(size)
@@ -105,24 +119,28 @@ class Budget:
 
     def spend(self, size: int) -> None:
         """Count content that was accepted."""
-        self._used += size
+        self._spent += size
 
-    def check_size(self, size: int, *, alone: bool = False) -> None:
-        """Raise TooLargeError if `size` more bytes are too many. `alone` disregards the content read so far."""
+    def check_size_alone(self, size: int) -> None:
+        """Raise TooLargeError if `size` bytes are too many even without the content that was accepted so far."""
         if size > self._limit:
             raise TooLargeError(f"is larger than the limit of {_format_size(self._limit)}; {self._fix}")
-        if not alone and self._used + size > self._limit:
+
+    def check_size(self, size: int) -> None:
+        """Raise TooLargeError if `size` bytes are too many, together with the content that was accepted so far."""
+        self.check_size_alone(size)
+        if self._spent + size > self._limit:
             raise TooLargeError(
                 f"is larger than the limit of {_format_size(self._limit)}, with the files before it; {self._fix}"
             )
 
     def check_expansion(self, size: int) -> None:
         """Raise TooLargeError if `size` more bytes are too many for the stored bytes that were read so far."""
-        _check_ratio(self._used + size, self._stored.count())
+        _check_ratio(self._spent + size, self._stored.count())
 
 
 def _check_ratio(size: int, stored_size: int) -> None:
-    if size > _ANY_RATIO and size > _MAX_COMPRESSION_RATIO * stored_size:
+    if size > _MAX_BYTES_AT_ANY_RATIO and size > _MAX_COMPRESSION_RATIO * stored_size:
         raise TooLargeError(
             f"expands more than {_MAX_COMPRESSION_RATIO} times, which no dump does; if you trust it, unpack it first"
         )

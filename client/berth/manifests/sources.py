@@ -1,7 +1,12 @@
 """Reads the bytes of the sources named on a command line: files, folders, archives and standard input.
 
-The size of a file is measured before it is held in memory, so refusing endless input or a zip bomb takes no memory.
-An unreadable file yields a Fault, and the other files are still read.
+A source is unwrapped layer by layer. For example, `dump.tar.gz` is gzip around a tar archive, whose member
+`pods.json.gz` is gzip again. A *member* is a file in a folder or an archive. It may be compressed with gzip, but an
+archive is not unpacked there.
+
+Each content is read twice: first to measure it, and then to load it. So refusing endless input or a zip bomb takes no
+memory. What cannot be rewound cheaply, such as a pipe or a member of a tar archive, is first copied to a temporary
+file. An unreadable file yields a Fault, and the other files are still read.
 """
 
 import gzip
@@ -90,6 +95,7 @@ class _SourceReader:
         self._skip = skip
 
     def read_folder(self, folder: str, *, recursive: bool) -> Iterator[File | Fault]:
+        """Yield a Fault for each folder that cannot be listed, and then the YAML and JSON files."""
         errors: list[OSError] = []
         all_paths = _list_folder(folder, recursive=recursive, on_error=errors.append)
         paths = [str(path) for path in all_paths if self._select_member(str(path), path.name)]
@@ -109,28 +115,30 @@ class _SourceReader:
                 return
 
             self._budget.check_size(os.fstat(file.fileno()).st_size)
-            self._budget.begin(file)
+            self._budget.switch_to_file(file)
             if is_member:
                 yield from self._read_member(path, file, packed=file)
             else:
-                yield from self._read_any_format(path, file)
+                yield from self._read_maybe_gzipped(path, file)
 
     def read_stream(self, name: str, stream: IO[bytes] | None) -> Iterator[File | Fault]:
+        """Like `read_path`, for input that can be read only once. None stands for a closed standard input."""
         if stream is None:
             raise ValueError("is closed")
         with seekable_copy(stream, self._budget) as file:
-            self._budget.begin(file)
-            yield from self._read_any_format(name, file)
+            self._budget.switch_to_file(file)
+            yield from self._read_maybe_gzipped(name, file)
 
-    def _read_any_format(self, name: str, file: IO[bytes]) -> Iterator[File | Fault]:
+    def _read_maybe_gzipped(self, name: str, file: IO[bytes]) -> Iterator[File | Fault]:
         """Yield the members of an archive, or else the file itself. Either may be compressed with gzip."""
         if format_of_file(file) is FileFormat.GZIP:
             with gunzipped(file) as decompressed:
-                yield from self._read_decompressed(name, decompressed, packed=file)
+                yield from self._read_archive_or_plain(name, decompressed, packed=file)
         else:
-            yield from self._read_decompressed(name, file, packed=file)
+            yield from self._read_archive_or_plain(name, file, packed=file)
 
-    def _read_decompressed(self, name: str, file: IO[bytes], packed: IO[bytes]) -> Iterator[File | Fault]:
+    def _read_archive_or_plain(self, name: str, file: IO[bytes], packed: IO[bytes]) -> Iterator[File | Fault]:
+        """Yield the members of a tar or zip archive, or else the file itself. Any outer gzip is already removed."""
         file_format = format_of_file(file)
         if file_format in UNSUPPORTED_FORMATS:
             raise ValueError(f"is compressed with {file_format}; decompress it first")
@@ -139,7 +147,7 @@ class _SourceReader:
             yield from self._read_archive(name, tar_members(file, self._budget), packed, can_rewind=False)
         elif file_format is FileFormat.ZIP:
             # zipfile seeks back and forth, and each step back in a gzip file would decompress it again.
-            with self._copy_if_decompressed(file, packed) as archive:
+            with self._copy_unless_stored(file, packed) as archive:
                 yield from self._read_archive(name, zip_members(archive), packed=archive, can_rewind=True)
         else:
             yield File(name, load_content(file, self._budget, packed))
@@ -184,11 +192,11 @@ class _SourceReader:
             return
 
         # A *.gz in a zip archive has two layers of compression. Making the copy measures the outer layer.
-        with self._copy_if_decompressed(file, packed) as compressed, gunzipped(compressed) as decompressed:
+        with self._copy_unless_stored(file, packed) as compressed, gunzipped(compressed) as decompressed:
             yield File(name, load_content(decompressed, self._budget, compressed), is_member=True)
 
-    def _copy_if_decompressed(self, file: IO[bytes], packed: IO[bytes]) -> AbstractContextManager[IO[bytes]]:
-        """Give a temporary copy of `file` if it is being decompressed from `packed`, or else `file` itself."""
+    def _copy_unless_stored(self, file: IO[bytes], packed: IO[bytes]) -> AbstractContextManager[IO[bytes]]:
+        """Give `file` itself if it is stored as it is, or a temporary copy if it is being unpacked from `packed`."""
         if file is packed:
             return nullcontext(file)
         return seekable_copy(file, self._budget, packed)

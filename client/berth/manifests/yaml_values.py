@@ -1,8 +1,10 @@
 """Builds the value of one YAML document as kubectl does, with bounded use of stack and memory.
 
 The parser reports a document as a flat sequence of events, such as "a mapping starts", "a scalar" and "the mapping
-ends". This module joins the events to dicts and lists. It refuses a document that nests too deeply, or whose aliases
-(`*name`) would expand to too many values.
+ends". This module joins the events to dicts and lists.
+
+It refuses a document that nests too deeply, or whose aliases (`*name`) would expand to too many values. Aliases have
+two limits: a fixed one for each document, and an `AliasBudget` that all documents of a source share.
 """
 
 from typing import Any, Final, NamedTuple
@@ -33,7 +35,7 @@ _CHARACTERS_PER_SHORT_VALUE: Final = 4
 """About how much text a short value takes, such as the line `- a` with its line break."""
 
 
-class Aliases:
+class AliasBudget:
     """The number of values that aliases may still add to all documents of a source, such as a file or a folder.
 
     A limit for each document alone would let many small documents expand without bound.
@@ -47,10 +49,15 @@ class Aliases:
         self.values_left += len(text) // _CHARACTERS_PER_SHORT_VALUE
 
 
-def yaml_value(text: str, aliases: Aliases | None = None, *, unique_keys: bool = True) -> Any:
-    """Return the document in `text`, or None if there is none. Raises UnreadableError with the line."""
+def yaml_value(text: str, aliases: AliasBudget | None = None, *, unique_keys: bool = True) -> Any:
+    """Return the document in `text`, or None if there is none. Raises UnreadableError with the line.
+
+    The budget `aliases` first grows with the text, and then shrinks by what the document's aliases add.
+    """
+    budget = aliases or AliasBudget()
+    budget.grow_with(text)
     try:
-        return _YamlDocumentReader(text, aliases or Aliases(), unique_keys=unique_keys).read_document()
+        return _YamlDocumentReader(text, budget, unique_keys=unique_keys).read_document()
     except yaml.MarkedYAMLError as error:
         name_stray_character(error, text)
         mark: Any = error.problem_mark or error.context_mark
@@ -76,9 +83,8 @@ class _AnchoredValue(NamedTuple):
 class _YamlDocumentReader:
     """Reads one document. A collection is a mapping or a list."""
 
-    def __init__(self, text: str, aliases: Aliases, *, unique_keys: bool) -> None:
-        aliases.grow_with(text)
-        self._aliases = aliases
+    def __init__(self, text: str, aliases: AliasBudget, *, unique_keys: bool) -> None:
+        self._alias_budget = aliases
         self._unique_keys = unique_keys
         self._parser = Parser(text)
         self._open_collections: list[OpenList | OpenMapping] = []
@@ -179,10 +185,10 @@ class _YamlDocumentReader:
         self._size_counter.add_alias(size)
 
         self._values_from_aliases += size.values
-        if self._values_from_aliases > _MAX_VALUES_FROM_ALIASES or size.values > self._aliases.values_left:
+        if self._values_from_aliases > _MAX_VALUES_FROM_ALIASES or size.values > self._alias_budget.values_left:
             problem = f"aliases add up to more than {_MAX_VALUES_FROM_ALIASES:,} values; use fewer of them"
             raise UnreadableError(line, problem)
-        self._aliases.values_left -= size.values
+        self._alias_budget.values_left -= size.values
 
 
 def _value_of_scalar(event: Any) -> Any:

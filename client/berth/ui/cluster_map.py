@@ -3,6 +3,9 @@
 A map shows a single resource. For example, a map of GPUs by rack has a card for each rack, and in the card a tile for
 each Node, with a bar of the used, reserved and free GPUs. The pages read an `Inventory` and pass it to `map_of`. This
 module calls no server.
+
+A `Map` has `Domain`s, and a Domain has `Tile`s. `map_of` fills them with the cluster as it is. A page that shows a plan
+or a simulation then changes the tiles: it marks where items would go, and which Nodes would be added or drained.
 """
 
 from collections import Counter, defaultdict
@@ -15,10 +18,14 @@ from berth.ui.short_names import shorten_names
 from berth.v1 import resources_pb2 as pb
 from berth.v1.inspection_service_pb2 import CandidateSummary
 
+# A map is grouped by the key of a Node label, or by one of these. A label key cannot contain parentheses.
 POOL = "(runtime)"
+"""A card for the Runtime Pods of each runtime in each namespace."""
 NODE = "(node)"
+"""A card for the Runtime Pods on each Node."""
 NOTHING = "(nothing)"
-"""The groupings that are not labels. A label key cannot contain parentheses."""
+"""A single card for all candidates."""
+
 MAX_ROWS: Final = 400
 """A map with more candidates shows each as a small square instead of a row."""
 # The limits for one page of a map.
@@ -31,20 +38,20 @@ _HOSTNAME: Final = "kubernetes.io/hostname"
 
 @dataclass(slots=True)
 class Tile:
-    """The use of one resource on one candidate. `used` excludes `reserved`.
-
-    `unavailable` is the reason why the candidate takes no new item, such as Cordoned, or empty. `placed` counts the
-    items that a simulation puts here. `change` is `new` or `drained` if the simulation adds or drains the Node.
-    """
+    """The use of one resource on one candidate."""
 
     name: str
     namespace: str
     capacity: int
     used: int
+    """What the assigned items use, without `reserved`."""
     reserved: int = 0
     unavailable: str = ""
+    """Why the candidate takes no new item, such as Cordoned. Empty if it takes them."""
     placed: int = 0
+    """How many items a plan or a simulation would put here."""
     change: str = ""
+    """`new` or `drained` if a simulation adds or drains the Node, and otherwise empty."""
     taints: Sequence[str] = ()
     """The taints that keep Pods away, which are all but PreferNoSchedule."""
 
@@ -84,7 +91,7 @@ class Domain:
         return sum(tile.free for tile in self.tiles)
 
     @property
-    def largest(self) -> int:
+    def most_free_on_one(self) -> int:
         """The most that one item can get."""
         return max((tile.free for tile in self.tiles), default=0)
 
@@ -96,7 +103,7 @@ class Domain:
         """
         size = max((tile.capacity for tile in self.tiles if not tile.unavailable), default=0)
         is_one_candidate_free = 0 < size <= self.free
-        return is_one_candidate_free and self.largest * 2 <= size
+        return is_one_candidate_free and self.most_free_on_one * 2 <= size
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +152,7 @@ class Inventory:
             return f"{candidate.namespace}/{candidate.runtime}"
         if by == NODE:
             return candidate.node or None
+        # No Node has the label NOTHING, so that grouping puts all candidates into the domain None.
         return self.labels.get(candidate.node, {}).get(by)
 
 
@@ -188,7 +196,7 @@ class Map:
         """Return a label that fits a tile for each candidate's name."""
         return shorten_names({tile.name for tile in self.whole.tiles})
 
-    def mark(self, placed: Mapping[str, int]) -> None:
+    def mark_placements(self, placed: Mapping[str, int]) -> None:
         """Record how many items would go to each candidate, by its name."""
         for tile in self.whole.tiles:
             tile.placed = placed.get(tile.name, 0)

@@ -48,7 +48,7 @@ def _should_read_early(source: Source, reading: Reading[Labels], nodes: Collecti
     if labels.problem:  # without the right to list labels, every Node would look new
         return False
 
-    seconds_since_read = source.clock() - reading.at
+    seconds_since_read = source.clock() - reading.ended_at
     if seconds_since_read <= labels.seconds * _NEW_NODE_PAUSE_FACTOR:
         return False
     return any(name not in labels.by_node for name in nodes)

@@ -105,16 +105,16 @@ def _seconds_until_expiry(page: Page, source: Source) -> float | None:
     """Return when the page's cached data expires, or None if the page has no such data and needs no refresh."""
     if page.reading is None:
         return None
-    return max(page.reading.until - source.clock(), 0.1)
+    return max(page.reading.expires_at - source.clock(), 0.1)
 
 
 def _age_of_data(page: Page, source: Source) -> float:
     """Return how many seconds ago the page's data was read."""
     if not source.is_live:  # files and `--cluster kubernetes` are snapshots
-        return source.clock() - source.read_at
+        return source.clock() - source.snapshot_read_at
     if page.reading is None:
         return 0.0
-    return source.clock() - page.reading.at
+    return source.clock() - page.reading.ended_at
 
 
 def _visible_tabs(source: Source, info: GetServerInfoResponse | None, open_section: str) -> dict[str, str]:

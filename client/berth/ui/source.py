@@ -2,7 +2,10 @@
 
 Open pages refresh themselves, and each read takes the server's time from scheduling. So all requests for the same data
 share one call, and a slow call is repeated less often. For example, a list of a large cluster that took 0.5 s is reused
-for 15 s.
+for 15 s. That time is the *pause*. A small cluster gets a shorter one: see `Source.pause_after`.
+
+The cluster is either *live*, behind a running server, or a *snapshot* that was read once from files or from Kubernetes.
+A snapshot changes only when the user reloads it, which replaces the client and empties the cache.
 """
 
 import asyncio
@@ -35,11 +38,11 @@ _MAX_RESULTS: Final = 32
 
 @dataclass(frozen=True, slots=True)
 class Reading(Generic[T]):
-    """The result of a read. `at` and `until` are the monotonic times of its end and of its expiry."""
+    """The result of a read. The times are monotonic seconds."""
 
     value: T
-    at: float
-    until: float
+    ended_at: float
+    expires_at: float
 
 
 class _SharedReads:
@@ -53,7 +56,7 @@ class _SharedReads:
         task = self._tasks.get(key)
         if task is None or not task.done():
             return task
-        if task.exception() is not None or task.result().until <= now:
+        if task.exception() is not None or task.result().expires_at <= now:
             return None
         return task
 
@@ -95,8 +98,7 @@ class Source:
         self.clock = clock
         self.name = ""
         """What the page header calls the cluster. Empty until `info` has been called."""
-        self.read_at = clock()
-        """When a snapshot was read."""
+        self.snapshot_read_at = clock()
         self._reloaded_client_stack = AsyncExitStack()
         """Closes the client of the latest reload."""
         self._reload_lock = asyncio.Lock()
@@ -123,7 +125,7 @@ class Source:
             # Keep only the warnings that the new read has appended.
             del self.warnings[:earlier_warning_count]
             self._reads.clear()
-            self.read_at = self.clock()
+            self.snapshot_read_at = self.clock()
             await self.close()  # the client of the previous reload, if there was one
             self._reloaded_client_stack = stack.pop_all()
 
@@ -136,7 +138,10 @@ class Source:
         return replace(self.session, settings=replace(self.session.settings, namespace=namespace))
 
     async def info(self) -> GetServerInfoResponse:
-        """Return the server's description. It is read rarely, because the server counts all its objects."""
+        """Return the server's description, and update from it `name` and the count of objects that caps the pauses.
+
+        The description is read rarely, because the server counts all its objects.
+        """
         reading = await self.read(
             "info", self.client.server_info, at_least=_INFO_SECONDS, pause_factor=_INFO_PAUSE_FACTOR
         )
@@ -184,11 +189,15 @@ class Source:
         ended = self.clock()
 
         pause = max(self.pause_after(ended - began, pause_factor), at_least)
-        return Reading(value, at=ended, until=ended + pause)
+        return Reading(value, ended_at=ended, expires_at=ended + pause)
 
     def pause_after(self, seconds: float, pause_factor: int = _PAUSE_FACTOR) -> float:
-        """Return how long to wait after a read that took `seconds`."""
-        # For example, 5,000 objects allow a pause of 10 s. At the usual factor, a read counts as at most 1/3 s long.
+        """Return how long to wait after a read that took `seconds`: `pause_factor` times as long, within two limits.
+
+        The pause is at least MIN_SECONDS. And a read counts only as long as the size of the cluster explains, because
+        any further time is due to the network. For example, with 5,000 objects a read counts as at most 1/3 s, so the
+        pause at the usual factor is at most 10 s.
+        """
         longest_usual_pause = self._object_count / _OBJECTS_PER_SECOND
         counted_seconds = min(seconds, longest_usual_pause / _PAUSE_FACTOR)
         return max(pause_factor * counted_seconds, MIN_SECONDS)

@@ -34,19 +34,22 @@ ModelT = TypeVar("ModelT", bound=Model)
 MAX_NESTING = 64
 
 
-class Reading:
-    """The state of decoding one document: whether to keep unknown fields, and the paths of those found."""
+class DecodeState:
+    """What `decode` carries through one document. Afterwards, the caller finds the unknown fields here."""
 
-    __slots__ = ("depth", "keep", "unknown")
+    __slots__ = ("depth", "keep_unknown", "unknown_paths")
 
-    def __init__(self, *, keep: bool = False) -> None:
-        self.keep = keep
-        self.unknown: list[str] = []
+    def __init__(self, *, keep_unknown: bool = False) -> None:
+        self.keep_unknown = keep_unknown
+        """Whether the values of unknown fields go into the model's `extra`, from which `encode` writes them back."""
+        self.unknown_paths: list[str] = []
+        """The paths of the unknown fields found so far, whether or not they are kept."""
         self.depth = 0
+        """The number of objects around the value that is being decoded."""
 
 
-# Takes a JSON value, its field path and the Reading. Returns the value for the model.
-_Reader = Callable[[Any, str, Reading], Any]
+# Takes a JSON value, its field path and the DecodeState. Returns the value for the model.
+_Reader = Callable[[Any, str, DecodeState], Any]
 # Takes the model's value and the `served` flag of `encode`. Returns the JSON value.
 _Writer = Callable[[Any, bool], Any]
 
@@ -61,13 +64,13 @@ class _Field(NamedTuple):
     write: _Writer
 
 
-def decode(model: type[ModelT], data: object, reading: Reading, path: str = "") -> ModelT:
+def decode(model: type[ModelT], data: object, state: DecodeState, path: str = "") -> ModelT:
     """Build a model from parsed JSON.
 
     Args:
         model: the type to build.
         data: dicts, lists, strings, numbers, booleans and None.
-        reading: collects the paths of unknown fields; with `keep`, their values go into `extra`.
+        state: says whether to keep unknown fields, and collects their paths.
         path: the field path of `data`, for messages.
 
     Raises:
@@ -75,16 +78,16 @@ def decode(model: type[ModelT], data: object, reading: Reading, path: str = "") 
     """
     if not isinstance(data, dict):
         raise DecodeError(path, f"expected an object, not {describe(data)}")
-    if reading.depth >= MAX_NESTING:
+    if state.depth >= MAX_NESTING:
         raise DecodeError(path, f"nests deeper than {MAX_NESTING} objects")
 
-    reading.depth += 1
-    values = _read_fields(model, data, reading, path)
-    reading.depth -= 1
+    state.depth += 1
+    values = _read_fields(model, data, state, path)
+    state.depth -= 1
     return model(**values)
 
 
-def _read_fields(model: type[Model], data: dict[Any, Any], reading: Reading, path: str) -> dict[str, Any]:
+def _read_fields(model: type[Model], data: dict[Any, Any], state: DecodeState, path: str) -> dict[str, Any]:
     """Return the arguments for the model's constructor. The argument `extra` has the undeclared fields to keep."""
     fields = _fields_by_json_name(model)
     values: dict[str, Any] = {}
@@ -94,13 +97,13 @@ def _read_fields(model: type[Model], data: dict[Any, Any], reading: Reading, pat
         if field is None:
             # A partial model, such as Pod, declares only some fields. The others are kept, and are not unknown.
             if not model.partial:
-                reading.unknown.append(child_path(path, name))
-            if model.partial or reading.keep:
+                state.unknown_paths.append(child_path(path, name))
+            if model.partial or state.keep_unknown:
                 extra[name] = value
         elif type(value) is str and field.read is _read_string:  # fast path for the most common case
             values[field.attribute] = value
         elif value is not None:
-            values[field.attribute] = field.read(value, child_path(path, name), reading)
+            values[field.attribute] = field.read(value, child_path(path, name), state)
 
     if extra:
         values["extra"] = extra
@@ -183,7 +186,7 @@ def _reader_for(annotation: Any) -> _Reader:
         _, bounds = typing.get_args(annotation)
         return _int_reader(bounds.ge, bounds.le)
     if is_model_type(annotation):
-        return lambda value, path, reading: decode(annotation, value, reading, path)
+        return lambda value, path, state: decode(annotation, value, state, path)
     return _SCALAR_READERS[annotation]
 
 
@@ -205,7 +208,7 @@ def _writer_for(annotation: Any) -> _Writer:
 def _list_reader(item_type: Any) -> _Reader:
     read_item = _reader_for(without_none(item_type))
 
-    def read_list(value: Any, path: str, reading: Reading) -> tuple[Any, ...]:
+    def read_list(value: Any, path: str, state: DecodeState) -> tuple[Any, ...]:
         if not isinstance(value, list):
             raise DecodeError(path, f"expected a list, not {describe(value)}")
         items = []
@@ -213,7 +216,7 @@ def _list_reader(item_type: Any) -> _Reader:
             if item is None:
                 items.append(_empty_value_of(item_type))
             else:
-                items.append(read_item(item, f"{path}[{index}]", reading))
+                items.append(read_item(item, f"{path}[{index}]", state))
         return tuple(items)
 
     return read_list
@@ -225,7 +228,7 @@ def _empty_value_of(item_type: Any) -> Any:
 
 
 def _int_reader(low: int, high: int) -> _Reader:
-    def read_int(value: Any, path: str, _: Reading) -> int:
+    def read_int(value: Any, path: str, _: DecodeState) -> int:
         if not isinstance(value, int) or isinstance(value, bool):
             raise DecodeError(path, f"expected a whole number, not {describe(value)}")
         if not low <= value <= high:
@@ -235,7 +238,7 @@ def _int_reader(low: int, high: int) -> _Reader:
     return read_int
 
 
-def _read_map(value: Any, path: str, _: Reading) -> dict[str, str]:
+def _read_map(value: Any, path: str, _: DecodeState) -> dict[str, str]:
     if not isinstance(value, dict):
         raise DecodeError(path, f"expected an object, not {describe(value)}")
     strings: dict[str, str] = {}
@@ -247,26 +250,26 @@ def _read_map(value: Any, path: str, _: Reading) -> dict[str, str]:
     return strings
 
 
-def _read_string(value: Any, path: str, _: Reading) -> str:
+def _read_string(value: Any, path: str, _: DecodeState) -> str:
     if not isinstance(value, str):
         raise DecodeError(path, f"expected a string, not {describe(value)}")
     return value
 
 
-def _read_bool(value: Any, path: str, _: Reading) -> bool:
+def _read_bool(value: Any, path: str, _: DecodeState) -> bool:
     if not isinstance(value, bool):
         raise DecodeError(path, f"expected true or false, not {describe(value)}")
     return value
 
 
-def _read_time(value: Any, path: str, reading: Reading) -> datetime:
-    time = parse_time(_read_string(value, path, reading))
+def _read_time(value: Any, path: str, state: DecodeState) -> datetime:
+    time = parse_time(_read_string(value, path, state))
     if time is None:
         raise DecodeError(path, "expected a time like 2026-09-01T00:00:00Z")
     return time
 
 
-def _read_any(value: Any, _path: str, _: Reading) -> Any:
+def _read_any(value: Any, _path: str, _: DecodeState) -> Any:
     return value
 
 

@@ -1,16 +1,20 @@
-"""Decodes a request: finds its kind, checks that the kind is served, and decodes the new and stored objects.
+"""Decodes the two objects of a request to `review`, and fills in their defaults.
+
+- The *new* object is the one that was sent. `read_new` finds its kind, and checks that the kind is served.
+- The *old* object is the one that the API server has stored, if any. A caller may have only the manifest from which it
+  was created, so `read_stored` adds what the create would have added, such as a group's priority.
 
 A malformed request raises `Refusal`. Values are not validated here.
 """
 
 from collections.abc import Mapping
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal, NamedTuple, TypeAlias
 
 from msgspec import Struct
 
 from berth.workload.admission import Forbidden, PriorityClasses, admit
 from berth.workload.answer import Refusal
-from berth.workload.codec import Reading, decode, encode
+from berth.workload.codec import DecodeState, decode, encode
 from berth.workload.defaulting import default
 from berth.workload.gates import Gate
 from berth.workload.gating import drop_hidden
@@ -26,15 +30,16 @@ _MAX_KIND_LENGTH = 63
 
 
 class Request(Struct, frozen=True):
-    """The parameters of a request, without the object.
-
-    `status` is true for a request to the status subresource. `update` is false for a create. `gates`, `classes`,
-    `rules` and `release` describe the API server that answers.
-    """
+    """The parameters of a request, without the object, and the API server that answers it."""
 
     version: str
-    status: bool
-    update: bool
+    """The version of scheduling.k8s.io, such as "v1beta1"."""
+    is_for_status: bool
+    """Whether the request goes to the status subresource."""
+    is_update: bool
+    """False for a create."""
+
+    # The API server that answers.
     gates: frozenset[Gate]
     classes: PriorityClasses
     rules: Rules
@@ -52,10 +57,17 @@ class StoredUnder(Struct, frozen=True):
     drops_gated_fields: bool
 
 
-def read_new(
-    sent: object, request: Request, field_validation: FieldValidation, unknown: list[str]
-) -> tuple[Resource, AnyObject]:
-    """Find the kind, then decode and default the object. Under "Warn", unknown fields are added to `unknown`.
+class SentObject(NamedTuple):
+    """The new object of a request, decoded and defaulted."""
+
+    resource: Resource
+    new: AnyObject
+    paths_to_warn_of: list[str]
+    """The paths of the unknown fields, which were dropped. Empty unless the field validation is "Warn"."""
+
+
+def read_new(sent: object, request: Request, field_validation: FieldValidation) -> SentObject:
+    """Find the kind, then decode and default the object.
 
     Raises:
         Refusal: 400 if the object cannot be decoded or has unknown fields under "Strict"; 404 if it is not served.
@@ -67,18 +79,17 @@ def read_new(
     if sent_version is not None and sent_version != expected:
         raise Refusal(400, f"the API version in the data does not match the expected API version ({expected})")
 
-    reading = Reading()  # collects the paths of unknown fields
+    state = DecodeState()
     try:
-        new = decode(resource.model, body, reading)
+        new = decode(resource.model, body, state)
     except DecodeError as error:
         raise Refusal(400, f"cannot decode: {error}", undecodable=error) from None
 
-    if reading.unknown and field_validation == "Strict":
-        problems = ", ".join(unknown_field(path) for path in reading.unknown)
+    if state.unknown_paths and field_validation == "Strict":
+        problems = ", ".join(unknown_field(path) for path in state.unknown_paths)
         raise Refusal(400, f"strict decoding error: {problems}")
-    if field_validation == "Warn":
-        unknown.extend(reading.unknown)
-    return resource, default(new, request.release, request.gates)
+    paths_to_warn_of = state.unknown_paths if field_validation == "Warn" else []
+    return SentObject(resource, default(new, request.release, request.gates), paths_to_warn_of)
 
 
 def unknown_field(path: str) -> str:
@@ -114,7 +125,7 @@ def _decode_stored(stored: object, resource: Resource) -> AnyObject:
         raise Refusal(400, f"the stored object is a {kind[:_MAX_KIND_LENGTH]}, not a {resource.kind}")
     body.pop("apiVersion", None)
     try:
-        return decode(resource.model, body, Reading())
+        return decode(resource.model, body, DecodeState())
     except DecodeError as error:
         raise Refusal(400, f"cannot decode the stored object: {error}") from None
 
@@ -137,7 +148,7 @@ def read_class(item: PriorityClass | Mapping[str, Any]) -> PriorityClass:
     if isinstance(item, PriorityClass):
         return item
     body = {name: value for name, value in item.items() if name not in ("apiVersion", "kind")}
-    return decode(PriorityClass, body, Reading())
+    return decode(PriorityClass, body, DecodeState())
 
 
 def _as_json(sent: object) -> object:
@@ -165,9 +176,9 @@ def _find_resource(kind: str, request: Request) -> Resource:
     if resource is None or not resource.served(request.version, request.release, request.gates):
         missing = _describe_missing_resource(kind, resource, request)
         raise Refusal(404, f"the server could not find the requested resource: {missing}")
-    if request.status and not resource.has_status:
+    if request.is_for_status and not resource.has_status:
         raise Refusal(404, f"the server could not find the requested resource: the status of a {kind}")
-    if request.status and not request.update:
+    if request.is_for_status and not request.is_update:
         raise Refusal(405, "a status cannot be created")
     return resource
 

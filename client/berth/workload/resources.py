@@ -31,7 +31,8 @@ class Resource:
     api_version: str | None = None
     gates: tuple[Gate, ...] = ()
     has_status: bool = False
-    unconditional: bool = False  # updates need no resourceVersion
+    allows_update_without_version: bool = False
+    """Whether an update may omit the resourceVersion."""
 
     @property
     def kind(self) -> str:
@@ -60,8 +61,8 @@ RESOURCES = {
     "CompositePodGroup": Resource(
         model=CompositePodGroup, gates=(Gate.GENERIC_WORKLOAD, Gate.COMPOSITE), has_status=True
     ),
-    "PriorityClass": Resource(model=PriorityClass, api_version=f"{GROUP}/v1", unconditional=True),
-    "Pod": Resource(model=Pod, api_version="v1", unconditional=True),
+    "PriorityClass": Resource(model=PriorityClass, api_version=f"{GROUP}/v1", allows_update_without_version=True),
+    "Pod": Resource(model=Pod, api_version="v1", allows_update_without_version=True),
 }
 
 

@@ -93,8 +93,8 @@ def review(
     release = release_of(kubernetes)
     request = Request(
         version=version,
-        status=operation == "status" or subresource == "status",
-        update=operation != "create",
+        is_for_status=operation == "status" or subresource == "status",
+        is_update=operation != "create",
         gates=open_gates(gates, release),
         classes=PriorityClasses(read_class(item) for item in classes),
         rules=rules_in(rules_of(rules), release),
@@ -119,10 +119,13 @@ def _answer_request(
     warnings: list[str] = []
     unknown_paths: list[str] = []
     try:
-        resource, new = read_new(sent, request, field_validation, unknown_paths)
+        resource, new, unknown_paths = read_new(sent, request, field_validation)
         warnings.extend(unknown_field(path) for path in unknown_paths)
         old = read_stored(stored, resource, request, stored_under)
-        answer = _accept(resource, new, old, request, warnings)
+
+        if isinstance(new, Workload) and request.rules.warn_unknown_class:
+            warnings.extend(unknown_classes(new.spec, request.classes))
+        answer = _accept(resource, new, old, request, tuple(warnings))
     except Refusal as refusal:
         answer = refusal.answer(tuple(warnings))
 
@@ -131,21 +134,20 @@ def _answer_request(
     return answer
 
 
-def _accept(resource: Resource, new: AnyObject, old: AnyObject | None, request: Request, warnings: list[str]) -> Answer:
-    """Return the answer to an accepted request, or raise Refusal. Adds to `warnings`, which a refusal shows too."""
-    if isinstance(new, Workload) and request.rules.warn_unknown_class:
-        warnings.extend(unknown_classes(new.spec, request.classes))
-
-    if request.update:
+def _accept(
+    resource: Resource, new: AnyObject, old: AnyObject | None, request: Request, earlier_warnings: tuple[str, ...]
+) -> Answer:
+    """Return the answer to an accepted request, or raise Refusal."""
+    if request.is_update:
         code = 200
         accepted = _update(new, old, resource, request)
     else:
         code = 201
         accepted = _create(new, old, resource.kind, request)
 
-    warnings.extend(_upgrade_warnings(accepted, request.release))
+    warnings = (*earlier_warnings, *_upgrade_warnings(accepted, request.release))
     head = {"apiVersion": resource.api_version_in(request.version), "kind": resource.kind}
-    return Answer(code=code, warnings=tuple(warnings), stored=Stored(head, accepted))
+    return Answer(code=code, warnings=warnings, stored=Stored(head, accepted))
 
 
 def _upgrade_warnings(new: AnyObject, release: Release) -> Iterator[str]:
@@ -193,7 +195,7 @@ def _update(new: AnyObject, old: AnyObject | None, resource: Resource, request: 
 
 def _merge_with_stored(new: AnyObject, old: AnyObject, request: Request) -> AnyObject:
     """Take from the stored object what the update cannot change, and drop the fields of disabled gates."""
-    if request.status:
+    if request.is_for_status:
         return with_stored_spec_and_metadata(new, old, request.gates)
 
     merged = admit_update(new, old)
@@ -222,7 +224,7 @@ def _check_resource_version(new: AnyObject, old: AnyObject, resource: Resource) 
     stored = old.metadata.resource_version
     if not stored:  # `old` is a manifest, so there is no version to compare with
         return
-    if resource.unconditional and not sent:  # a Pod or a PriorityClass may be updated without a version
+    if resource.allows_update_without_version and not sent:  # a Pod or a PriorityClass
         return
     if sent in ("", "0"):
         missing = invalid("metadata.resourceVersion", 0, "must be specified for an update")
@@ -233,7 +235,7 @@ def _check_resource_version(new: AnyObject, old: AnyObject, resource: Resource) 
 
 def _validate(new: AnyObject, old: AnyObject | None, kind: str, request: Request) -> None:
     case = Case(update=old is not None, gates=request.gates, rules=request.rules, release=request.release)
-    causes = tuple(validation_errors(new, old, case, status=request.status))
+    causes = tuple(validation_errors(new, old, case, status=request.is_for_status))
     if causes:
         raise invalid_object(kind, new.metadata.name, causes)
     if isinstance(new, PriorityClass):  # the API server refuses a second default class only after validation

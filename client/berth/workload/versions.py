@@ -6,7 +6,7 @@ v1.36) needs conversion. No current API server serves it, so it is tested only w
 
 from typing import Any, Literal, TypeAlias, TypeVar
 
-from berth.workload.codec import Reading, decode, encode
+from berth.workload.codec import DecodeState, decode, encode
 from berth.workload.models import CompositePodGroup, Model, PodGroup, Workload
 from berth.workload.releases import NEWEST, Release, release_of
 from berth.workload.type_checks import DecodeError, describe
@@ -147,10 +147,10 @@ def read_part(model: type[ModelT], data: object, *, unknown: Unknown = "refuse")
         DecodeError: a value has the wrong type.
         UnknownFieldsError: with "refuse", if there are unknown fields. It lists all of them.
     """
-    reading = Reading(keep=unknown == "keep")
-    part = decode(model, data, reading)
-    if reading.unknown and unknown == "refuse":
-        raise UnknownFieldsError(tuple(reading.unknown))
+    state = DecodeState(keep_unknown=unknown == "keep")
+    part = decode(model, data, state)
+    if state.unknown_paths and unknown == "refuse":
+        raise UnknownFieldsError(tuple(state.unknown_paths))
     return part
 
 

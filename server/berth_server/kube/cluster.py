@@ -112,7 +112,7 @@ class KubernetesStore(Store):
             raise UnavailableError(str(error)) from None
 
     @override
-    async def minor(self) -> int:
+    async def minor_version(self) -> int:
         """The result is not cached, because the API server may be upgraded at any time."""
         return await minor_version(self._connection)
 

@@ -97,7 +97,7 @@ class SnapshotStore(Store):
         raise FencedError(_READ_ONLY)
 
     @override
-    async def minor(self) -> int:
+    async def minor_version(self) -> int:
         """Raise FencedError. Only code that writes needs this method, and a snapshot is read-only."""
         raise FencedError(_READ_ONLY)
 

@@ -3,9 +3,9 @@
 Because an item's writes are serialized, each write carries the resource version that the previous write returned, even
 if the watch has not shown that version yet.
 
-A *status message* is a patch that only says why an item is pending; `note` sends it. Every other write, such as an
-assignment, is a *decision*. A status message must not undo a decision, so it is dropped in two cases: a decision
-arrives while the message waits for its turn, or the message was made for a version from before the last decision.
+A *status message* is a patch that only says why an item is pending. Every other write, such as an assignment, is a
+*decision*. A status message must not undo a decision, so it is dropped in two cases: a decision arrives while the
+message waits for its turn, or the message was made for a version from before the last decision.
 
 For example, a Pod is at version 7, and a status message is in flight. A bind, decided on version 7 too, waits for
 the response, and then carries its version 8. The writer forgets the Pod once no write is active and the watch shows 8.
@@ -115,7 +115,7 @@ class StatusWriter(Writer):
         return version
 
     @override
-    async def note(self, item: Outgoing, what: StatusPatch) -> int | None:
+    async def write_status_message(self, item: Outgoing, what: StatusPatch) -> int | None:
         """Send a status message, and return the item's new version. Return None if another write has outdated it."""
         writes = self._writes_of(item)
         decision_count_at_arrival = writes.decision_count
@@ -127,7 +127,7 @@ class StatusWriter(Writer):
             return await self._patch(item, writes, what)
 
     @override
-    def seen(self, uid: str, version: int) -> None:
+    def record_watched_version(self, uid: str, version: int) -> None:
         """Record that the watch has shown this version of the item."""
         writes = self._writes_by_uid.get(uid)
         if writes is not None:
@@ -135,7 +135,7 @@ class StatusWriter(Writer):
             self._drop_if_idle(uid, writes)
 
     @override
-    def rewound(self) -> None:
+    def forget_versions(self) -> None:
         """Forget all versions, because the cluster's versions have gone back, as after a restore of etcd.
 
         Only the items with an active write stay. A write in flight records its version when its response arrives.

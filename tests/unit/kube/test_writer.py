@@ -80,7 +80,7 @@ async def test_a_message_never_undoes_a_decision(decision: StatusPatch, *, is_an
     desk = Desk(held=not is_answered)
     await desk.begin(desk.writer.write(desk.item, decision))
     desk.store.held = False
-    message = await desk.begin(desk.writer.note(desk.item, RunWrites().waiting("no room")))
+    message = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting("no room")))
     if not is_answered:
         await desk.answer()
     assert await message is None
@@ -101,7 +101,7 @@ async def test_finish() -> None:
 async def test_note() -> None:
     """The message is truncated at a character boundary, and the conditions are unchanged."""
     desk = Desk()
-    await desk.writer.note(desk.item, RunWrites().waiting("é" * MAX_MESSAGE_BYTES))
+    await desk.writer.write_status_message(desk.item, RunWrites().waiting("é" * MAX_MESSAGE_BYTES))
     assert desk.status["message"] == "é" * (MAX_MESSAGE_BYTES // 2)
     assert desk.status["conditions"] == [FOREIGN]
 
@@ -109,7 +109,7 @@ async def test_note() -> None:
 async def test_next_write_stands_on_the_last() -> None:
     """While the view lags, a write uses the resource version and conditions that the previous write returned."""
     desk = Desk()
-    await desk.writer.note(desk.item, RunWrites().waiting("waits"))
+    await desk.writer.write_status_message(desk.item, RunWrites().waiting("waits"))
     await desk.writer.write(desk.item, ASSIGNMENT)
     assert await desk.writer.write(desk.item, RunWrites().end("Lost", "")) == 4
     assert [each["type"] for each in desk.status["conditions"]] == ["Foreign", "Scheduled", "Running", "Completed"]
@@ -118,9 +118,9 @@ async def test_next_write_stands_on_the_last() -> None:
 async def test_view_ahead_of_the_last_write() -> None:
     """If the view is newer than the result of the last write, the next write is based on the view."""
     desk = Desk()
-    await desk.writer.note(desk.item, RunWrites().waiting("waits"))
+    await desk.writer.write_status_message(desk.item, RunWrites().waiting("waits"))
     await desk.api.patch_status(REF, {"conditions": []}, version=2)
-    desk.writer.seen("ns/a", 3)
+    desk.writer.record_watched_version("ns/a", 3)
     assert await desk.writer.write(Outgoing(REF, 3, b"[]"), ASSIGNMENT) == 4
     assert [each["type"] for each in desk.status["conditions"]] == ["Scheduled"]
 
@@ -128,10 +128,10 @@ async def test_view_ahead_of_the_last_write() -> None:
 async def test_a_store_that_was_restored() -> None:
     """After a restore the last write's version no longer exists, so the next write is based on the view."""
     desk = Desk(held=True)
-    writing = await desk.begin(desk.writer.note(desk.item, RunWrites().waiting("waits")))
+    writing = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting("waits")))
     await desk.answer()
     assert await writing == 2
-    desk.writer.rewound()
+    desk.writer.forget_versions()
     writing = await desk.begin(desk.writer.write(desk.item, ASSIGNMENT))
     assert [write.version for write in desk.store.writes] == [1]
     writing.cancel()
@@ -156,8 +156,8 @@ async def test_recreated() -> None:
 async def test_one_at_a_time() -> None:
     """Writes of one Run are serialized. A later write supersedes a queued message, but not one in flight."""
     desk = Desk(held=True)
-    first = await desk.begin(desk.writer.note(desk.item, RunWrites().waiting("first")))
-    waiting = await desk.begin(desk.writer.note(desk.item, RunWrites().waiting("second")))
+    first = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting("first")))
+    waiting = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting("second")))
     bind = await desk.begin(desk.writer.write(desk.item, ASSIGNMENT))
     await desk.answer()
     await desk.answer()
@@ -170,7 +170,10 @@ async def test_items_do_not_wait_for_each_other() -> None:
     desk = Desk(held=True)
     desk.api.load([run("b")])
     other = Outgoing(ObjectRef("Run", "ns", "b", "ns/b"), 2, b"")
-    tasks = [await desk.begin(desk.writer.note(item, RunWrites().waiting("waits"))) for item in (desk.item, other)]
+    tasks = [
+        await desk.begin(desk.writer.write_status_message(item, RunWrites().waiting("waits")))
+        for item in (desk.item, other)
+    ]
     assert len(desk.store.writes) == 2
     for write in list(desk.store.writes):
         await desk.store.answer(write)
@@ -181,7 +184,7 @@ async def test_items_do_not_wait_for_each_other() -> None:
 async def test_unknown_says_what_it_carried(failure: Exception) -> None:
     """A timeout or bug after sending raises OutcomeUnknownError with the resource version that the write used."""
     desk = Desk()
-    await desk.writer.note(desk.item, RunWrites().waiting("waits"))
+    await desk.writer.write_status_message(desk.item, RunWrites().waiting("waits"))
     desk.store.failures = [failure]
     with pytest.raises(OutcomeUnknownError) as caught:
         await desk.writer.write(desk.item, ASSIGNMENT)
@@ -207,12 +210,12 @@ class TestNothingIsKept:
         desk = Desk(held=True)
         task = await desk.begin(desk.writer.write(desk.item, ASSIGNMENT))
         if early:
-            desk.writer.seen("ns/a", seen)
+            desk.writer.record_watched_version("ns/a", seen)
         await desk.answer()
         await task
         if not early:
             assert desk.writer._writes_by_uid
-            desk.writer.seen("ns/a", seen)
+            desk.writer.record_watched_version("ns/a", seen)
         assert not desk.writer._writes_by_uid
 
     async def test_after_a_refusal(self) -> None:
@@ -226,11 +229,11 @@ class TestNothingIsKept:
     async def test_between_writes(self) -> None:
         """The view catches up with the first write while the second is queued. A third still queues behind both."""
         desk = Desk(held=True)
-        first = await desk.begin(desk.writer.note(desk.item, RunWrites().waiting("waits")))
+        first = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting("waits")))
         second = await desk.begin(desk.writer.write(desk.item, ASSIGNMENT))
         (write,) = desk.store.writes
         await desk.store.land(write)
-        desk.writer.seen("ns/a", 2)
+        desk.writer.record_watched_version("ns/a", 2)
         third = await desk.begin(desk.writer.write(desk.item, RunWrites().end("Lost", "")))
         for want_version in (1, 2, 3):
             (write,) = desk.store.writes

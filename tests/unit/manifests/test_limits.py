@@ -29,7 +29,7 @@ DAMAGED = "is truncated or damaged"
 @pytest.fixture
 def small_bombs(monkeypatch):
     """Apply the ratio from 1 MiB on, so that 4 MiB are a bomb."""
-    monkeypatch.setattr(limits, "_ANY_RATIO", MIB)
+    monkeypatch.setattr(limits, "_MAX_BYTES_AT_ANY_RATIO", MIB)
     monkeypatch.setattr(limits, "_READ_AHEAD", 2**12)
     monkeypatch.setattr(limits, "PIECE", 2**12)
 
@@ -115,7 +115,7 @@ def test_content_that_shrinks_as_a_dump_does_is_read(tmp_path, pack):
 @pytest.mark.costly
 @pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2], ids=["deflate", "bzip2"])
 def test_a_zip_member_that_is_larger_than_its_header_says_is_not_inflated(method, monkeypatch):
-    monkeypatch.setattr(archives, "_SMALLEST_STEP", 4)
+    monkeypatch.setattr(archives, "_MAX_READ_OF_OTHER_METHODS", 4)
     with zipfile.ZipFile(data := io.BytesIO(), "w", method, compresslevel=1) as archive:
         archive.writestr("a.json", bytes(32 * MIB))
         archive.getinfo("a.json").file_size = 10
@@ -145,7 +145,7 @@ def test_headers_are_not_trusted(make, want):
 
 
 def test_the_index_of_a_zip_archive_is_limited(monkeypatch):
-    monkeypatch.setattr(archives, "_ZIP_INDEX", MIB)
+    monkeypatch.setattr(archives, "_MAX_ZIP_INDEX_BYTES", MIB)
     (problem,) = problems("-", io.BytesIO(zipped({f"{number:060000}": b"" for number in range(20)})))
     assert problem.startswith(HEADERS)
 

@@ -75,7 +75,7 @@ async def test_a_labelled_gang_gets_the_tab_of_groups(serve, cluster):
 
 async def test_reload_reads_the_snapshot_again(serve, cluster):
     site = await serve(path := cluster(node_json("old")))
-    site.source.read_at -= 600
+    site.source.snapshot_read_at -= 600
     assert "Read 10m ago Reload" in await site.text("/")
     cluster(node_json("new"))
     text = await site.text("/reload", form={"": ""})

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from berth.workload.codec import Reading, decode, encode
+from berth.workload.codec import DecodeState, decode, encode
 from berth.workload.models import Condition, Model, ObjectMeta, Pod, PodGroupSpec, Workload, WorkloadSpec
 from berth.workload.times import format_time, parse_time
 from berth.workload.type_checks import DecodeError
@@ -41,24 +41,24 @@ from berth.workload.type_checks import DecodeError
 def test_another_type_than_the_field(model: type[Model], body: Any, want_field: str) -> None:
     """Decoding fails, and the error names the field."""
     with pytest.raises(DecodeError) as caught:
-        decode(model, body, Reading())
+        decode(model, body, DecodeState())
     assert caught.value.field == want_field
 
 
 def test_null_is_absent() -> None:
     """This holds for fields, list items and map values."""
-    assert decode(WorkloadSpec, {"podGroupTemplates": None, "controllerRef": None}, Reading()) == WorkloadSpec()
-    assert decode(ObjectMeta, {"labels": {"a": None}, "finalizers": [None]}, Reading()) == ObjectMeta(
+    assert decode(WorkloadSpec, {"podGroupTemplates": None, "controllerRef": None}, DecodeState()) == WorkloadSpec()
+    assert decode(ObjectMeta, {"labels": {"a": None}, "finalizers": [None]}, DecodeState()) == ObjectMeta(
         labels={"a": ""}, finalizers=("",)
     )
 
 
 def test_a_partly_modelled_kind_keeps_the_rest() -> None:
     """Unmodelled Pod fields are preserved and not reported, except for unknown fields inside `schedulingGroup`."""
-    reading = Reading()
+    state = DecodeState()
     body = {"spec": {"containers": [1], "schedulingGroup": {"podGroupName": "a", "x": 1}}, "status": {}}
-    pod = decode(Pod, body, reading)
-    assert reading.unknown == ["spec.schedulingGroup.x"]
+    pod = decode(Pod, body, state)
+    assert state.unknown_paths == ["spec.schedulingGroup.x"]
     assert encode(pod) == {"spec": {"schedulingGroup": {"podGroupName": "a"}, "containers": [1]}, "status": {}}
 
 

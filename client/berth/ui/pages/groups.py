@@ -119,7 +119,7 @@ def _build_map(inventory: Inventory, plan: pb.PlanGroupResponse) -> Map | None:
 
     if plan.outcome == pb.GROUP_OUTCOME_FITS:
         new_members = [member for member in group_text.members_of(plan) if not member.scheduled]
-        layout.mark(Counter(member.candidate.name for member in new_members))
+        layout.mark_placements(Counter(member.candidate.name for member in new_members))
     return layout
 
 

@@ -35,7 +35,7 @@ async def maps_of_simulation(source: Source, report: SimulationReport, drained_n
         if pool == _NODES:
             _mark_drained_nodes(layout, drained_nodes)
             _add_new_nodes(layout, report)
-        layout.mark(_count_items_by_candidate(results))
+        layout.mark_placements(_count_items_by_candidate(results))
         layout.domains.sort(key=_is_unchanged)  # the domains in which something changes come first
         maps.append(layout)
     return maps

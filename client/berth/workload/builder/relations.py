@@ -18,11 +18,13 @@ from berth.workload.builder.tree import walk_items
 from berth.workload.errors import FieldError, invalid
 
 
-class Above(NamedTuple):
-    """The names of an item's nearest ancestors with the policy `gang` and with the mode `all`; "" for none."""
+class ConstrainingAncestors(NamedTuple):
+    """The names of an item's nearest ancestors that limit its settings; "" if it has no such ancestor."""
 
-    gang: str = ""
-    all: str = ""
+    with_gang: str = ""
+    """This ancestor has the policy `gang`, so the item must have it too."""
+    with_mode_all: str = ""
+    """This ancestor has the disruption mode `all`, so the item must have it too."""
 
 
 class _ItemPriority(NamedTuple):
@@ -32,17 +34,19 @@ class _ItemPriority(NamedTuple):
     preemption_policy: str | None
 
 
-def nearest_ancestors(root: WorkloadItem, above: Above | None = None) -> Mapping[str, Above]:
+def nearest_ancestors(
+    root: WorkloadItem, above: ConstrainingAncestors | None = None
+) -> Mapping[str, ConstrainingAncestors]:
     """Return each item's nearest `gang` and `all` ancestors, by item name.
 
     The tree must have passed `check_tree`, so that its names are unique. `above` has the ancestors of `root` itself,
     if `root` is only a part of the tree.
     """
-    above_root = above or Above()
+    above_root = above or ConstrainingAncestors()
     config = resolve(root)
-    above_children = Above(
-        gang=root.name if _is_gang(config) else above_root.gang,
-        all=root.name if _has_mode_all(config) else above_root.all,
+    above_children = ConstrainingAncestors(
+        with_gang=root.name if _is_gang(config) else above_root.with_gang,
+        with_mode_all=root.name if _has_mode_all(config) else above_root.with_mode_all,
     )
 
     above_by_name = {root.name: above_root}
@@ -51,15 +55,16 @@ def nearest_ancestors(root: WorkloadItem, above: Above | None = None) -> Mapping
     return above_by_name
 
 
-def ancestor_errors(item: WorkloadItem, config: SchedulingConfig, above: Above) -> Iterator[FieldError]:
+def ancestor_errors(item: WorkloadItem, config: SchedulingConfig, above: ConstrainingAncestors) -> Iterator[FieldError]:
     """Yield an error for a policy or mode that an ancestor forbids. This applies on both create and update."""
-    if above.gang and not _is_gang(config):
+    if above.with_gang and not _is_gang(config):
         policy_path = item.at(item.input.policy)
-        yield invalid(policy_path, value=None, detail=f"must be `gang`, because its ancestor {above.gang!r} is a gang")
+        detail = f"must be `gang`, because its ancestor {above.with_gang!r} is a gang"
+        yield invalid(policy_path, value=None, detail=detail)
 
-    if above.all and not _has_mode_all(config):
+    if above.with_mode_all and not _has_mode_all(config):
         mode_path = item.at(item.input.disruption_mode)
-        detail = f"must be `all`, because its ancestor {above.all!r} has the mode `all`"
+        detail = f"must be `all`, because its ancestor {above.with_mode_all!r} has the mode `all`"
         yield invalid(mode_path, value=None, detail=detail)
 
 

@@ -2,7 +2,9 @@
 
 A template list is keyed by name. An update may reorder its items, but may not add or remove any, at any level.
 
-`old` is the stored value. `case.same` is true for an update that leaves a value unchanged.
+A list is checked first as a whole, and then template by template, each against the stored template of the same name.
+`old` is the stored value: on create, an empty list or None. `case.same` is true for an update that leaves a value
+unchanged. Such a value is not validated again, even if it is invalid.
 """
 
 from collections.abc import Callable, Sequence
@@ -20,6 +22,8 @@ from berth.workload.validation.priority import preemption_policy, priority, prio
 from berth.workload.validation.shapes import unique
 
 MAX_TEMPLATES = 8
+_EMPTY_TEMPLATE = PodGroupTemplate()
+"""Has the unset value of each field that leaves and composites share."""
 
 TemplateT = TypeVar("TemplateT", PodGroupTemplate, CompositePodGroupTemplate)
 
@@ -92,45 +96,46 @@ def _check_none_added_or_removed(new: Sequence[TemplateT], stored_by_name: dict[
 
 def _check_leaf(new: PodGroupTemplate, old: PodGroupTemplate | None, path: str, case: Case) -> Errors:
     """Validate a PodGroupTemplate. Everything but `gang.minCount` is immutable."""
-    stored = old or PodGroupTemplate()
-    yield from _check_shared_fields(new, old, stored, path, case)
+    old_or_empty = old or PodGroupTemplate()
+    yield from _check_shared_fields(new, old, path, case)
     yield from leaf_template_constraints(
-        new.scheduling_constraints, stored.scheduling_constraints, f"{path}.schedulingConstraints", case
+        new.scheduling_constraints, old_or_empty.scheduling_constraints, f"{path}.schedulingConstraints", case
     )
-    yield from resource_claims(new.resource_claims, stored.resource_claims, f"{path}.resourceClaims", case)
+    yield from resource_claims(new.resource_claims, old_or_empty.resource_claims, f"{path}.resourceClaims", case)
 
 
 def _check_composite(
     new: CompositePodGroupTemplate, old: CompositePodGroupTemplate | None, path: str, case: Case
 ) -> Errors:
     """Validate a CompositePodGroupTemplate and its two lists of children."""
-    stored = old or CompositePodGroupTemplate()
-    yield from _check_shared_fields(new, old, stored, path, case)
+    old_or_empty = old or CompositePodGroupTemplate()
+    yield from _check_shared_fields(new, old, path, case)
     yield from composite_constraints(
-        new.scheduling_constraints, stored.scheduling_constraints, f"{path}.schedulingConstraints", case
+        new.scheduling_constraints, old_or_empty.scheduling_constraints, f"{path}.schedulingConstraints", case
     )
-    yield from leaf_templates(new.pod_group_templates, stored.pod_group_templates, f"{path}.podGroupTemplates", case)
+    yield from leaf_templates(
+        new.pod_group_templates, old_or_empty.pod_group_templates, f"{path}.podGroupTemplates", case
+    )
     yield from composite_templates(
         new.composite_pod_group_templates,
-        stored.composite_pod_group_templates,
+        old_or_empty.composite_pod_group_templates,
         f"{path}.compositePodGroupTemplates",
         case,
     )
 
 
-def _check_shared_fields(new: TemplateT, old: TemplateT | None, stored: TemplateT, path: str, case: Case) -> Errors:
-    """Validate the fields that leaves and composites share.
-
-    `old` is the stored template, or None for a new one. `stored` is the same, but with an empty template in place of
-    None, for the rules that take a stored value in both cases.
-    """
+def _check_shared_fields(new: TemplateT, old: TemplateT | None, path: str, case: Case) -> Errors:
+    """Validate the fields that leaves and composites share. `old` is None for a new template."""
+    old_or_empty = old or _EMPTY_TEMPLATE
     if old is None:  # a stored template was matched by its name, so that name has not changed
         yield from required_name(new.name, f"{path}.name", short_name)
-    stored_policy = old.scheduling_policy if old else None
-    yield from scheduling_policy(new.scheduling_policy, stored_policy, f"{path}.schedulingPolicy", case)
-    yield from disruption_mode(new.disruption_mode, stored.disruption_mode, f"{path}.disruptionMode", case)
+    old_policy = old.scheduling_policy if old else None
+    yield from scheduling_policy(new.scheduling_policy, old_policy, f"{path}.schedulingPolicy", case)
+    yield from disruption_mode(new.disruption_mode, old_or_empty.disruption_mode, f"{path}.disruptionMode", case)
     yield from priority_class_name(
-        new.priority_class_name, stored.priority_class_name, f"{path}.priorityClassName", case
+        new.priority_class_name, old_or_empty.priority_class_name, f"{path}.priorityClassName", case
     )
-    yield from priority(new.priority, stored.priority, f"{path}.priority", case)
-    yield from preemption_policy(new.preemption_policy, stored.preemption_policy, f"{path}.preemptionPolicy", case)
+    yield from priority(new.priority, old_or_empty.priority, f"{path}.priority", case)
+    yield from preemption_policy(
+        new.preemption_policy, old_or_empty.preemption_policy, f"{path}.preemptionPolicy", case
+    )

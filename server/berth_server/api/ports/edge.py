@@ -1,7 +1,20 @@
-"""The interfaces through which the scheduler uses Kubernetes: `Store`, `Lookup`, `Writer`, `Recorder` and their errors.
+"""The interfaces through which the scheduler uses Kubernetes, with their errors and records.
 
-The package `kube` implements them, so the scheduler works alike on a real API server and on one in memory. A version is
-a resourceVersion. A conditional write carries a version, and is applied only if the object still has that version.
+- `Store` lists, watches and changes objects. Each call goes straight to the API server.
+- `Writer` is for the writes of items and groups. It sends those of one object to a Store one after another.
+- `Lookup` reads objects that are not watched, for explanations.
+- `Recorder` emits Events.
+
+The package `kube` implements them, so the scheduler works alike on a real API server and on one in memory.
+
+A *version* is a resourceVersion. A *conditional* write carries a version, and is applied only if the object still has
+that version. The class of a failed write's error says whether the write may have been applied. Only after an
+OutcomeUnknownError is that possible, and the write may even land later. For example:
+
+1. The bind of a Pod carries version 7, and times out.
+2. A read shows the Pod unbound at version 7. That proves nothing, because the bind may still be on its way.
+3. `Writer.invalidate` patches the Pod, also at version 7. Only one of the two writes can be applied, so if the patch
+   succeeds, the bind never will.
 """
 
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -170,7 +183,7 @@ class Store(Protocol):
         """
         ...
 
-    async def minor(self) -> int:
+    async def minor_version(self) -> int:
         """Return the API server's minor version, such as 38 for 1.38. Raises a KubeError."""
         ...
 
@@ -254,19 +267,24 @@ class Writer(Protocol):
         """
         ...
 
-    async def note(self, item: Outgoing, what: StatusPatch) -> int | None:
-        """Write the status message of a pending item. Return None if another write superseded it."""
-        ...
+    async def write_status_message(self, item: Outgoing, what: StatusPatch) -> int | None:
+        """Write why an item is pending.
 
-    def rewound(self) -> None:
-        """Forget the versions of completed writes, because the store was restored from a backup."""
-        ...
-
-    def seen(self, uid: str, version: int) -> None:
-        """Record that the watch has delivered `version` of an item, so the writer can forget earlier writes.
-
-        Pass 2**63 for a deleted item.
+        A message must not undo an assignment or another call of `write`. So it is dropped, and None is returned, if
+        such a call arrives while the message waits for its turn, or has changed the item since `item.version`.
         """
+        ...
+
+    def record_watched_version(self, uid: str, version: int) -> None:
+        """Record that the watch has shown `version` of an item. Pass 2**63 for a deleted item.
+
+        The writer remembers the version that an item's last write returned, so that the next write can carry it while
+        the watch lags. Once the watch has caught up, the writer can forget the item.
+        """
+        ...
+
+    def forget_versions(self) -> None:
+        """Forget the versions of all completed writes. Call it when versions go back, as after a restore of etcd."""
         ...
 
 

@@ -23,7 +23,7 @@ from berth.manifests.documents import decoded, documents
 from berth.manifests.faults import Fault, shown
 from berth.manifests.limits import OUT_OF_MEMORY
 from berth.manifests.sources import File, files
-from berth.manifests.yaml_values import Aliases
+from berth.manifests.yaml_values import AliasBudget
 from berth_server.kube.memory.cluster_info import is_partial_cluster_info, without_logs
 from berth_server.kube.memory.damage import Damage, LostContent
 from berth_server.kube.memory.errors import IsDumpError, ManifestError
@@ -88,7 +88,7 @@ class BundleReader:
         self._skipped = _Skipped()
         self._unpacker = Unpacker(scheme, skip=self._skipped.problems.append)
         self._object_count = 0
-        self._aliases = Aliases()
+        self._aliases = AliasBudget()
         """Limits how far YAML aliases may expand, in all files together."""
 
     @property

@@ -28,7 +28,7 @@ from berth.manifests.block_yaml import block_value
 from berth.manifests.faults import UnreadableError
 from berth.manifests.limits import is_dense
 from berth.manifests.sources import File
-from berth.manifests.yaml_values import Aliases, yaml_value
+from berth.manifests.yaml_values import AliasBudget, yaml_value
 
 _PIECE_BYTES: Final = 2**20
 """The bytes that are checked for UTF-8 at a time, so that a large file is never decoded whole."""
@@ -70,7 +70,7 @@ class _Document(msgspec.Struct, gc=False):
 _types_and_items: Final = msgspec.json.Decoder(_TypeAndItems)
 
 
-def split(file: File, aliases: Aliases, progress: Callable[[str], None]) -> list[Any] | None:
+def split(file: File, aliases: AliasBudget, progress: Callable[[str], None]) -> list[Any] | None:
     """Return the documents of a file: an object as raw JSON, and a list as a mapping whose `items` are raw JSON.
 
     Return None if the file is anything but a plain sequence of objects and lists.
@@ -129,7 +129,7 @@ def _split_json_sequence(view: memoryview) -> list[_Document] | None:
 class _YamlSplitter:
     """Converts one YAML file in kubectl's layout to JSON, one object at a time. `start` and `end` are byte offsets."""
 
-    def __init__(self, file: File, aliases: Aliases, progress: Callable[[str], None]) -> None:
+    def __init__(self, file: File, aliases: AliasBudget, progress: Callable[[str], None]) -> None:
         self._file_name = PurePath(file.name).name
         self._data = file.data.replace(b"\r\n", b"\n") if b"\r" in file.data else file.data
         self._aliases = aliases
@@ -199,7 +199,7 @@ class _YamlSplitter:
         return _parse_yaml(self._data[start:end].decode(), self._aliases)
 
 
-def _parse_yaml(text: str, aliases: Aliases) -> Any:
+def _parse_yaml(text: str, aliases: AliasBudget) -> Any:
     """Parse YAML with the fast parser for plain block style, or with the full parser if the text needs it."""
     try:
         return block_value(text, aliases)

@@ -126,7 +126,7 @@ class EmbeddedStore(Store):
         return self._decode_resource(ref.kind, self._find_by_name(ref))
 
     @override
-    async def minor(self) -> int:
+    async def minor_version(self) -> int:
         return MINOR
 
     @override

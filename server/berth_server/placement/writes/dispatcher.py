@@ -72,7 +72,7 @@ class Dispatcher:
         self.tasks = Tasks(self._log_bug)
         """The tasks that a shutdown waits for. None of them may sleep: work that must be retried later sets a timer."""
         ingest.subscribe(self._note_watched_version)
-        ingest.subscribe_etcd_restore(writer.rewound)
+        ingest.subscribe_etcd_restore(writer.forget_versions)
 
     async def send(self, request: WriteRequest[T], lane: Lane, stalled: Callable[[], None] = lambda: None) -> T:
         """Send a write once. Raises a KubeError. `stalled` is called if the API server takes long to answer."""
@@ -123,12 +123,12 @@ class Dispatcher:
     def _note_watched_version(self, change: Update) -> None:
         """Tell the writer which version the watch has shown, so that it can forget its writes up to there."""
         if change.after is not None:
-            self._writer.seen(change.after.uid, change.after.version)
+            self._writer.record_watched_version(change.after.uid, change.after.version)
         elif change.before is not None:
-            self._writer.seen(change.before.uid, _DELETED)
+            self._writer.record_watched_version(change.before.uid, _DELETED)
         if change.group:  # the UID of a group that was added, updated or deleted
             group = self._state.groups.get(change.group)
-            self._writer.seen(change.group, _DELETED if group is None else group.version)
+            self._writer.record_watched_version(change.group, _DELETED if group is None else group.version)
 
     def _log_bug(self, task: asyncio.Task[Any]) -> None:
         try:

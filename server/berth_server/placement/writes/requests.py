@@ -42,7 +42,7 @@ def change_item(item: Item, write: Write) -> WriteRequest[int]:
 def note_item(item: Item, patch: StatusPatch) -> WriteRequest[int | None]:
     """Write why an item waits. The result is its new version, or None if a change of the item made that needless."""
     target = _outgoing(item)
-    return WriteRequest(target.ref, lambda _, writer: writer.note(target, patch))
+    return WriteRequest(target.ref, lambda _, writer: writer.write_status_message(target, patch))
 
 
 def note_group(group: Group, patch: StatusPatch, older: StatusPatch, since: int) -> WriteRequest[int | None]:
@@ -54,8 +54,8 @@ def note_group(group: Group, patch: StatusPatch, older: StatusPatch, since: int)
 
     async def call(store: Store, writer: Writer) -> int | None:
         # Asking for the cluster's version is a request of its own, so ask only if the patches differ.
-        is_old = older != patch and await store.minor() < since
-        return await writer.note(target, older if is_old else patch)
+        is_old = older != patch and await store.minor_version() < since
+        return await writer.write_status_message(target, older if is_old else patch)
 
     return WriteRequest(target.ref, call)
 

@@ -38,13 +38,13 @@ async def test_belongs_to_no_call(monkeypatch: pytest.MonkeyPatch) -> None:
     """Any call may run the timer of a message, but the write must not inherit that call's context or trace."""
     call: ContextVar[str] = ContextVar("call", default="")
     harness = await Harness(run("a"), FULL).start()
-    note, seen = harness.writer.note, list[str]()
+    note, seen = harness.writer.write_status_message, list[str]()
 
     async def noting(*args: Any) -> int | None:
         seen.append(call.get())
         return await note(*args)
 
-    monkeypatch.setattr(harness.writer, "note", noting)
+    monkeypatch.setattr(harness.writer, "write_status_message", noting)
     call.set("somebody's")
     await harness.driver.step(wait=0)
     harness.service.timers.catch_up()
