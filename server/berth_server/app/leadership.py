@@ -106,7 +106,7 @@ class Candidacy:
         await self._lease_acquired.wait()
         began = self._clock.monotonic()
 
-        # `is_first`: the Lease was free at `read_lease_before_listing`, and nobody else has held it since.
+        # If nobody else has led since before the cluster was listed, there is nothing to catch up with.
         optional_catch_ups: list[asyncio.Task[None]] = []
         if not self._elector.lists_have_all_earlier_writes:
             self._log.info("acquired the lease: waiting for the watches to catch up")

@@ -18,7 +18,7 @@ def cluster_uid(service: PlacementService) -> str:
     view = service.ingest.views.get(_NAMESPACE)
     if not view:
         return ""
-    # `held` has the watched objects by (namespace, name). A Namespace is itself in no namespace.
+    # `known` has the watched objects by (namespace, name). A Namespace is itself in no namespace.
     kube_system = view.known.get(("", "kube-system"))
     if kube_system is None:
         return ""

@@ -8,7 +8,7 @@ webhooks have added, such as a sidecar. Otherwise the workload gets a refusal (t
 fail), or a harmless note.
 
 A `TriedObject` is an object of the release with its results so far. Each check returns a copy with its own results
-added, by `doubting`, `noting` or `replace`.
+added, by `with_doubt`, `with_caveat` or `replace`.
 
 Throughout, `changes` are the objects that Helm will have created, changed or deleted when the real Pod is created.
 """
