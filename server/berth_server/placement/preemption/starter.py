@@ -87,9 +87,8 @@ class PreemptionStarter:
             RecordedVictim(item.kind, item.namespace, item.name, item.uid, item.assigned_name) for item in plan.items
         )
         # A replay must remove more than the victims, such as the items that were leaving anyway.
-        other_removed_uids = self._validator.uids_assumed_gone(request.preemptor, plan) - {
-            victim.uid for victim in victims
-        }
+        removed_uids = self._validator.uids_assumed_gone(request.preemptor, plan)
+        other_removed_uids = removed_uids - {victim.uid for victim in victims}
         return Preempted(tuple(nominations), victims, tuple(sorted(other_removed_uids)))
 
     def _build_cause(self, request: PostFilterRequest, plan: Preemption, decision_id: str) -> EvictionCause:

@@ -229,10 +229,8 @@ def roll_back(item: Item, assumed: Assumptions, view: View) -> Iterator[ObjectWr
             continue  # the claim is gone, or another of the same name has replaced it
         if claim.stored.extended and claim.stored.controller == item.uid:
             yield from deletion_writes(claim)
-        elif (
-            has_unneeded_allocation(item, claim, view) and FINALIZER in claim.finalizers
-        ):  # a scheduler has allocated the claim
-            yield deallocation_write(claim)
+        elif has_unneeded_allocation(item, claim, view) and FINALIZER in claim.finalizers:
+            yield deallocation_write(claim)  # the finalizer shows that a scheduler has allocated the claim
         elif any(consumer.uid == item.uid for consumer in claim.consumers):
             other_consumers = [consumer for consumer in claim.consumers if consumer.uid != item.uid]
             yield set_consumers(claim, other_consumers)

@@ -9,9 +9,9 @@
 It differs from kube-scheduler in two ways: terminating items count as gone, and every filter runs again when a unit is
 spared.
 
-All steps share the `Scenario`'s trial, the what-if cluster that the filters read. `Scenario.show` sets which units are
-gone from it: all of them in steps 2 and 3, and none at the start of step 4. Step 3 also places each member in the
-trial, so that the later members see it.
+All steps share the `Scenario`'s trial, the what-if cluster that the filters read. `Scenario.switch_trial_to` sets which
+units are gone from it: all of them in steps 2 and 3, and none at the start of step 4. Step 3 also places each member in
+the trial, so that the later members see it.
 """
 
 from collections import Counter
