@@ -20,8 +20,6 @@ from berth_server.kube.client.discovery import older_api, serves
 from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.reports import LIMITATIONS
 
-_CANNOT_WORK_WITHOUT: Final = ""
-"""The limitation of a right that Berth cannot work without."""
 _NO_WORKLOAD_API: Final = Finding(
     "gangs",
     State.OK,
@@ -69,17 +67,18 @@ class ApiChecks:
 
     async def check_rights(self, rights: Iterable[NeededRight]) -> AsyncIterator[Finding]:
         """Ask the API server about each right. A resource's `list` must come before its `watch`."""
-        unlistable: set[Api] = set()
+        denied_lists: set[Api] = set()
         for right in rights:
             if await self._checkup.may(right):
                 yield Finding("rights", State.OK, f"may {_describe_right(right)}")
                 continue
             if right.verb == "list":
-                unlistable.add(right.api)
-            limitation = await self._limitation_without(right, may_list=right.api not in unlistable)
+                denied_lists.add(right.api)
+            limitation = await self._limitation_without(right, is_list_denied=right.api in denied_lists)
             yield _missing_right_finding(right, limitation, is_served=right.api not in self._unserved)
 
-    async def _limitation_without(self, right: NeededRight, *, may_list: bool) -> str:
+    async def _limitation_without(self, right: NeededRight, *, is_list_denied: bool) -> str | None:
+        """Return the limitation with which Berth works without the right, or None if the right is required."""
         # Another verb may do instead: Berth can renew its Lease with `patch` in place of `update`.
         if right.fallback and await self._checkup.may(replace(right, verb=right.fallback)):
             return f"Berth uses {right.fallback}, which no built-in FlowSchema prioritizes"
@@ -87,14 +86,21 @@ class ApiChecks:
         # A write that prepares a bind, such as one to a claim, has a limitation of its own.
         followed = self._kinds.followed.get(right.api.name)
         if followed is not None and (right.verb, right.subresource) in followed.writes:
-            return followed.write_limitation
+            return followed.write_limitation or None
 
-        # Berth can do without an optional resource. But one that it can list and not watch would go stale.
-        if may_list:
-            return _CANNOT_WORK_WITHOUT
-        if followed is not None:
-            return followed.limitation
-        return LIMITATIONS[right.api.name]  # a resource that is read on demand, such as Events
+        if is_list_denied:
+            return self._limitation_without_resource(right.api)
+
+        # All other rights count as required, such as those to bind or to read the Lease. So does `watch` on an optional
+        # resource that Berth may list, because the listed objects would go stale.
+        return None
+
+    def _limitation_without_resource(self, api: Api) -> str | None:
+        """Return the limitation with which Berth works if it may not list the resource, or None if that is required."""
+        followed = self._kinds.followed.get(api.name)
+        if followed is None:
+            return LIMITATIONS[api.name]  # a resource that is read on demand, such as Events
+        return followed.limitation if followed.optional else None
 
 
 def _resource_finding(followed: Followed, version: str, *, is_served: bool) -> Finding:
@@ -111,8 +117,15 @@ def _resource_finding(followed: Followed, version: str, *, is_served: bool) -> F
         return Finding("served", State.WARNING, f"{title} is not served: members of groups wait", remedy)
     if followed.addon:  # an API that a cluster may lack
         return Finding("add-on", State.OK, f"{title} is not served: it counts as empty until it is installed")
-    remedy = "Install kruntimes, or set kinds.run.mode to auto." if followed.api.group else "Check the server's URL."
-    return Finding("served", State.FAILED, f"{title} is not served", remedy)
+    return Finding("served", State.FAILED, f"{title} is not served", _remedy_for_required_api(followed.api))
+
+
+def _remedy_for_required_api(api: Api) -> str:
+    """Guess the cause: every cluster has the core API, and the API that is most likely missing is kruntimes'."""
+    is_core_api = api.group == ""
+    if is_core_api:
+        return "Check the server's URL."
+    return "Install kruntimes, or set kinds.run.mode to auto."
 
 
 def _is_too_old(followed: Followed, version: str) -> bool:
@@ -122,12 +135,12 @@ def _is_too_old(followed: Followed, version: str) -> bool:
     return bool(followed.writes) or not followed.reads(version)
 
 
-def _missing_right_finding(right: NeededRight, limitation: str, *, is_served: bool) -> Finding:
+def _missing_right_finding(right: NeededRight, limitation: str | None, *, is_served: bool) -> Finding:
     problem = f"may not {_describe_right(right)}"
     remedy = f"Add verb {right.verb} on resource {right.resource} of apiGroup {_api_group(right)} to Berth's role."
     if not is_served:
         return Finding("rights", State.WARNING, f"{problem}, which is needed once that API is served", remedy)
-    if limitation == _CANNOT_WORK_WITHOUT:
+    if limitation is None:  # the right is required
         return Finding("rights", State.FAILED, problem, remedy)
     return Finding("rights", State.WARNING, f"{problem}, so {limitation}", remedy)
 

@@ -1,7 +1,7 @@
 """Rules that compare fields: a policy with a disruption mode, a template with its parent, and templates' priorities.
 
-Kubernetes v1.38 added most of these rules (KEP-6012). So each of those has a switch in `case.rules`, which says whether
-the rule applies to this request.
+Kubernetes v1.38 added most of these rules (KEP-6012), so each of those has a switch in `case.rules`. A switch is on if
+the selected release enforces the rule, or if the caller asks for the rule early, as with `rules="documented"` on v1.37.
 
 The rules also run on input that has other errors: on a list of templates that is too long, and on a policy with both
 `basic` and `gang`. They only test whether `gang` or `all` is set.
@@ -11,7 +11,7 @@ from collections.abc import Container, Iterator
 
 from berth.workload.errors import FieldError, invalid
 from berth.workload.models import CompositePodGroupTemplate, DisruptionMode, PodGroupTemplate, WorkloadSpec
-from berth.workload.releases import RELEASES
+from berth.workload.releases import RELEASES, Release
 from berth.workload.validation.case import Case, Errors
 from berth.workload.validation.formats import MAX_LONG_NAME
 from berth.workload.validation.policy import Policy
@@ -29,7 +29,8 @@ def all_needs_gang(policy: Policy, mode: DisruptionMode | None, path: str, case:
     if not case.rules.all_needs_gang or case.update:
         return
     if is_all(mode) and policy.gang is None:
-        yield _error_of_rule("all_needs_gang", f"{path}.disruptionMode", "all", "needs the policy `gang`", case)
+        note = _note_on_later_release("all_needs_gang", case.release)
+        yield invalid(f"{path}.disruptionMode", "all", f"needs the policy `gang`{note}")
 
 
 def consistent_templates(spec: WorkloadSpec, path: str, case: Case) -> Errors:
@@ -43,7 +44,11 @@ def consistent_templates(spec: WorkloadSpec, path: str, case: Case) -> Errors:
 
 
 def error_blocking_updates(spec: WorkloadSpec, case: Case) -> FieldError | None:
-    """Return the first error that would block every update of a stored Workload under `case`, or None."""
+    """Return the first error for which the release of `case` would refuse every update of a stored Workload, or None.
+
+    A Workload stored before an upgrade may break the new rules. Of those, only the comparisons with a parent also run
+    on updates, and no update can fix their errors, because the choice of policy and the mode are immutable.
+    """
     errors = _check_all_against_parents(spec, "spec", case)
     return next(errors, None)
 
@@ -61,12 +66,14 @@ def _check_against_parent(parent: CompositePodGroupTemplate, child: _Template, p
     is_child_gang = child.scheduling_policy.gang is not None
     if case.rules.gang_needs_gang and is_parent_gang and not is_child_gang:
         problem = f"must be `gang`, because its parent {parent.name!r} is a gang"
-        yield _error_of_rule("gang_needs_gang", f"{path}.schedulingPolicy", None, problem, case)
+        note = _note_on_later_release("gang_needs_gang", case.release)
+        yield invalid(f"{path}.schedulingPolicy", None, problem + note)
 
     if case.rules.all_needs_all and is_all(parent.disruption_mode) and not is_all(child.disruption_mode):
         problem = f"must be `all`, because its parent {parent.name!r} has the mode `all`"
-        child_mode = "single" if child.disruption_mode else None
-        yield _error_of_rule("all_needs_all", f"{path}.disruptionMode", child_mode, problem, case)
+        note = _note_on_later_release("all_needs_all", case.release)
+        value_to_quote = "single" if child.disruption_mode else None
+        yield invalid(f"{path}.disruptionMode", value_to_quote, problem + note)
 
 
 def one_priority(spec: WorkloadSpec, path: str, case: Case) -> Errors:
@@ -86,7 +93,8 @@ def one_priority(spec: WorkloadSpec, path: str, case: Case) -> Errors:
     preemption_policies = {template.preemption_policy for template in templates}
     if len(preemption_policies) > 1:
         problem = "preemptionPolicy must be the same in all templates, or in none"
-        yield _error_of_rule("one_preemption_policy", path, None, problem, case)
+        note = _note_on_later_release("one_preemption_policy", case.release)
+        yield invalid(path, None, problem + note)
 
 
 def unknown_classes(spec: WorkloadSpec, known: Container[str]) -> Iterator[str]:
@@ -117,12 +125,17 @@ def _descendants(holder: _TemplateHolder, path: str) -> Iterator[tuple[_Template
             yield from _descendants(child, child_path)
 
 
-def _error_of_rule(rule: str, field: str, value: str | None, problem: str, case: Case) -> FieldError:
-    """Return the rule's error. If the selected release does not enforce it, the message names the first that does.
+def _note_on_later_release(rule: str, selected_release: Release) -> str:
+    """Return the end of the message for a broken rule. `rule` is the name of a switch in `Rules`.
 
-    `rule` is the name of a switch in `Rules`. `value` is the value that the error quotes, or None.
+    If the caller asked for the rule early, the selected release would accept the object. The note then names the first
+    release that refuses it. Otherwise the note is empty.
     """
-    if getattr(case.release.rules, rule):
-        return invalid(field, value, problem)
-    enforcing_releases = [release for release in RELEASES.values() if getattr(release.rules, rule)]
-    return invalid(field, value, f"{problem}; Kubernetes {enforcing_releases[0].name} refuses it")
+    if _enforces(selected_release, rule):
+        return ""
+    enforcing_releases = [release for release in RELEASES.values() if _enforces(release, rule)]
+    return f"; Kubernetes {enforcing_releases[0].name} refuses it"
+
+
+def _enforces(release: Release, rule: str) -> bool:
+    return bool(getattr(release.rules, rule))
