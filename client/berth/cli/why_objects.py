@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING
 
 from berth.cli import options, subjects
 from berth.cli.failures import CliError, CommandLineError, ServerError
-from berth.cli.manifests import subjects_of
+from berth.cli.manifests import subjects_of as topics_needed_for
 from berth.cli.printing import to_json_dict
-from berth.cli.scope import ANY
+from berth.cli.scope import ANY as WILDCARD
+from berth.cli.scope import WHOLE_CLUSTER
 from berth.cli.session import Session
 
 if TYPE_CHECKING:
@@ -71,8 +72,8 @@ class ObjectExplainer:
         if subjects.is_workload(argument):
             return ("Pod",)
         if options.is_group(argument):
-            return subjects_of(argument)
-        return subjects_of(self.session.item_ref(kind, name))
+            return topics_needed_for(argument)  # the list of groups, and what it takes to place their members
+        return topics_needed_for(self.session.item_ref(kind, name))  # "Pod" or "Run"
 
     async def _explain_several(
         self, client: "Client", arguments: Sequence[Argument]
@@ -121,21 +122,22 @@ class ObjectExplainer:
         return await explain_pending_items(client, self.session, self.namespace, self.selector, workload, self.profile)
 
 
-def _names_to_read(arguments: Sequence[Argument]) -> list[Argument]:
-    """Return the objects in question, from which `--cluster kubernetes` works out how little it can read.
+def _names_to_read(arguments: Sequence[Argument]) -> Sequence[Argument]:
+    """Return the objects in question, so that `--cluster kubernetes` can skip what they do not need.
 
-    ANY matches every kind or name, and the reader still skips what the matching objects do not need. An empty list
-    says that the question is not about particular objects, so no name narrows the read.
+    For example, if all of them are bound Pods, their namespace is enough.
     """
     if not arguments:
-        return [(ANY, ANY)]
-    names = []
-    for argument in arguments:
-        kind, name = argument
-        if kind == "Run" or options.is_group(argument):
-            return []  # only for Pods and workloads can a part of the cluster be enough
-        names.append((kind or ANY, name))
-    return names
+        return [(WILDCARD, WILDCARD)]  # every object of the namespace is in question
+    if any(_needs_whole_cluster(argument) for argument in arguments):
+        return WHOLE_CLUSTER.names
+    return [(WILDCARD if kind == options.ANY_KIND else kind, name) for kind, name in arguments]
+
+
+def _needs_whole_cluster(argument: Argument) -> bool:
+    """Whether the argument is a Run or a group. Only for Pods and workloads can a part of the cluster be enough."""
+    kind, _name = argument
+    return kind == "Run" or options.is_group(argument)
 
 
 def _join_explanations(explanations: "Sequence[Explanation]") -> "Explanation":

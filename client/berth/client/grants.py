@@ -11,7 +11,7 @@ when each step happens. This module makes the steps survive two kinds of trouble
 For example, a transfer from Pod a to Pod b whose response is lost:
 
 1. The server ends a's reservation with the cause "Transferred", and makes one for b. The grant still has a's ID, and
-   has b in `_unanswered_transfers`.
+   has b in `_TransferLog.unanswered`.
 2. The next renewal of a's ID fails with that cause.
 3. The grant sends the same transfer again. The server answers with b's reservation, which the grant renews from now on.
 
@@ -28,7 +28,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeGuard, TypeVar
 
 import grpc
 
@@ -61,6 +61,36 @@ class GrantingCalls(PlacementCalls, GroupCalls):
 
 
 @dataclass(eq=False)
+class _TransferLog:
+    """What a grant's calls of TransferReservation have shown, or have left open.
+
+    A transfer is unanswered from when it is sent until the server refuses it, or until any transfer succeeds.
+    """
+
+    unanswered: list[pb.Item] = field(default_factory=list)
+    """The items to which a transfer was sent without an answer. One of these items may have the place now."""
+    final_loss: BerthError | None = None
+    """The first error with which a transfer was told that the place is gone for good.
+
+    A renewal may not find that cause: after an unanswered transfer, the server reports only "Transferred" for the
+    known ID.
+    """
+
+    def record_sent(self, successor: pb.Item) -> None:
+        if successor not in self.unanswered:
+            self.unanswered.append(successor)
+
+    def record_failure(self, successor: pb.Item, error: Exception) -> None:
+        if not _may_have_worked(error):
+            self.unanswered.remove(successor)
+        if self.final_loss is None and _is_final_loss(error):
+            self.final_loss = error
+
+    def record_success(self) -> None:
+        self.unanswered.clear()
+
+
+@dataclass(eq=False)
 class Grant(ABC, Generic[Bound]):
     """What the server keeps for one hold. The subclasses supply the RPCs for an item or for a group.
 
@@ -80,14 +110,7 @@ class Grant(ABC, Generic[Bound]):
     """True once a bind has left nothing reserved."""
     _may_hold_unknown_ids: bool = field(default=False, init=False)
     """True if the server may keep something whose ID is unknown: a turn in line, or an unanswered reservation."""
-    _unanswered_transfers: list[pb.Item] = field(default_factory=list, init=False)
-    """The items to which a transfer was sent without an answer. One of these items may have the place now."""
-    _known_loss: BerthError | None = field(default=None, init=False)
-    """The error of a transfer that has found the place lost.
-
-    It is kept because a renewal may not find that cause: after an unanswered transfer, the server reports only
-    "Transferred" for the known ID.
-    """
+    _transfers: _TransferLog = field(default_factory=_TransferLog, init=False)
 
     @property
     def term_seconds(self) -> float:
@@ -108,11 +131,16 @@ class Grant(ABC, Generic[Bound]):
             self._accept(await self._reserve_now())
 
     async def _reserve_now(self) -> Sequence[pb.Reservation]:
+        """Reserve what is free now. The result must be passed to `_accept`, or given back with `_decline`."""
         with self._expecting_unknown_ids():
             return await repeat_after_deadline(self._reserve)
 
     async def _wait_until_granted(self, seconds: float) -> None:
-        """Ask for the reservations again and again, until they are granted or `seconds` have passed."""
+        """Ask for the reservations again and again, until they are granted or `seconds` have passed.
+
+        A server with a line keeps one call open for the whole wait. A server without a line answers at once, and is
+        polled.
+        """
         until = time.monotonic() + seconds
 
         async def wait_for_the_time_left() -> Sequence[pb.Reservation]:
@@ -130,7 +158,7 @@ class Grant(ABC, Generic[Bound]):
                 return
 
     def _may_keep_waiting_after(self, error: BerthError) -> bool:
-        # Without a line, each call has its own short deadline, which an outage of the server can outlast.
+        # Each poll has its own short deadline, which an outage of the server can outlast.
         return isinstance(error, NotPlacedError) or self.client._is_worth_repeating(error)  # noqa: SLF001
 
     async def _wait_in_line(self, seconds: float) -> Sequence[pb.Reservation]:
@@ -154,7 +182,7 @@ class Grant(ABC, Generic[Bound]):
     def _expecting_unknown_ids(self) -> Iterator[None]:
         """Wrap a call that may reserve, so that `release` cleans up after it even if its response never arrives.
 
-        After a successful call, `_may_hold_unknown_ids` stays True until `_accept` has recorded the IDs.
+        After a successful call, `_may_hold_unknown_ids` stays True until `_accept` or `_decline`.
         """
         self._may_hold_unknown_ids = True
         try:
@@ -167,7 +195,12 @@ class Grant(ABC, Generic[Bound]):
     def _accept(self, reservations: Sequence[pb.Reservation]) -> None:
         """Record the reservations that the server has granted."""
         self.reservations = reservations
-        self._known_loss = None
+        self._transfers.final_loss = None
+        self._may_hold_unknown_ids = False
+
+    async def _decline(self) -> None:
+        """Release the reservations that the server has just granted, instead of recording them."""
+        await self._release_by_name()
         self._may_hold_unknown_ids = False
 
     # --- keeping --------------------------------------------------------------------------------------------------
@@ -178,11 +211,13 @@ class Grant(ABC, Generic[Bound]):
         If the ID has ended, the place may still be this hold's. So look for it at the items of unanswered transfers,
         and ask a new leader for the places that it has not inherited.
 
-        `known_end` is the error with which a batch of renewals has reported the end of the reservation, if any.
+        `known_end` is the error with which a batch of renewals has reported the end of the ID, if any. Unless the
+        place is gone for good, the renewal is sent all the same, and its error starts that search.
         """
-        loss = self._known_loss or _as_final_loss(known_end)
-        if loss is not None:
-            raise loss
+        if self._transfers.final_loss is not None:
+            raise self._transfers.final_loss
+        if _is_final_loss(known_end):
+            raise known_end
         try:
             # The ID of any member renews its whole group.
             await self.client.renew_reservation(self.reservations[0], hold=self.hold, owner_token=self.owner_token)
@@ -192,10 +227,12 @@ class Grant(ABC, Generic[Bound]):
 
     async def _recover_from_failed_renewal(self, error: BerthError) -> bool:
         """Try to keep the place although its ID was not renewed. Return True if the hold still has the place."""
-        if error.cause in _RECOVERABLE_CAUSES and await self._adopt_unanswered_transfer():
-            return True
-        if self._known_loss is not None:
-            raise self._known_loss from None  # repeating a transfer has shown the real cause
+        if error.cause in _RECOVERABLE_CAUSES:
+            if await self._adopt_unanswered_transfer():
+                return True
+            # The repeated transfers may have been told the real cause, such as a deleted Node.
+            if self._transfers.final_loss is not None:
+                raise self._transfers.final_loss from None
 
         is_older_server = error.code is grpc.StatusCode.UNIMPLEMENTED  # it renews on a repeated Reserve
         if is_older_server or error.cause == NEW_LEADER:
@@ -217,8 +254,7 @@ class Grant(ABC, Generic[Bound]):
         if self._has_same_places(granted):
             self._accept(granted)
             return True
-        await self._release_by_name()
-        self._may_hold_unknown_ids = False
+        await self._decline()
         return False
 
     def _has_same_places(self, granted: Sequence[pb.Reservation]) -> bool:
@@ -260,28 +296,25 @@ class Grant(ABC, Generic[Bound]):
 
     async def _send_transfer(self, successor: pb.Item) -> None:
         """Call TransferReservation. If an earlier call has passed the place to `successor`, this fetches the result."""
-        if successor not in self._unanswered_transfers:
-            self._unanswered_transfers.append(successor)
+        self._transfers.record_sent(successor)
         try:
             reservation = await self.client.transfer_reservation(
                 self.reservations[0], successor, hold=self.hold, owner_token=self.owner_token
             )
         except Exception as error:
-            if not _may_have_worked(error):
-                self._unanswered_transfers.remove(successor)
-            if self._known_loss is None:
-                self._known_loss = _as_final_loss(error)
+            self._transfers.record_failure(successor, error)
             raise
 
-        self._unanswered_transfers.clear()
+        self._transfers.record_success()
         self._accept([reservation])
 
     async def _adopt_unanswered_transfer(self) -> bool:
         """Repeat the unanswered transfers. Return True if one had worked; its reservation is then this grant's.
 
         Call this only after the known ID has ended. Before that, the repeated call would really transfer the place.
+        A "not found" is not raised, but only recorded in `_transfers`.
         """
-        for successor in list(self._unanswered_transfers):
+        for successor in list(self._transfers.unanswered):
             with suppress(NotFoundError):
                 await self._send_transfer(successor)
                 return True
@@ -357,12 +390,9 @@ def _may_have_worked(error: Exception) -> bool:
     return isinstance(error, BerthError) and error.passing
 
 
-def _as_final_loss(error: Exception | None) -> BerthError | None:
-    """Return the error if it says that the place is gone for good, as when its Node was deleted."""
-    if not isinstance(error, NotFoundError):
-        return None
-    has_final_cause = bool(error.cause) and error.cause not in _RECOVERABLE_CAUSES
-    return error if has_final_cause else None
+def _is_final_loss(error: Exception | None) -> TypeGuard[NotFoundError]:
+    """Return True if the error says that the place is gone for good, as when its Node was deleted."""
+    return isinstance(error, NotFoundError) and bool(error.cause) and error.cause not in _RECOVERABLE_CAUSES
 
 
 def candidates_by_item(reservations: Sequence[pb.Reservation]) -> dict[str, str]:
