@@ -1,19 +1,20 @@
 """Makes the calls behind `berth why` for a group, or for a member of a group.
 
-A dry run of PlanGroup, the *plan*, says whether the group fits, but has no cause and no remedies. Where these come from
-depends on the subject:
+A dry run of PlanGroup, the *plan*, says whether the group fits, but has no cause and no remedies. These are the
+*advice*, whose source depends on the subject:
 
 - `explain_group_in_manifests`: from a simulation of the group.
 - `explain_named_group`: from Explain for one waiting member. If no member waits for Berth, it quotes what other
   programs report about a Pending Pod. It also explains a *stalled* workload, which has yet to create members.
 - `explain_member`: from Explain for that member, and from a simulation if the member is a manifest.
 
-Each of them adds a *preview* of preemption if the group does not fit in full.
+Each of them adds a *preview* of preemption if the group does not fit in full. `_assemble_lines` joins the plan, the
+advice and the preview.
 
 This module imports gRPC, so verbs import it only when they are about to call a server.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
@@ -57,10 +58,14 @@ class _PlanAdvice:
 
     before: Sequence[str] = ()
     after: Sequence[str] = ()
+    footer: Sequence[str] = ()
     json_fields: dict[str, Any] = field(default_factory=dict)
 
-    def around(self, plan_lines: Sequence[str]) -> list[str]:
-        return [*self.before, *plan_lines, *self.after]
+
+def _assemble_lines(
+    plan_lines: Iterable[str], advice: _PlanAdvice, preview: PreviewPreemptionResponse | None
+) -> list[str]:
+    return [*advice.before, *plan_lines, *advice.after, *preview_lines(preview), *advice.footer]
 
 
 async def explain_group_in_manifests(
@@ -85,17 +90,29 @@ async def explain_named_group(client: Client, session: Session, group: groups.Na
         workload_explanation = await _explain_stalled_workload(client, session, name)
         if workload_explanation is not None:
             return workload_explanation
-        if kind == ANY_GROUP and "Pod" in watched_kinds(await client.server_info()):
+        if kind == ANY_GROUP and await _sees_labels_of_pods(client):
             raise _undeclared_group_error(session, name, error) from None
         raise
 
     group_explanation = await _explain_plan_of_named_group(client, session, group, plan, profile)
-    workload_explanation = await _explain_stalled_workload(client, session, name)
+    return await _with_stalled_workload(client, session, name, group_explanation)
+
+
+async def _with_stalled_workload(
+    client: Client, session: Session, group_name: str, group_explanation: Explanation
+) -> Explanation:
+    """Start with the explanation of the group's stalled workload, if there is one. No line is said twice."""
+    workload_explanation = await _explain_stalled_workload(client, session, group_name)
     if workload_explanation is None:
         return group_explanation
     new_lines = [line for line in workload_explanation.lines if line not in group_explanation.lines]
     data = group_explanation.data | {"stalled": workload_explanation.data["stalled"]}
     return replace(group_explanation, lines=[*new_lines, *group_explanation.lines], data=data)
+
+
+async def _sees_labels_of_pods(client: Client) -> bool:
+    """Whether the server watches Pods, and so can tell that no Pod declares a group by a label."""
+    return "Pod" in watched_kinds(await client.server_info())
 
 
 def _undeclared_group_error(session: Session, name: str, error: Exception) -> ServerError:
@@ -122,21 +139,44 @@ async def _explain_plan_of_named_group(
     member = _choose_waiting_member(plan)
     if member is None:
         _, group_name = group
-        return _explanation_of_plan(plan, await _quote_reports_on_pending_pod(client, session, group_name), preview)
+        advice = await _quote_reports_on_pending_pod(client, session, group_name)
+    else:
+        advice = await _ask_advice_of_member(client, session.item_ref(member.kind, member.item.name), profile)
+    return _explanation_of_plan(plan, advice, preview)
 
-    # All members share one queue entry and their remedies, so any member has those of the group.
-    item = session.item_ref(member.kind, member.item.name)
-    member_answer = await client.explain(item, profile=profile)
-    advice_fields = _select_fields(to_json_dict(member_answer), _ADVICE_FIELDS)
-    data = to_json_dict(plan) | preview_fields(preview) | advice_fields
 
-    plan_lines = list(group_text.paragraph(plan))
-    if member_answer.cause.reason == "MemberOfGroup":
-        # The lines of the plan already start with the message of this cause, so only its facts are new.
-        plan_lines += indented(member_answer.cause.facts)
-        member_answer.ClearField("cause")  # or `_surround_with_member_answer` would repeat it
-    lines = list(_surround_with_member_answer(plan_lines, preview, member_answer, item))
-    return Explanation(lines, data, verdict_of(plan), preview=preview)
+async def _ask_advice_of_member(client: Client, member: Item, profile: str) -> _PlanAdvice:
+    """Return the advice for a group. All members share one queue entry and their remedies, so any member will do."""
+    answer = await client.explain(member, profile=profile)
+    json_fields = _select_fields(to_json_dict(answer), _ADVICE_FIELDS)
+    if answer.cause.reason != "MemberOfGroup":
+        return replace(_advice_in_answer(answer, member), json_fields=json_fields)
+
+    # The lines of the plan already start with the message of this cause, so only its facts are new.
+    advice = _advice_in_answer(_without_cause(answer), member)
+    return replace(advice, after=[*indented(answer.cause.facts), *advice.after], json_fields=json_fields)
+
+
+def _without_cause(answer: ExplainResponse) -> ExplainResponse:
+    copy = ExplainResponse()
+    copy.CopyFrom(answer)
+    copy.ClearField("cause")
+    return copy
+
+
+def _advice_in_answer(answer: ExplainResponse, member: Item) -> _PlanAdvice:
+    """Word the answer about a member: its cause before the plan, its remedies after, and its status as the footer."""
+    before: list[str] = []
+    after: list[str] = []
+    if answer.HasField("cause"):
+        before += item_text.cause(answer, name_of_item(member))
+        before += item_text.reports(answer, name_of_item(member))
+    else:
+        # No line has named the member so far. Without a name to leave out, each report says which Pod it is about.
+        after += item_text.reports(answer, name="")
+    after += item_text.advice(answer, namespace_of_item(member), "The group")
+    footer = [*map(as_line, answer.notes), *status_text.status_lines(answer)]
+    return _PlanAdvice(before, after, footer)
 
 
 def _choose_waiting_member(plan: PlanGroupResponse) -> MemberResult | None:
@@ -169,20 +209,21 @@ async def explain_member(
     client: Client, session: Session, item: Item, answer: ExplainResponse, profile: str
 ) -> Explanation:
     """Explain a member by the plan of its group. `answer` is the response of Explain for the member alone."""
-    tree = as_member(item)
-    plan = await client.plan_group(tree, profile=profile)
-    preview = await _preview_unless_all_fit(client, session, tree, plan, profile)
-    advice = _PlanAdvice()
-    if isinstance(tree, PlanGroupRequest):  # the member is a manifest, which `as_member` has made an inline group
-        advice = await _simulate_advice(client, tree, plan, profile)
+    item_or_inline_group = as_member(item)  # a manifest is planned as an inline group
+    plan = await client.plan_group(item_or_inline_group, profile=profile)
+    preview = await _preview_unless_all_fit(client, session, item_or_inline_group, plan, profile)
+    simulated = _PlanAdvice()
+    if isinstance(item_or_inline_group, PlanGroupRequest):
+        simulated = await _simulate_advice(client, item_or_inline_group, plan, profile)
     drop_caveat_if_previewed(answer, preview)
 
-    plan_lines = advice.around([*group_text.paragraph(plan), *_outcome_for_member(plan, item)])
-    lines = list(_surround_with_member_answer(plan_lines, preview, answer, item))
+    own = _advice_in_answer(answer, item)
+    advice = replace(own, before=[*own.before, *simulated.before], after=[*simulated.after, *own.after])
+    lines = _assemble_lines([*group_text.paragraph(plan), *_outcome_for_member(plan, item)], advice, preview)
 
     verdict = verdict_of(plan)
     group_fields = {"group": to_json_dict(plan), "verdict": to_json_dict(verdict)}
-    data = to_json_dict(answer) | group_fields | preview_fields(preview) | advice.json_fields
+    data = to_json_dict(answer) | group_fields | preview_fields(preview) | simulated.json_fields
     return Explanation(lines, data, verdict, answer, preview)
 
 
@@ -202,11 +243,14 @@ def _find_member(plan: PlanGroupResponse, item: Item) -> MemberResult | None:
     kind = "Run" if is_run else "Pod"
     name = name_of_item(item)
     for member in group_text.members_of(plan):
-        # The name alone is not enough, because the Pod of a template has another name than its manifest.
-        is_only_in_request = not member.item.uid
-        if member.kind == kind and (member.item.name == name or is_only_in_request):
+        if member.kind == kind and (member.item.name == name or _comes_from_manifest(member)):
             return member
     return None
+
+
+def _comes_from_manifest(member: MemberResult) -> bool:
+    """Whether a member exists only in the request. The name cannot tell: a Job's Pod is not named like the Job."""
+    return not member.item.uid
 
 
 async def _preview_unless_all_fit(
@@ -240,28 +284,9 @@ async def _simulate_advice(
 def _explanation_of_plan(
     plan: PlanGroupResponse, advice: _PlanAdvice, preview: PreviewPreemptionResponse | None
 ) -> Explanation:
-    plan_lines = list(group_text.paragraph(plan))
-    lines = advice.around(plan_lines) + preview_lines(preview)
+    lines = _assemble_lines(group_text.paragraph(plan), advice, preview)
     data = to_json_dict(plan) | preview_fields(preview) | advice.json_fields
     return Explanation(lines, data, verdict_of(plan), preview=preview)
-
-
-def _surround_with_member_answer(
-    plan_lines: Sequence[str], preview: PreviewPreemptionResponse | None, answer: ExplainResponse, member: Item
-) -> Iterator[str]:
-    """Yield a member's cause, the lines about its group's plan, and then the remedies, the preview and the status."""
-    if answer.HasField("cause"):
-        yield from item_text.cause(answer, name_of_item(member))
-        yield from item_text.reports(answer, name_of_item(member))
-        yield from plan_lines
-    else:
-        yield from plan_lines
-        # No line has named the member so far. Without a name to leave out, each report says which Pod it is about.
-        yield from item_text.reports(answer, name="")
-    yield from item_text.advice(answer, namespace_of_item(member), "The group")
-    yield from preview_lines(preview)
-    yield from map(as_line, answer.notes)
-    yield from status_text.status_lines(answer)
 
 
 def _select_fields(data: dict[str, Any], names: Sequence[str]) -> dict[str, Any]:

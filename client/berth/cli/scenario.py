@@ -13,9 +13,9 @@ Usually a scenario takes one Simulate call. There are further calls in these cas
   GPU Nodes would help. Others find which Pod sets of a gang fail. A Pod set is the Pods of one template, such as the
   workers of a RayCluster.
 
-A *caveat* names something that the simulation has not evaluated. Caveats are appended to an *origin*: the record of one
-object in the user's files, which all manifests made from that object share. The report reads the caveats from there
-when it is formatted, so it also shows those that were added after the call.
+Each manifest that is sent is an *entry* of the `Application`, and has an *origin*: the object in the user's files that
+it was made from. The origin keeps the *caveats*, which name what the simulation has not evaluated. A report reads the
+caveats from its application only when it is formatted.
 """
 
 from collections.abc import Sequence
@@ -26,6 +26,7 @@ import click
 
 from berth import whatif
 from berth.application import Application, Workload
+from berth.application.model import Entry
 from berth.cli.candidate_specs import CandidateSpec
 from berth.cli.cluster_changes import RequestedChanges, resolve_name
 from berth.cli.failures import is_not_watched
@@ -64,8 +65,8 @@ class Scenario:
         preempt: Evict items of lower priority to make things fit.
         remedies: Ask the server for changes with which everything would fit.
         update: Let a workload that exists replace its running Pods.
-        is_follow_up: True for a second question about the same input. The first has already warned of invalid fields
-            and looked for the reason why something does not fit, so a follow-up does neither.
+        is_follow_up: True for a second question about the same input, such as that of `berth why -f` with preemption.
+            The first has already warned of invalid fields and followed up, so a follow-up does neither.
     """
 
     session: Session
@@ -153,19 +154,30 @@ class Scenario:
             report = await self._simulate_or_search(client, profile)
         except InvalidArgumentError as error:
             if is_not_watched(error):
-                # The server does not watch PodGroups. Try again without the groups that stand in for other gangs.
+                # The server does not watch PodGroups. Drop those that were made for translated workloads, if any.
                 ungrouped = self.application.without_gangs(with_caveat=True)
-                if len(ungrouped.entries) < len(self.application.entries):
+                has_dropped_groups = len(ungrouped.entries) < len(self.application.entries)
+                if has_dropped_groups:
                     return await replace(self, application=ungrouped).ask(client, profile)
             raise with_file_and_line(self.application, error, first_step=len(self.names)) from None
 
         if report.answer.fits or self.is_follow_up:
             return report
 
-        for workload in await self._find_workloads_blocked_by_taints(client, profile, report):
-            _add_caveat(workload, TAINT_CAVEAT)
+        await self._add_taint_caveats_to(report, client, profile)
+        if not self._can_diagnose_pod_sets:
+            return report
         pod_set_reports = await self._simulate_pod_sets_of_failing_gangs(client, profile, report)
         return replace(report, pod_set_reports=pod_set_reports)
+
+    @property
+    def _can_diagnose_pod_sets(self) -> bool:
+        """Whether a follow-up that places a gang's Pod sets once would ask the same question as this scenario.
+
+        The result of --update is about a rollout, and that of --copies about the last copy that was tried. The result
+        of `auto` is about a cluster with added candidates, which a follow-up lacks.
+        """
+        return not (self.update or self.copies or self._has_auto_addition)
 
     @property
     def _has_auto_addition(self) -> bool:
@@ -181,18 +193,15 @@ class Scenario:
         max_added = _MAX_ADDED - sum(addition.count for addition in self.add)
         return await find_fewest_added(simulate_adding, max_added, copies=int(self.copies or 1))
 
-    async def _find_workloads_blocked_by_taints(
-        self, client: Client, profile: str, report: SimulationReport
-    ) -> list[Workload]:
-        """Return the workloads that fail only for the taints of their extended resources, such as GPUs."""
-        results = self._results_of_manifests(report)
-        tolerating_results = await self.fit_if_tolerating(client, profile)
-        workloads = self.application.workloads
-        return [
-            workload
-            for workload, result, fits_if_tolerating in zip(workloads, results, tolerating_results, strict=False)
-            if fits_if_tolerating and not result.fits
-        ]
+    async def _add_taint_caveats_to(self, report: SimulationReport, client: Client, profile: str) -> None:
+        """Add a caveat to each workload of `report` that fails only for the taints of its extended resources."""
+        outcomes = self._workloads_with_results(report)
+        fits_by_position = await self.fit_if_tolerating(client, profile)
+        if not fits_by_position:
+            return  # no workload has extended resources
+        for (workload, result), fits_if_tolerating in zip(outcomes, fits_by_position, strict=False):
+            if fits_if_tolerating and not result.fits:
+                _add_caveat(workload, TAINT_CAVEAT)
 
     async def fit_if_tolerating(self, client: Client, profile: str) -> list[bool]:
         """Return for each workload whether it fits if it tolerates the taints of its extended resources.
@@ -200,11 +209,14 @@ class Scenario:
         The list is empty if no workload has such resources.
         """
         tolerating = self.application.tolerating_extended_resources()
-        if tolerating.entries == list(self.application.entries):
+        has_new_tolerations = tolerating.entries != list(self.application.entries)
+        if not has_new_tolerations:
             return []
-        scenario = replace(self, application=tolerating, is_follow_up=True, remedies=False)
-        report = await scenario.simulate_once(client, profile)
-        return [result.fits for result in self._results_of_manifests(report)]
+        report = await self._follow_up_with(tolerating).simulate_once(client, profile)
+        return [result.fits for result in self._results_after_named_objects(report)]
+
+    def _follow_up_with(self, application: Application) -> "Scenario":
+        return replace(self, application=application, is_follow_up=True, remedies=False)
 
     async def _simulate_pod_sets_of_failing_gangs(
         self, client: Client, profile: str, report: SimulationReport
@@ -213,25 +225,26 @@ class Scenario:
 
         The search for a gang stops at the first Pod set that fails, so the gang's own result would hide the others.
         """
-        if self.update or self.copies or self._has_auto_addition:
-            return {}
         reports = {}
-        for workload, result in zip(self.application.workloads, self._results_of_manifests(report), strict=False):
+        for workload, result in self._workloads_with_results(report):
             # A mixed gang has several Pod sets, such as a head and its workers.
             if workload.has_mixed_gang and result.verdict.code == VERDICT_CODE_UNSCHEDULABLE:
                 pod_sets = self._pod_sets_without_gang(workload)
-                scenario = replace(self, application=pod_sets, names=(), remedies=False, is_follow_up=True)
+                scenario = replace(self._follow_up_with(pod_sets), names=())
                 reports[workload.title] = await scenario.simulate_once(client, profile)
         return reports
 
     def _pod_sets_without_gang(self, workload: Workload) -> Application:
         """Return the input with no other workload than this one, and without the PodGroups that make it a gang."""
-        entries = [entry for step_entries in workload.parts for entry in step_entries]
-        only_this_workload = replace(self.application, entries=entries)
+        only_this_workload = replace(self.application, entries=_entries_of(workload))
         # A caveat would go to the shared origins, and so into the main report, which does evaluate the gang.
         return only_this_workload.without_gangs(with_caveat=False)
 
-    def _results_of_manifests(self, report: SimulationReport) -> list[pb.SimulationResult]:
+    def _workloads_with_results(self, report: SimulationReport) -> list[tuple[Workload, pb.SimulationResult]]:
+        """Pair each workload of the report's manifests with its result. The results of a drain are left out."""
+        return list(zip(report.application.workloads, self._results_after_named_objects(report), strict=False))
+
+    def _results_after_named_objects(self, report: SimulationReport) -> list[pb.SimulationResult]:
         """Return one result for each workload of the manifests, followed by the results of any drain."""
         return report.results()[len(self.names) :]
 
@@ -287,5 +300,9 @@ class Scenario:
 
 def _add_caveat(workload: Workload, caveat: str) -> None:
     """Add a caveat to the workload's first origin. A workload shows the caveats of all its origins."""
-    entries_of_first_step = workload.parts[0]
-    entries_of_first_step[0].origin.caveats.append(caveat)
+    _entries_of(workload)[0].origin.caveats.append(caveat)
+
+
+def _entries_of(workload: Workload) -> list[Entry]:
+    """Return the entries of all steps of a workload."""
+    return [entry for step_entries in workload.parts for entry in step_entries]
