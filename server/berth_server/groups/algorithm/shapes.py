@@ -5,7 +5,9 @@ once for each shape, and not once for each member.
 
 A row is one candidate in the members' pool. Shapes can be used only if placing a member changes the filter results of
 no other row. One plugin call can then evaluate many rows in many topology domains. A member changes its own row in two
-ways: it uses capacity, and it may *repel* its copies, as with anti-affinity by hostname.
+ways: it uses capacity, and it may *repel* its copies, as with anti-affinity by hostname. A filter is
+*predictable* if it normally looks beyond one row, but has said that these members change only their own rows. Only
+InterPodAffinity can say that, through the protocol `Repeatable`.
 
 The shapes of a group share one view, with a private copy of the pool's usage, so they stay valid while other tasks run.
 That view is a scratch pad: `put_members`, `set_members_on_rows` and `clear_rows` write to it, and every later filter or
@@ -46,7 +48,7 @@ class _RepellingFilter(NamedTuple):
     """A filter by which members repel each other. Each array has the filter's rejection code for each row."""
 
     codes: Codes
-    """The codes with the members that were added so far. The filter reads this array."""
+    """The filter's own array, from which it takes its results. Writing a code here makes the filter reject that row."""
     codes_without_members: Codes
     codes_with_member: Codes
     """The code that a row gets once it has a member."""
@@ -63,7 +65,6 @@ class Shape:
             steering.conflicts()  # fills its cache now, because the live state may change before keys are computed
 
         self._predictable_plugins: set[str] = set()
-        """The names of the `Repeatable` filters that have predicted how these members affect each other."""
         self._repelling_filters: list[_RepellingFilter] = []
         for name, (codes, codes_with_member) in _predict_repulsions(cycle).items():
             self._predictable_plugins.add(name)
@@ -79,19 +80,27 @@ class Shape:
         return [self.cycle.view.used] + [repelling.codes for repelling in self._repelling_filters]
 
     @property
-    def is_row_local(self) -> bool:
-        """Whether the members that fit on a row can be counted from that row alone.
+    def can_be_counted(self) -> bool:
+        """Whether the members can be counted row by row, in place of being tried one by one."""
+        return self._changes_only_own_row() and self._scores_allow_counting()
 
-        A score that compares rows, such as default topology spreading, does not change that count.
-        """
-        cycle_state = self.cycle.cycle_state
+    def _changes_only_own_row(self) -> bool:
+        """Whether placing a member leaves the filter results of all other rows as they are."""
+        # A member's terms, such as an affinity, can reach other rows. A predictable filter has checked that they don't.
         if self.cycle.item.terms and not self._predictable_plugins:
-            return False  # the member has affinity terms, and no plugin can say how they affect its copies
-        for plugin, _offset, _prepared in cycle_state.filters:
+            return False
+        for plugin, _offset, _prepared in self.cycle.cycle_state.filters:
             if not plugin.ROW_LOCAL and plugin.NAME not in self._predictable_plugins:
                 return False
-        has_argmax_score = cycle_state.argmax_score is not None  # a score that picks the best row itself, as for Runs
-        return self.sort_keys.are_available or not has_argmax_score
+        return True
+
+    def _scores_allow_counting(self) -> bool:
+        """Scores do not change how many members fit, so they need no sort keys, as with default topology spreading.
+
+        The exception is a score that picks the best row itself, as LeastLoaded does for Runs. Such members are counted
+        only if they have sort keys.
+        """
+        return self.sort_keys.are_available or self.cycle.cycle_state.argmax_score is None
 
     def includes(self, item: Item) -> bool:
         """Whether the item has this shape. The caller has already checked its pool and requests."""
@@ -139,8 +148,10 @@ class Shape:
         return [self._class_key_of(plugin, item) for plugin in self.cycle.cycle_state.active]
 
     def _class_key_of(self, plugin: Plugin, item: Item) -> Hashable:
+        """Return a value that is equal for the items that this plugin treats alike."""
         key: Hashable
         if plugin.NAME in self._predictable_plugins:
+            # This key has only what matters on this view, so it leaves out a Job's index label that no term reads.
             repeatable = self.cycle.profile.repeatable[plugin.NAME]
             key = guarded(plugin.NAME, repeatable.copy_key, item, self.cycle.view)
         else:
@@ -160,7 +171,7 @@ def _demands_of(cycle: Cycle) -> list[_Demand]:
 
 
 def _predict_repulsions(cycle: Cycle) -> dict[str, tuple[Codes, Codes]]:
-    """Return, for each filter that can predict it, its code for each row now and once the row has a member."""
+    """Return, for each predictable filter, its code for each row now and once the row has a member."""
     repulsions = {}
     for plugin, _offset, prepared in cycle.cycle_state.filters:
         repeatable = cycle.profile.repeatable.get(plugin.NAME)
@@ -223,7 +234,7 @@ class Shapes:
         if self.distinct and (item.terms or self.distinct[0].cycle.item.terms):
             return None  # a shape does not know how its affinity terms affect other shapes
         shape = Shape(Cycle(self._profile, item, self.view))
-        if len(self.distinct) == MAX_SHAPES or not shape.is_row_local:
+        if len(self.distinct) == MAX_SHAPES or not shape.can_be_counted:
             return None
         new_index = len(self.distinct)
         self.distinct.append(shape)

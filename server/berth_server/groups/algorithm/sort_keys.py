@@ -4,12 +4,14 @@
 depend on its own row alone. A key is a tuple of integers, and the smallest key is best. Its parts are:
 
 1. The steering cost, if a waiting gang wants some rows.
-2. The integers that a `Comparable` score supplies, as for Runs, or else one that falls as the total score rises.
+2. The scores. Usually that is one integer, which is smaller for a higher total score. But a score that picks the best
+   row itself, as LeastLoaded does for Runs, supplies its own integers if it is the only score (`argmax_alone`).
 
 If a filter rejects the row, the first part is INFEASIBLE.
 
-A score that is scaled relative to other rows has no place in such a key. If members do not change that score, the keys
-omit it, and the caller checks that it is equal on all rows that it compares. Otherwise there are no keys.
+A *scaled* score is normalized by the scores of the other rows, so it has no place in such a key. If members do not
+change that score, the keys omit it, and the caller checks that it is equal on all rows that it compares. Otherwise
+there are no keys.
 """
 
 from collections.abc import Container, Iterator
@@ -39,26 +41,47 @@ class SortKeys:
     """Computes the keys for the next member of one shape, by the usage that the cycle's view shows at each call."""
 
     def __init__(self, cycle: Cycle, steering: Steering | None, predictable_plugins: Container[str]) -> None:
-        """`predictable_plugins` names the `Repeatable` filters that can predict how members affect each other."""
+        """`predictable_plugins` names the plugins that have said that members do not change their scores."""
         self._cycle = cycle
         self._steering = steering
         self._predictable_plugins = predictable_plugins
 
     @cached_property
-    def are_available(self) -> bool:
-        """Whether the rows can be ordered by keys that each depend on one row alone.
+    def _row_local_scores(self) -> list[tuple[IncrementalScore, int, Prepared]]:
+        """The scores that apply and whose raw value depends on one row alone, with weights and prepared values."""
+        incremental_plugins = self._cycle.profile.incremental  # has None in place of any other score
+        scores = []
+        for plugin, (_, weight, prepared) in zip(incremental_plugins, self._cycle.cycle_state.scores, strict=True):
+            if plugin and prepared is not None:
+                scores.append((plugin, weight, prepared))
+        return scores
 
-        Either a single `Comparable` score supplies the keys, or each score that applies is unchanged by members or is
-        not scaled by other rows.
-        """
-        cycle_state = self._cycle.cycle_state
-        if cycle_state.argmax_alone is not None:
-            only_score, _prepared = cycle_state.argmax_alone
-            return isinstance(only_score, Comparable)
-        active_scores = [plugin for plugin, _weight, prepared in cycle_state.scores if prepared is not None]
-        # A FIXED score does not depend on usage. A SCALED score is normalized by the scores of the other rows.
-        simple_scores = [plugin for plugin, _weight, _prepared in self._scores if plugin.FIXED or not plugin.SCALED]
-        return len(simple_scores) + len(self._predictable_scores) == len(active_scores)
+    @cached_property
+    def _predictable_scores(self) -> list[tuple[Score, Prepared]]:
+        """The scores that read other rows, but that these members do not change, with their prepared values."""
+        scores = self._cycle.cycle_state.scores
+        return [(plugin, prepared) for plugin, _, prepared in scores if plugin.NAME in self._predictable_plugins]
+
+    @cached_property
+    def are_available(self) -> bool:
+        """Whether the rows can be ordered by keys that each depend on one row alone."""
+        argmax_alone = self._cycle.cycle_state.argmax_alone
+        if argmax_alone is None:
+            return self._is_each_score_summed_or_omitted()
+        only_score, _prepared = argmax_alone
+        return isinstance(only_score, Comparable)  # whether it can supply integers
+
+    def _is_each_score_summed_or_omitted(self) -> bool:
+        """Whether `_total_score` and `omitted_scores` together deal correctly with all scores that apply."""
+        applying = sum(1 for _, _, prepared in self._cycle.cycle_state.scores if prepared is not None)
+        summed = 0
+        omitted = len(self._predictable_scores)
+        for plugin, _, _ in self._row_local_scores:
+            if not plugin.SCALED:
+                summed += 1
+            elif plugin.FIXED:  # it does not depend on usage, so members do not change it
+                omitted += 1
+        return summed + omitted == applying
 
     def of_rows(self, rows: Rows) -> Int64s:
         """Return a sort key for each of `rows`, as the columns of a 2-D array. Keys compare like tuples.
@@ -101,7 +124,7 @@ class SortKeys:
 
     def omitted_scores(self, rows: Rows) -> Iterator[Int64s]:
         """Yield the raw scores that the keys omit. They can be ignored if they are equal for all compared rows."""
-        for plugin, _, prepared in self._scores:
+        for plugin, _, prepared in self._row_local_scores:
             if plugin.SCALED:
                 yield guarded(plugin.NAME, plugin.score, prepared, self._cycle.view, rows)
         for score, prepared in self._predictable_scores:
@@ -122,27 +145,10 @@ class SortKeys:
     def _total_score(self, rows: Rows, rejected: NDArray[np.uint8]) -> Int64s:
         """Return the weighted sum of the scores of each row, without the scores that `omitted_scores` yields."""
         total = np.zeros(len(rows), np.int64)
-        for plugin, weight, prepared in self._scores:
+        for plugin, weight, prepared in self._row_local_scores:
             if plugin.NAME in self._cycle.profile.custom:
                 total += call_on_feasible_rows(plugin.score, prepared, self._cycle.view, rows, rejected) * weight
             elif not plugin.SCALED:
                 raw = guarded(plugin.NAME, plugin.score, prepared, self._cycle.view, rows)
                 total += guarded(plugin.NAME, plugin.scale, raw, 0, 0) * weight  # an unscaled score ignores the bounds
         return total
-
-    @cached_property
-    def _scores(self) -> list[tuple[IncrementalScore, int, Prepared]]:
-        """The IncrementalScores that apply to the members, each with its weight and its prepared value."""
-        # `incremental` has each score plugin whose result for a row depends on that row alone, and None for any other.
-        incremental_plugins = self._cycle.profile.incremental
-        scores = []
-        for plugin, (_, weight, prepared) in zip(incremental_plugins, self._cycle.cycle_state.scores, strict=True):
-            if plugin and prepared is not None:
-                scores.append((plugin, weight, prepared))
-        return scores
-
-    @cached_property
-    def _predictable_scores(self) -> list[tuple[Score, Prepared]]:
-        """The scores of the `_predictable_plugins`. Placing a member does not change these scores."""
-        scores = self._cycle.cycle_state.scores
-        return [(plugin, prepared) for plugin, _, prepared in scores if plugin.NAME in self._predictable_plugins]

@@ -8,9 +8,11 @@ How many Pods Berth expects depends on their controller:
 
 | controller | Pods that Berth expects |
 |---|---|
-| a Job | the Pods that it owes: that it will run at once. They always need the whole minimum: see `wave.py` |
+| a Job | the Pods that it will run at once (`owed`) |
 | a StatefulSet or a ReplicaSet | its `replicas` |
 | any other ("custom") | the Pods that exist. The queue waits until they stop arriving: see `Wave.may_grow` |
+
+While a Pod of a Job waits, nobody is absent: that Pod needs the whole minimum, and `wave.py` has the rules for it.
 
 A *live* member has not ended and is not being deleted. The cases are in
 tests/unit/placement/context/test_operator_runs.py.
@@ -94,18 +96,20 @@ def _declares_lower_minimum(member: Item, group: Group) -> bool:
 
 
 def _count_retries(group: Group, ended: Sequence[Item]) -> int:
-    """Count the replacements of failed Pods that custom controllers will still create, for a run in which nothing runs.
+    """Count the replacements of failed Pods that custom controllers will still create.
 
     If four Pods have failed, the first replacement waits for the other three. A failed Pod has had its replacement if
     another of the `ended` Pods was created after its end.
+
+    Retries are expected only if the ended Pods account for the whole minimum. If only three of those four Pods are
+    left, then Pods get deleted, and the replacements may have come and gone already.
     """
     last_created = max(item.arrival for item in ended)
     failed = [item for item in ended if not item.succeeded and owner_of(item).is_custom]
     awaiting_retry = [item for item in failed if not _may_have_been_replaced(item, last_created)]
     succeeded = [item for item in ended if item.succeeded]
-    if len(awaiting_retry) + len(succeeded) < group.minimum:
-        return 0  # some Pods of the minimum have been deleted, and those may have been the replacements
-    return len(awaiting_retry)
+    is_minimum_accounted_for = len(awaiting_retry) + len(succeeded) >= group.minimum
+    return len(awaiting_retry) if is_minimum_accounted_for else 0
 
 
 def _may_have_been_replaced(failed: Item, last_created: int) -> bool:
@@ -127,7 +131,7 @@ def _count_expected(state: ClusterState, group: Group, jobs: Sequence[JobProgres
     for job in jobs:
         expected_by_controller[job.owner.title] = max(expected_by_controller[job.owner.title], job.owed)
 
-    # A gated member exists, although the caller may not count it as live.
+    # The Roster leaves members with scheduling gates out of `live`, as they cannot be placed. But they are not absent.
     gated_uids = {item.uid for item in all_members if item.gates and not item.terminating}
     live_uids = {item.uid for item in live}
     return max(expected_by_controller.total(), len(gated_uids | live_uids))

@@ -11,8 +11,8 @@ minimum by itself. `waves_of` does this:
 
 A *live* member has not ended and is not being deleted.
 
-The *record* is the PodGroup's list of succeeded members, which outlasts their deletion. It counts only for a run that
-*owns* it, which means that it is about that run. Last night's four successes must not let tonight's first Pod start.
+A PodGroup keeps a *record* of its succeeded members, which outlasts their deletion. Last night's four successes must
+not let tonight's first Pod start, so the record counts only for the run that it is about (`owns_record`).
 
 The cases are in tests/unit/placement/context: test_gang_runs.py, test_operator_runs.py and test_run_identity.py.
 """
@@ -55,6 +55,13 @@ class _MemberPods(NamedTuple):
     def without_ended(self, uids: set[str]) -> "_MemberPods":
         return _MemberPods(self.live, [item for item in self.ended if item.uid not in uids])
 
+    def without_ended_of(self, controllers: frozenset[str]) -> "_MemberPods":
+        """Drop the ended members whose direct controller has one of these `Kind/name`s."""
+        return _MemberPods(self.live, [item for item in self.ended if revision_name(item) not in controllers])
+
+    def succeeded(self) -> list[Item]:
+        return [item for item in self.ended if has_succeeded(item)]
+
 
 def waves_of(state: ClusterState, group: Group, live: Sequence[Item], ended: Sequence[Item]) -> list[Wave]:
     """Return the wave of each run in a PodGroup, in the order in which they are tried. There is at least one.
@@ -79,16 +86,17 @@ def _is_named_by_job(state: ClusterState, group: Group) -> bool:
 
 def _wave_of_bare_members(group: Group, pods: _MemberPods) -> Wave:
     """Return the wave of a PodGroup whose members have no owners."""
-    past_uids = _uids_of_past_runs(group, pods)
-    succeeded = _succeeded_members(group, pods.without_ended(past_uids))
-    # If an earlier run has finished, the PodGroup's record is about that run.
-    return count_wave(group, jobs=[], live=pods.live, succeeded=succeeded, owns_record=not past_uids)
+    finished_uids = _uids_left_by_finished_runs(group, pods)
+    current = pods.without_ended(finished_uids)
+    succeeded = current.without_ended_of(group.past_runs).succeeded()
+    return count_wave(group, jobs=[], live=pods.live, succeeded=succeeded, owns_record=not finished_uids)
 
 
 def _waves_of_controllers(state: ClusterState, group: Group, all_pods: _MemberPods) -> list[Wave]:
     """Return the unsorted waves of a PodGroup whose members have owners, or that a Job names."""
     memberships = _sample_memberships(all_pods)
-    pods = _MemberPods(all_pods.live, [item for item in all_pods.ended if not _is_of_past_run(group, item)])
+    # Only the groups of manifests and of older dumps list the controllers of other runs.
+    pods = all_pods.without_ended_of(group.past_runs)
 
     # The Pods of a deleted controller stop counting once another controller has a live Pod.
     gone = gone_owners(state, group.namespace, memberships)
@@ -98,12 +106,23 @@ def _waves_of_controllers(state: ClusterState, group: Group, all_pods: _MemberPo
         pods = pods.of_controllers(memberships)
 
     if not _has_jobs(state, group, memberships):
-        past_uids = _uids_of_past_runs(group, pods)
-        had_earlier_run = is_new_run or bool(past_uids)
-        return [_wave_of_run(state, group, pods.without_ended(past_uids), jobs=[], owns_record=not had_earlier_run)]
+        return [_wave_without_jobs(state, group, pods, follows_deleted_run=is_new_run)]
     if _is_declared_gang(group):  # such a group is one run already
         return [_wave_of_run(state, group, pods, jobs_of_declared_gang(state, group), owns_record=True)]
+    return _waves_of_job_runs(state, group, pods, memberships)
 
+
+def _wave_without_jobs(state: ClusterState, group: Group, pods: _MemberPods, *, follows_deleted_run: bool) -> Wave:
+    """Return the only wave of a PodGroup without Jobs. If there was an earlier run, the record is about that one."""
+    finished_uids = _uids_left_by_finished_runs(group, pods)
+    had_earlier_run = follows_deleted_run or bool(finished_uids)
+    return _wave_of_run(state, group, pods.without_ended(finished_uids), jobs=[], owns_record=not had_earlier_run)
+
+
+def _waves_of_job_runs(
+    state: ClusterState, group: Group, pods: _MemberPods, memberships: Sequence[Membership]
+) -> list[Wave]:
+    """Return a wave for each run of Jobs in a PodGroup of the Workload API."""
     waves = []
     for run in _current_runs(state, group, memberships):
         owns_record = _is_record_about(state, group, run)
@@ -132,19 +151,7 @@ def _is_declared_gang(group: Group) -> bool:
     return bool(group.source)
 
 
-def _is_of_past_run(group: Group, item: Item) -> bool:
-    """Whether the group lists the member's direct controller as that of another run.
-
-    Only the groups of manifests and of older dumps have such a list.
-    """
-    return revision_name(item) in group.past_runs
-
-
-def _succeeded_members(group: Group, pods: _MemberPods) -> list[Item]:
-    return [item for item in pods.ended if has_succeeded(item) and not _is_of_past_run(group, item)]
-
-
-def _uids_of_past_runs(group: Group, pods: _MemberPods) -> set[str]:
+def _uids_left_by_finished_runs(group: Group, pods: _MemberPods) -> set[str]:
     """Return the UIDs of the ended Pods that belong to a finished run. This is only for groups without Jobs."""
     if not pods.live or not pods.ended:
         return set()
@@ -208,12 +215,13 @@ def _wave_of_run(
     state: ClusterState, group: Group, pods: _MemberPods, jobs: Sequence[JobProgress], *, owns_record: bool
 ) -> Wave:
     """Return the wave of one run whose Pods have controllers."""
-    wave = count_wave(group, jobs, pods.live, _succeeded_members(group, pods), owns_record=owns_record)
+    wave = count_wave(group, jobs, pods.live, pods.succeeded(), owns_record=owns_record)
     absent = count_absent(state, group, jobs, pods.live, pods.ended)
     if not absent:
         return wave
 
-    # The run has lost members for good, so no task waits for its missing members either.
+    # A member is *excused* if the minimum does without it, usually because it has finished its work. This run has lost
+    # members for good, so each task (such as "worker") is excused all that it lacks.
     excused_by_task = wave.excused_by_task | lacking_members_by_task(group, pods.live)  # the larger count of each task
     absent_beyond_excused = max(absent - wave.excused, 0)  # a member that is done must not count as absent too
     return replace(wave, excused_by_task=excused_by_task, absent=absent_beyond_excused)
@@ -222,7 +230,8 @@ def _wave_of_run(
 class _WaveSortKey(NamedTuple):
     """Orders the waves of one PodGroup. The first wave is tried first, and the group's status describes it.
 
-    False sorts first. So a wave with unassigned members goes first, then one with reservations, and so on.
+    False sorts first. So a wave with unassigned members goes first, then one with reservations, and so on. The last
+    two fields prefer the wave that is closest to starting.
     """
 
     is_placed: bool

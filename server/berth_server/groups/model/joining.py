@@ -14,9 +14,10 @@ The first row that applies decides. In the examples, the minimum is 4.
 | 3 | is no Job; part and run each have the minimum | a StatefulSet of 4 Pods beside another | new run |
 | 4 | is a later copy of the run's custom workload | the first Pod of a second RayCluster | new run |
 |   | ... but a Pod has another size, role or label | an evaluator beside four trainers | read on |
+|   | ... but, for 2 to 4, a minimum is 1 or a task is new | Volcano's "master" beside its "worker"s | read on |
 | 5 | is a Job, and the run's Jobs are deleted | a Job whose predecessor has left Pods behind | new run |
 | 6 | comes while the run has not ended | a launcher after its workers; two workloads of 2 Pods | joins |
-| 7 | was created before the run's last Job ended | a launcher that outlasts its workers | joins |
+| 7 | was created with the run, or before its last Job ended | a launcher that outlasts its workers | joins |
 | 8 | has a placed Pod, and is not the run's successor | a Job that outlasts the Pods of an MPIJob | joins |
 | 9 | came after the end of the run | a PyTorchJob after one that has finished | new run |
 """
@@ -35,18 +36,23 @@ def joins_run(part: GangRun, run: GangRun) -> bool:
         return False  # rule 0
     if _starts_workload_again(part, run):
         return False  # rule 1
-    if _are_independent(part, run):
+    if _can_start_apart(part, run) and not _must_stay_together(part, run):
         return False  # rules 2 to 4
     if part.jobs and run.has_only_unseen_jobs:
         return False  # rule 5
     if run.is_active:
         return True  # rule 6
+    return _overlapped_ended_run(part, run)  # rules 7 and 8, or else 9
+
+
+def _overlapped_ended_run(part: GangRun, run: GangRun) -> bool:
+    """Whether the part already existed while a run that has ended since was active."""
     if run.last_job_ended is not None:
         # Times are whole seconds, and a short Job can begin and end within one.
-        return part.created < run.last_job_ended or part.created == run.created  # rule 7, or else 9
-    # Only a Job records its end, so the end of this run is unknown. But a placed Pod shows that the part was there when
-    # the run started.
-    return part.has_placed_member and not _is_successor(part, run)  # rule 8, or else 9
+        return part.created < run.last_job_ended or part.created == run.created  # rule 7
+    # Only a Job records its end, so the end of this run is unknown. A part with a placed Pod is taken to have started
+    # with the run, and a part whose Pods all wait is taken to be new.
+    return part.has_placed_member and not _is_successor(part, run)  # rule 8
 
 
 def _is_in_other_domain(part: GangRun, run: GangRun) -> bool:
@@ -69,25 +75,25 @@ def _is_successor(part: GangRun, run: GangRun) -> bool:
     return part.kinds == run.kinds and not any(owner.is_job for owner in part.owners)
 
 
-def _are_independent(part: GangRun, run: GangRun) -> bool:
-    """Return True if the part and the run can each start without the Pods of the other."""
-    if not _have_minimum_each(part, run):
-        return False
-    if part.wants_all or run.wants_all:
-        return True  # with `min-count: all`, no other Pod may count in place of a Pod of that Job
-    if min(part.minimum, run.minimum) <= 1:
-        return False  # a minimum of 1 is no gang, so any workload may join
-    # A part with a task that the run lacks is needed for Volcano's minTaskMember, even if both have minMember Pods.
-    return part.tasks <= run.tasks
-
-
-def _have_minimum_each(part: GangRun, run: GangRun) -> bool:
+def _can_start_apart(part: GangRun, run: GangRun) -> bool:
+    """Whether the part and the run each have the minimum, or are assumed to get it."""
     involves_jobs_or_bare_pods = not (part.has_only_non_job_controllers and run.has_only_non_job_controllers)
     if involves_jobs_or_bare_pods:
         return part.is_whole and run.is_whole  # rule 2
     if part.has_enough_replicas and run.has_enough_replicas:
         return True  # rule 3
-    return _is_later_copy(part, run)  # rule 4
+    return _is_later_copy(part, run)  # rule 4: one of the two is below the minimum now
+
+
+def _must_stay_together(part: GangRun, run: GangRun) -> bool:
+    """Whether an exception to the rules 2 to 4 applies."""
+    if part.wants_all or run.wants_all:
+        return False  # with `min-count: all`, no other Pod may count in place of a Pod of that Job
+    if min(part.minimum, run.minimum) <= 1:
+        return True  # a minimum of 1 is no gang, so any workload may join
+    # A part with a task that the run lacks is needed for Volcano's minTaskMember, even if both have minMember Pods.
+    new_tasks = part.tasks - run.tasks
+    return bool(new_tasks)
 
 
 def _is_later_copy(part: GangRun, run: GangRun) -> bool:
@@ -105,7 +111,8 @@ def _is_later_copy(part: GangRun, run: GangRun) -> bool:
     if not all(owner.is_custom for owner in part.owners):
         return False
     if part.has_enough_replicas:
-        return run.has_placed_member  # the run has started, even if it has been scaled below its minimum since
+        # The copy is complete. The run had the minimum too if it has started, even if it was scaled down since.
+        return run.has_placed_member
     return run.has_enough_replicas and _all_pods_look_like(part, run)
 
 

@@ -12,6 +12,7 @@ The cases are in tests/unit/placement/context/test_gang_runs.py and test_operato
 
 from collections.abc import Sequence
 from itertools import pairwise
+from typing import NamedTuple
 
 from berth_server.groups.model.gang_run import Membership
 from berth_server.groups.model.succeeded import has_succeeded
@@ -21,39 +22,50 @@ from berth_server.objects.resources import BasePod
 from berth_server.state.cluster import ClusterState
 
 
+class _UnwatchedObject(NamedTuple):
+    """An object that Berth knows only from owner references: a controller of Pods, or that controller's owner."""
+
+    title: str
+    uid: str
+    controller: GangOwner
+    """The controller that counts as gone if this object is."""
+
+
 def gone_owners(state: ClusterState, namespace: str, members: Sequence[Membership]) -> set[GangOwner]:
     """Return the controllers, other than Jobs, that are deleted or replaced, or whose own owner is.
 
     Their Pods only wait for the garbage collector. `members` must include the oldest member of each controller.
-
-    Berth does not watch every kind. But two objects with one `Kind/name` cannot both exist, so the older one is gone.
     """
     owners = _controllers_oldest_first(members)
     stored_by_owner = {owner: owner.stored(state.related, namespace) for owner in owners}  # None if it is not seen
     seen_kinds = {owner.kind for owner in owners if stored_by_owner[owner]}
 
     gone = set()
-    newest_uid_by_title: dict[str, str] = {}
-    for owner in reversed(owners):  # newest first, so the first UID under each title is the newest
+    unwatched: list[_UnwatchedObject] = []
+    for owner in owners:
         stored = stored_by_owner[owner]
         if owner.kind == BasePod.kind:  # as a Spark driver owns its executors
-            is_gone = owner.uid not in state.items
+            if owner.uid not in state.items:
+                gone.add(owner)
         elif not stored and _would_have_seen(owner, seen_kinds):
-            is_gone = True
+            gone.add(owner)
         elif not stored:
-            newest_uid = newest_uid_by_title.setdefault(owner.title, owner.uid)
-            is_gone = owner.uid != newest_uid
+            unwatched.append(_UnwatchedObject(owner.title, owner.uid, controller=owner))
         elif stored.parent is None:
-            is_gone = False
+            continue  # the controller exists, and has no owner that could be gone
         elif stored.parent.kind == BasePod.kind:  # the leader of a LeaderWorkerSet owns the StatefulSet of its workers
-            is_gone = stored.parent.uid not in state.items
+            if stored.parent.uid not in state.items:
+                gone.add(owner)
         else:  # such as a ReplicaSet, whose Deployment Berth does not watch
             parent = stored.parent
-            newest_uid = newest_uid_by_title.setdefault(f"{parent.kind}/{parent.name}", parent.uid)
-            is_gone = parent.uid != newest_uid
-        if is_gone:
-            gone.add(owner)
-    return gone
+            unwatched.append(_UnwatchedObject(f"{parent.kind}/{parent.name}", parent.uid, controller=owner))
+    return gone | _controllers_of_replaced(unwatched)
+
+
+def _controllers_of_replaced(oldest_first: Sequence[_UnwatchedObject]) -> set[GangOwner]:
+    """Two objects with one `Kind/name` cannot both exist, so all but the newest are gone. Return their controllers."""
+    newest_uid_by_title = {each.title: each.uid for each in oldest_first}
+    return {each.controller for each in oldest_first if each.uid != newest_uid_by_title[each.title]}
 
 
 def _controllers_oldest_first(members: Sequence[Membership]) -> list[GangOwner]:
@@ -93,15 +105,18 @@ def uids_of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
             succeeded_in_current_run += 1
         if succeeded_in_current_run < _minimum_of(pod, minimum) or ended.is_retry_expected():
             continue
-        placed_later = placed_count - next_index  # this assumes that each ended Pod up to here has had a Node
-        if ended.ended_before(next_pod, minimum, placed_later=placed_later):
+        placed_from_next_on = placed_count - next_index  # this assumes that each ended Pod up to here has had a Node
+        if ended.ended_before(next_pod, minimum, placed_from_next_on):
             start_of_current_run = next_index
             succeeded_in_current_run = 0
     return {pod.uid for pod in oldest_first[:start_of_current_run]}
 
 
 class _EndedPods:
-    """What the ended Pods that were read so far say about the next Pod. They are added in order of age."""
+    """What the ended Pods that were read so far say about the next Pod. They are added in order of age.
+
+    Only the latest creation, end and failure are kept, so nothing is reset when a new run begins.
+    """
 
     def __init__(self, oldest: Item) -> None:
         self._newest = oldest
@@ -121,20 +136,22 @@ class _EndedPods:
         """
         if not self._last_to_end.owners:
             return False
-        failed_after_newest_was_created = self._last_failure_time > self._newest.arrival
-        return failed_after_newest_was_created or not self._last_to_end.succeeded
+        if not self._last_to_end.succeeded:
+            return True  # the last thing that happened is a failure
+        return self._last_failure_time > self._newest.arrival  # no Pod has been created since an earlier failure
 
-    def ended_before(self, next_pod: Item, group_minimum: int, *, placed_later: int) -> bool:
-        """Whether all these Pods had ended when the next Pod was created. `placed_later` later Pods got a Node."""
+    def ended_before(self, next_pod: Item, group_minimum: int, placed_from_next_on: int) -> bool:
+        """Whether all these Pods had ended when the next Pod was created. Not every Pod's status has its end time."""
         if self._last_to_end.ended is not None:
             return next_pod.arrival >= self._last_to_end.ended
-
-        # Not every Pod's status has its end time.
         if next_pod.assigned:
-            # The later Pods can have started as a run of their own only if at least a minimum of them was placed.
-            is_later = next_pod.arrival > self._newest.arrival
-            return is_later and placed_later >= _minimum_of(next_pod, group_minimum)
+            return self._has_later_run_started(next_pod, group_minimum, placed_from_next_on)
         return next_pod.version > self._last_to_end.version  # resource versions show the order of the last changes
+
+    def _has_later_run_started(self, next_pod: Item, group_minimum: int, placed_from_next_on: int) -> bool:
+        """The next Pod and the newer ones can have started as their own run only if a minimum of them has Nodes."""
+        is_later = next_pod.arrival > self._newest.arrival
+        return is_later and placed_from_next_on >= _minimum_of(next_pod, group_minimum)
 
 
 def _order_of_ending(pod: Item) -> tuple[int, int]:
