@@ -83,12 +83,22 @@ def files(
         yield from _with_error_as_fault(source, reader.read_path(source))
 
 
-class _SourceReader:
-    """Reads the files of one source, and counts all of them against one size limit, the Budget.
+@dataclass(frozen=True, slots=True)
+class _SourceLayer:
+    """The bytes at one step of unwrapping a source, such as the tar archive inside of `dump.tar.gz`."""
 
-    A parameter named `packed` is the file from which content is being decompressed. The Budget compares the position
-    in that file with the size of the content, to detect a zip bomb. For a plain file, `packed` is that file itself.
-    """
+    stream: IO[bytes]
+    unpacked_from: IO[bytes] | None = None
+    """The gzip or zip file that is decompressed as `stream` is read. None for a file on disk or a temporary copy."""
+
+    @property
+    def underlying_file(self) -> IO[bytes]:
+        """The file that reading `stream` consumes. The Budget compares its position with the content to find a bomb."""
+        return self.stream if self.unpacked_from is None else self.unpacked_from
+
+
+class _SourceReader:
+    """Reads the files of one source, and counts all of them against one size limit, the Budget."""
 
     def __init__(self, budget: Budget, skip: Callable[[str], None]) -> None:
         self._budget = budget
@@ -117,7 +127,7 @@ class _SourceReader:
             self._budget.check_size(os.fstat(file.fileno()).st_size)
             self._budget.switch_to_file(file)
             if is_member:
-                yield from self._read_member(path, file, packed=file)
+                yield from self._read_member(path, _SourceLayer(file))
             else:
                 yield from self._read_maybe_gzipped(path, file)
 
@@ -133,73 +143,77 @@ class _SourceReader:
         """Yield the members of an archive, or else the file itself. Either may be compressed with gzip."""
         if format_of_file(file) is FileFormat.GZIP:
             with gunzipped(file) as decompressed:
-                yield from self._read_archive_or_plain(name, decompressed, packed=file)
+                yield from self._read_archive_or_plain(name, _SourceLayer(decompressed, unpacked_from=file))
         else:
-            yield from self._read_archive_or_plain(name, file, packed=file)
+            yield from self._read_archive_or_plain(name, _SourceLayer(file))
 
-    def _read_archive_or_plain(self, name: str, file: IO[bytes], packed: IO[bytes]) -> Iterator[File | Fault]:
+    def _read_archive_or_plain(self, name: str, layer: _SourceLayer) -> Iterator[File | Fault]:
         """Yield the members of a tar or zip archive, or else the file itself. Any outer gzip is already removed."""
-        file_format = format_of_file(file)
+        file_format = format_of_file(layer.stream)
         if file_format in UNSUPPORTED_FORMATS:
             raise ValueError(f"is compressed with {file_format}; decompress it first")
 
         if file_format is FileFormat.TAR:
-            yield from self._read_archive(name, tar_members(file, self._budget), packed, can_rewind=False)
+            yield from self._read_members(self._open_tar_members(name, layer))
         elif file_format is FileFormat.ZIP:
             # zipfile seeks back and forth, and each step back in a gzip file would decompress it again.
-            with self._copy_unless_stored(file, packed) as archive:
-                yield from self._read_archive(name, zip_members(archive), packed=archive, can_rewind=True)
+            with self._as_real_file(layer) as archive:
+                yield from self._read_members(self._open_zip_members(name, archive))
         else:
-            yield File(name, load_content(file, self._budget, packed))
+            yield File(name, self._load(layer))
 
-    def _read_archive(
-        self, archive_name: str, members: Iterator[Member], packed: IO[bytes], *, can_rewind: bool
-    ) -> Iterator[File | Fault]:
-        """Yield the YAML and JSON members of an archive.
+    def _open_tar_members(self, archive_name: str, archive: _SourceLayer) -> Iterator[tuple[str, _SourceLayer]]:
+        """Yield a copy of each member. Rewinding the member itself would decompress a .tar.gz from its start."""
+        for name, stream in self._open_selected_members(archive_name, tar_members(archive.stream, self._budget)):
+            copy = seekable_copy(stream, self._budget, archive.underlying_file)
+            yield name, _SourceLayer(copy)
 
-        Each member is read twice: to measure it, and to load it. `can_rewind` is false if seeking back would decompress
-        the archive from its start, as in a .tar.gz. Each member is then copied first.
-        """
+    def _open_zip_members(self, archive_name: str, archive: IO[bytes]) -> Iterator[tuple[str, _SourceLayer]]:
+        """Yield each member without a copy. Zip compresses each member by itself, so rewinding one is cheap."""
+        for name, stream in self._open_selected_members(archive_name, zip_members(archive)):
+            yield name, _SourceLayer(stream, unpacked_from=archive)
+
+    def _open_selected_members(self, archive_name: str, members: Iterator[Member]) -> Iterator[tuple[str, IO[bytes]]]:
+        """Yield the name and the stream of each YAML and JSON member. Raises ValueError if the archive has none."""
         has_manifests = False
         for inner_path, open_member in members:
             name = f"{archive_name}/{inner_path.removeprefix('./')}"
-            if not self._select_member(name, inner_path):
-                continue
-            has_manifests = True
+            if self._select_member(name, inner_path):
+                has_manifests = True
+                yield name, open_member()
 
-            if can_rewind:
-                member = open_member()
-                member_packed = packed
-            else:
-                member = seekable_copy(open_member(), self._budget, packed)
-                member_packed = member  # the copy is a plain file
+        if not has_manifests:
+            raise ValueError("no *.yaml, *.yml or *.json file in this archive")
 
-            with member:
+    def _read_members(self, members: Iterator[tuple[str, _SourceLayer]]) -> Iterator[File | Fault]:
+        """Read and close each opened member of an archive. An unreadable one yields a Fault."""
+        for name, member in members:
+            with member.stream:
                 try:
-                    yield from self._read_member(name, member, member_packed)
+                    yield from self._read_member(name, member)
                 except _READ_ERRORS as error:
                     yield _fault_for(name, error)
                     if isinstance(error, TooLargeError):
                         return  # each further member could take as long to refuse
 
-        if not has_manifests:
-            raise ValueError("no *.yaml, *.yml or *.json file in this archive")
-
-    def _read_member(self, name: str, file: IO[bytes], packed: IO[bytes]) -> Iterator[File]:
+    def _read_member(self, name: str, member: _SourceLayer) -> Iterator[File]:
         """Yield a file of a folder or an archive. The file itself may be compressed with gzip."""
-        if format_of_file(file) is not FileFormat.GZIP:
-            yield File(name, load_content(file, self._budget, packed), is_member=True)
+        if format_of_file(member.stream) is not FileFormat.GZIP:
+            yield File(name, self._load(member), is_member=True)
             return
 
         # A *.gz in a zip archive has two layers of compression. Making the copy measures the outer layer.
-        with self._copy_unless_stored(file, packed) as compressed, gunzipped(compressed) as decompressed:
-            yield File(name, load_content(decompressed, self._budget, compressed), is_member=True)
+        with self._as_real_file(member) as compressed, gunzipped(compressed) as decompressed:
+            yield File(name, self._load(_SourceLayer(decompressed, unpacked_from=compressed)), is_member=True)
 
-    def _copy_unless_stored(self, file: IO[bytes], packed: IO[bytes]) -> AbstractContextManager[IO[bytes]]:
-        """Give `file` itself if it is stored as it is, or a temporary copy if it is being unpacked from `packed`."""
-        if file is packed:
-            return nullcontext(file)
-        return seekable_copy(file, self._budget, packed)
+    def _load(self, layer: _SourceLayer) -> bytes:
+        return load_content(layer.stream, self._budget, layer.underlying_file)
+
+    def _as_real_file(self, layer: _SourceLayer) -> AbstractContextManager[IO[bytes]]:
+        """Give the layer as a file that is read without decompression: its own stream, or else a temporary copy."""
+        if layer.unpacked_from is None:
+            return nullcontext(layer.stream)
+        return seekable_copy(layer.stream, self._budget, layer.unpacked_from)
 
     def _select_member(self, name: str, inner_path: str) -> bool:
         """Return whether to read a member, and call `skip` for a visible member that is neither YAML nor JSON.

@@ -28,8 +28,8 @@ MIN_SECONDS: Final = 2.0
 """The shortest time between two reads of one page."""
 _PAUSE_FACTOR: Final = 30
 """A result is reused for this many times the duration of its read, so a page keeps the server busy 3 % of the time."""
-_OBJECTS_PER_SECOND: Final = 500
-"""Caps that pause at a second for this many objects, because a slow read of a small cluster is due to the network."""
+_OBJECTS_READ_PER_SECOND: Final = 15_000
+"""The slowest rate of a read that is put down to the server's work. Any further time is put down to the network."""
 # The server's description (`Source.info`) is reused for longer than other results: at least this long, by this factor.
 _INFO_SECONDS: Final = 60.0
 _INFO_PAUSE_FACTOR: Final = 300
@@ -192,15 +192,14 @@ class Source:
         return Reading(value, ended_at=ended, expires_at=ended + pause)
 
     def pause_after(self, seconds: float, pause_factor: int = _PAUSE_FACTOR) -> float:
-        """Return how long to wait after a read that took `seconds`: `pause_factor` times as long, within two limits.
+        """Return how long to wait after a read that took `seconds`. The result is at least MIN_SECONDS.
 
-        The pause is at least MIN_SECONDS. And a read counts only as long as the size of the cluster explains, because
-        any further time is due to the network. For example, with 5,000 objects a read counts as at most 1/3 s, so the
-        pause at the usual factor is at most 10 s.
+        The pause is `pause_factor` times as long as the read kept the server busy. For example, 5,000 objects keep it
+        busy for at most 1/3 s, however slow the network is, so a factor of 30 gives a pause of at most 10 s.
         """
-        longest_usual_pause = self._object_count / _OBJECTS_PER_SECOND
-        counted_seconds = min(seconds, longest_usual_pause / _PAUSE_FACTOR)
-        return max(pause_factor * counted_seconds, MIN_SECONDS)
+        most_busy_seconds = self._object_count / _OBJECTS_READ_PER_SECOND
+        busy_seconds = min(seconds, most_busy_seconds)
+        return max(pause_factor * busy_seconds, MIN_SECONDS)
 
     def forget(self, key: Hashable) -> None:
         """Drop a result before it expires."""
