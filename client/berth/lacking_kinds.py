@@ -10,7 +10,7 @@ A response is a tree of protobuf messages, and is changed in place:
   the object, so that no remedy is needed.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import Message
@@ -31,6 +31,8 @@ _KIND_OF_REASON: Final = {
     "NoNodes": "Node",
 }
 """For each rejection reason that reports a missing object: the kind of that object."""
+_GROUP_NOT_FOUND: Final = "GroupNotFound"
+"""The reason for a missing PodGroup, and also for a missing CompositePodGroup."""
 _REMEDY_FIELDS: Final = ("would_fit_if", "remedies")
 
 
@@ -81,25 +83,21 @@ class LackingKinds:
     def _kinds_called_missing(self, message: Any) -> list[str]:
         """Return the kinds of the objects that a message calls missing in its own fields. An entry may be ""."""
         match message:
-            case ReasonCount() | Cause():
-                return [message.missing_kind or _KIND_OF_REASON.get(message.reason, "")]
-            case PendingItem():
-                return [self._kind_of_reason(reason) for reason in message.reasons]
-            case PendingCause() if "GroupNotFound" in message.reasons:
-                return [self._kind_of_reason(reason) for reason in message.reasons]
-            case ExplainPendingResponse() if not message.selected:  # no item matches the request, in any phase
-                return ["Pod", "Node"]
-            case Verdict() if message.reason in ("NoNodes", "GroupNotFound"):
-                return [self._kind_of_reason(message.reason)]
             case SimulationResult() | PreviewPreemptionResponse():
                 return list(message.missing_kinds)
-        return []
+            case ReasonCount() | Cause():
+                return [message.missing_kind or _KIND_OF_REASON.get(message.reason, "")]
+            case ExplainPendingResponse() if not message.selected:
+                # No item matches, in any phase. That looks like a healthy cluster, but the dump may just be empty.
+                return ["Pod", "Node"]
+        return [
+            self._kind_of_missing_group() if reason == _GROUP_NOT_FOUND else _KIND_OF_REASON.get(reason, "")
+            for reason in _reasons_without_details(message)
+        ]
 
-    def _kind_of_reason(self, reason: str) -> str:
-        """Return the kind of object that a rejection reason calls missing, or ""."""
-        if reason == "GroupNotFound":  # the reason does not say which kind of group, so blame one that may be lacking
-            return "PodGroup" if "PodGroup" in self else "CompositePodGroup"
-        return _KIND_OF_REASON.get(reason, "")
+    def _kind_of_missing_group(self) -> str:
+        """The reason does not say which kind of group is missing, so blame one that may be lacking."""
+        return "PodGroup" if "PodGroup" in self else "CompositePodGroup"
 
     def _blame_the_dump(self, message: Any, kind: str) -> None:
         """Make a nearest miss or a cause say that the dump lacks the kind."""
@@ -114,6 +112,22 @@ class LackingKinds:
             return _SPECIAL_WORDINGS[kind]
         plural = f"{kind}es" if kind.endswith("s") else f"{kind}s"
         return _KindWording(plural, self._kubectl_resource_by_kind[kind])
+
+
+def _reasons_without_details(message: Any) -> Sequence[str]:
+    """Return the reasons of a summary, if no ReasonCount or Cause in the response can be relied on to repeat them.
+
+    A row of the queue never has such details. A PendingCause or a Verdict has them once a filter has rejected a
+    candidate, but a missing group, for example, keeps the filters from running.
+    """
+    match message:
+        case PendingItem():
+            return message.reasons
+        case PendingCause() if _GROUP_NOT_FOUND in message.reasons:
+            return message.reasons
+        case Verdict() if message.reason in ("NoNodes", _GROUP_NOT_FOUND):
+            return [message.reason]
+    return []
 
 
 def _nested_messages(message: Any) -> Iterator[Any]:

@@ -43,6 +43,15 @@ class _StagedStart(NamedTuple):
     """What to tell the user if the initial Pods are fewer than the gang's minimum."""
 
 
+class _GangNameUse(NamedTuple):
+    """A workload's use of a gang's name. Two workloads with equal uses start separately if each reaches the minimum."""
+
+    namespace: str
+    gang_name: str
+    by_job: bool
+    """A Job and another workload always join, as a launcher and its workers do. So their uses differ."""
+
+
 def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int, operator_minimum: int) -> Iterator[str]:
     """Yield the caveats of a custom workload's gangs.
 
@@ -84,7 +93,8 @@ def _problems_of_declared_gang(workload: JSON, members: Sequence[PodSet], copies
     """Yield the problem of each setting that holds back so many Pods that the gang cannot reach its minimum."""
     minimum = _minimum_of_gang(members, copies)
     for start in _staged_starts(workload, members):
-        if copies * start.initial_pods < minimum:
+        initial_pods_of_all_copies = copies * start.initial_pods  # they all name the same gang
+        if initial_pods_of_all_copies < minimum:
             yield start.problem
 
 
@@ -100,6 +110,7 @@ def _problems_of_operators_gang(workload: JSON, pod_sets: Sequence[PodSet], mini
     if text(workload, "kind") == "LeaderWorkerSet":
         yield from _problems_of_leader_worker_groups(workload, pod_sets)
         return
+    # No other kind in kinds.yaml has copies, so the initial Pods are those of the whole workload.
     for start in _staged_starts(workload, pod_sets):
         if start.initial_pods < minimum:
             yield start.problem
@@ -115,10 +126,10 @@ def _problems_of_leader_worker_groups(workload: JSON, pod_sets: Sequence[PodSet]
     is_leader_alone = _count_pods(pod_sets) <= 1
     if is_leader_alone or uses_default_scheduler:
         return
-    # With LeaderReady the operator lowers the minimum to 1. The leader is then bound, so exclusive-topology works.
-    if get(workload, "spec", "startupPolicy") == "LeaderReady":
+    minimum_is_leader_alone = get(workload, "spec", "startupPolicy") == "LeaderReady"
+    if minimum_is_leader_alone:  # it is bound at once, so exclusive-topology works, but its workers may not fit
         yield LEADER_READY_SPLITS
-    elif binds_leader_first(_annotations_of(workload)):
+    elif binds_leader_first(_annotations_of(workload)):  # the leader waits for workers that wait for its bind
         yield f"if the operator creates PodGroups, then {LEADER_BOUND_FIRST}"
 
 
@@ -195,17 +206,20 @@ def caveats_of_shared_gang_names(
     For example, two Jobs of four Pods both name the gang `train` with a minimum of 4. A cluster starts each Job alone,
     but the simulation places both in one step. `pod_groups` has other projects' PodGroups by (namespace, name).
     """
-    complete_gangs: set[tuple[str, str, str]] = set()
+    earlier_uses: set[_GangNameUse] = set()
     for (origin, gang_name), workload_entries in _entries_by_workload_and_gang(entries).items():
-        if not _reaches_minimum_alone(workload_entries, pod_groups.get((origin.namespace, gang_name))):
+        if not _is_whole_gang_alone(workload_entries, pod_groups.get((origin.namespace, gang_name))):
             continue
-        # A Job and another workload always join, as a launcher and its workers do. So they are counted separately.
-        noun = "Job" if _is_users_job(workload_entries[0]) else "workload"
-        gang = origin.namespace, gang_name, noun
-        if gang in complete_gangs:
-            problem = f"that each {noun} with the minimum of {gang_name} is a gang of its own"
-            yield origin, f"{problem}: give each its own gang name"
-        complete_gangs.add(gang)
+        use = _GangNameUse(origin.namespace, gang_name, by_job=_is_users_job(workload_entries[0]))
+        if use in earlier_uses:
+            yield origin, _caveat_of_repeated_use(use)
+        earlier_uses.add(use)
+
+
+def _caveat_of_repeated_use(use: _GangNameUse) -> str:
+    """Like every caveat, the text continues the words "Not evaluated:"."""
+    noun = "Job" if use.by_job else "workload"
+    return f"that each {noun} with the minimum of {use.gang_name} is a gang of its own: give each its own gang name"
 
 
 def _entries_by_workload_and_gang(entries: Sequence[Entry]) -> dict[tuple[Origin, str], list[Entry]]:
@@ -223,16 +237,16 @@ def _is_users_job(entry: Entry) -> bool:
     return entry.manifest["kind"] in ("Job", "CronJob") and not entry.origin.translated
 
 
-def _reaches_minimum_alone(workload_entries: Sequence[Entry], pod_group: Entry | None) -> bool:
-    """Whether one workload names a gang, and has enough Pods to reach that gang's minimum alone."""
+def _is_whole_gang_alone(workload_entries: Sequence[Entry], pod_group: Entry | None) -> bool:
+    """Whether the gang's Pods must wait for each other, and this one workload has enough of them for the minimum."""
     annotation = text(template_of(workload_entries[0].manifest), "metadata", "annotations", MIN_COUNT)
     minimum = parse_count(annotation) or 0
     if pod_group is not None:
         min_member = parse_count(str(get(pod_group.manifest, "spec", "minMember"))) or 0
         minimum = max(minimum, min_member)
 
-    is_gang = annotation == ALL_PODS or minimum > 1
-    return is_gang and minimum <= sum(pod_count(entry.manifest) for entry in workload_entries)
+    pods_wait_for_each_other = annotation == ALL_PODS or minimum > 1
+    return pods_wait_for_each_other and minimum <= sum(pod_count(entry.manifest) for entry in workload_entries)
 
 
 def _count_pods(pod_sets: Sequence[PodSet]) -> int:

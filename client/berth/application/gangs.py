@@ -74,45 +74,54 @@ def build_stand_ins(
     if jobs.has_exclusive_topology:
         whole.origin.exclusive = True
 
-    templates_declare_gang = any(_declares_gang_with_minimum(job) for job in jobs.without_topology)
-    gang_annotations = {} if templates_declare_gang else _gang_annotations(jobs.without_topology)
-
-    # The object's minimum is the one that it states, or all its Pods if it is a gang that states none. An annotation
-    # for a gang's topology or disruption mode implies that it is a gang.
-    minimum = whole.number(kind.minimum, default=_NO_MINIMUM)
-    if minimum == _NO_MINIMUM and (gang_annotations or _operator_creates_gang(whole, kind, pod_sets)):
-        minimum = copies * sum(pod_set.pod_count for pod_set in pod_sets)
+    minimum = _minimum_of_object(whole, kind, pod_sets, copies, jobs.without_topology)
     whole.origin.caveats += gang_caveats(whole.value, pod_sets, copies, minimum)
 
-    yield from _jobs_with_pod_groups(
-        jobs, name, minimum, gang_annotations, templates_declare_gang=templates_declare_gang
-    )
-
-
-def _jobs_with_pod_groups(
-    jobs: StandInJobs, name: str, minimum: int, gang_annotations: JSON, *, templates_declare_gang: bool
-) -> Iterator[Entry]:
-    """Yield the Jobs of one object, each PodGroup before its members. `minimum` is that of the whole object."""
     # Each gang with a topology gets a PodGroup that requires all its Pods.
     remaining_minimum = minimum
     for gang_name, gang in jobs.gangs.items():
         gang_size = sum(pod_count(job.manifest) for job in gang.jobs)
         remaining_minimum -= gang_size
-        yield _new_pod_group(gang_name, gang_size, gang.topology_key, gang.jobs[0])
-        yield from (_as_member_of(gang_name, job) for job in gang.jobs)
+        yield from _in_new_pod_group(gang.jobs, gang_name, gang_size, gang.topology_key)
 
     # The other Jobs share one PodGroup for the rest of the minimum.
     other_jobs = jobs.without_topology
-    if remaining_minimum > 0 and other_jobs and not templates_declare_gang:
-        yield _new_pod_group(name, remaining_minimum, text(gang_annotations, TOPOLOGY_KEY), other_jobs[0])
-        yield from (_as_member_of(name, job) for job in other_jobs)
-    else:
+    if remaining_minimum <= 0 or not other_jobs or _templates_declare_gang(other_jobs):
         yield from other_jobs
+    else:
+        topology_key = text(_gang_annotations(other_jobs), TOPOLOGY_KEY)
+        yield from _in_new_pod_group(other_jobs, name, remaining_minimum, topology_key)
 
 
-def _declares_gang_with_minimum(job: Entry) -> bool:
-    """Whether the Job's template names a gang and its minimum itself, so that no PodGroup must be added."""
-    return MIN_COUNT in _pod_annotations(job) and gang_of(job.manifest) is not None
+def _minimum_of_object(
+    whole: Scope, kind: KindRule, pod_sets: Sequence[PodSet], copies: int, jobs_without_topology: Sequence[Entry]
+) -> int:
+    """Return the object's stated minimum, or all its Pods if it is a gang that states none. Raises InputError."""
+    stated_minimum = whole.number(kind.minimum, default=_NO_MINIMUM)
+    if stated_minimum != _NO_MINIMUM:
+        return stated_minimum
+    if _annotations_imply_gang(jobs_without_topology) or _operator_creates_gang(whole, kind, pod_sets):
+        return copies * sum(pod_set.pod_count for pod_set in pod_sets)
+    return _NO_MINIMUM
+
+
+def _in_new_pod_group(jobs: Sequence[Entry], name: str, minimum: int, topology_key: str) -> Iterator[Entry]:
+    """Yield a new PodGroup, and then the Jobs as its members."""
+    yield _new_pod_group(name, minimum, topology_key, jobs[0])
+    for job in jobs:
+        yield _as_member_of(name, job)
+
+
+def _templates_declare_gang(jobs: Sequence[Entry]) -> bool:
+    """Whether a template names a gang and its minimum itself, so that no PodGroup must be added."""
+    return any(MIN_COUNT in _pod_annotations(job) and gang_of(job.manifest) is not None for job in jobs)
+
+
+def _annotations_imply_gang(jobs: Sequence[Entry]) -> bool:
+    """Whether the templates set a gang's topology or disruption mode without declaring a gang that these apply to."""
+    if _templates_declare_gang(jobs):
+        return False
+    return bool(_gang_annotations(jobs))
 
 
 def _gang_annotations(jobs: Sequence[Entry]) -> JSON:
@@ -183,12 +192,13 @@ def _link_to_group(
 
 def _link_to_declared_gang(entry: Entry, link: GangLink, pod_group: Entry | None) -> _EntryWithGroup:
     """Handle an entry that names a gang by a label or an annotation. `pod_group` is None if the input lacks it."""
-    if pod_group is None and not has_berth_gang(entry.manifest):
+    server_finds_group = has_berth_gang(entry.manifest)
+    if pod_group is None and not server_finds_group:
         entry.origin.caveats.append(f"its PodGroup {link.name}, which is not in the input")
         return _EntryWithGroup(entry)
 
-    has_berths_gang_label = link.source == LABEL
-    if has_berths_gang_label and _is_ordered_stateful_set(entry.manifest):
+    is_described_by_pods = link.source == LABEL  # by their annotations, and not by another project's PodGroup
+    if is_described_by_pods and _is_ordered_stateful_set(entry.manifest):
         entry.origin.caveats.append("the order of its Pods: a gang never starts without podManagementPolicy: Parallel")
     if pod_group is not None:
         # The number is read only to validate it: a bad value raises InputError with the file and line.
@@ -220,6 +230,7 @@ def _link_to_kueue_gang(entry: Entry, names: UniqueNames) -> _EntryWithGroup:
     if entry.manifest["kind"] in ("Job", "CronJob", "StatefulSet"):  # the gang is all Pods of this workload
         gang_name = names.unique(entry.origin.namespace, text(entry.manifest, "metadata", "name") or "hypothetical")
         minimum: int | None = pod_count(entry.manifest)
+        # Pods are named after their workload, so it needs the unique name too.
         member = replace(entry, manifest=put(entry.manifest, ("metadata", "name"), gang_name))
     else:  # the Pods state the name and the size of their gang
         gang_name = text(template_of(entry.manifest), "metadata", "labels", _KUEUE_GROUP_NAME)

@@ -38,11 +38,11 @@ def _why_unmet(workload: TriedObject, needed: TriedObject, *, is_hook_before_nee
             return None
         return "which the upgrade deletes; keep it in the chart"
 
-    if needed.is_new and is_hook_before_needed and not _forecast_notices_absence(needed):
+    if needed.is_new and is_hook_before_needed and _forecast_overlooks_absence(needed):
         return "which Helm creates after this hook; make it a hook too, with a lower weight"
     if needed.is_new and needed.events == ["post-upgrade"] and not workload.is_hook:
         return "which is a post-upgrade hook, so that --wait would hang; make it a pre-upgrade hook"
-    if _is_deleted_after_hooks(needed) and not _is_hook_of_same_events(workload, needed):
+    if _is_deleted_before_use(needed, workload):
         return "which Helm deletes after its hooks; remove hook-succeeded from its helm.sh/hook-delete-policy"
 
     if is_hook_before_needed and needed.live:  # the hook still sees the old content
@@ -50,22 +50,23 @@ def _why_unmet(workload: TriedObject, needed: TriedObject, *, is_hook_before_nee
     return _describe_missing_keys(workload, needed.body)
 
 
-def _forecast_notices_absence(needed: TriedObject) -> bool:
-    """Whether a forecast itself reports that the first hooks lack this object.
+def _forecast_overlooks_absence(needed: TriedObject) -> bool:
+    """Whether only this warning can say that a hook runs before `needed` exists.
 
-    A forecast runs the first hooks without the release's ordinary claims and classes, but with all that are hooks.
+    A forecast itself reports a claim or a class that comes too late, but only if that is an ordinary resource.
     """
-    is_claim_or_class = needed.body["kind"] not in ("ServiceAccount", *CONFIGURATION_KINDS)
-    return is_claim_or_class and not needed.is_hook
+    return needed.body["kind"] in ("ServiceAccount", *CONFIGURATION_KINDS) or needed.is_hook
 
 
-def _is_deleted_after_hooks(tried: TriedObject) -> bool:
-    delete_policy = text(tried.body, "metadata", "annotations", "helm.sh/hook-delete-policy")
-    return tried.is_hook and "hook-succeeded" in delete_policy
+def _is_deleted_before_use(needed: TriedObject, workload: TriedObject) -> bool:
+    """Whether `needed` is a hook that exists only while the hooks of its events run, and `workload` runs outside them.
 
-
-def _is_hook_of_same_events(workload: TriedObject, needed: TriedObject) -> bool:
-    return workload.is_hook and all(event in needed.events for event in workload.events)
+    For example, a pre-upgrade Secret with `hook-succeeded` serves a pre-upgrade Job, but no Deployment.
+    """
+    delete_policy = text(needed.body, "metadata", "annotations", "helm.sh/hook-delete-policy")
+    is_temporary = needed.is_hook and "hook-succeeded" in delete_policy
+    runs_at_other_events = any(event not in needed.events for event in workload.events)
+    return is_temporary and (runs_at_other_events or not workload.is_hook)
 
 
 def _describe_missing_keys(workload: TriedObject, configuration: JSON) -> str | None:

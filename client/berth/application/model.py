@@ -35,14 +35,16 @@ from berth.manifests.places import Path
 from berth.v1.resources_pb2 import Verdict
 from berth.v1.simulation_pb2 import SimulationStep
 
-_FIELD_OF_STEP: Final = re.compile(
-    r"(?:steps\[(?P<step>\d+)\]\.)?"
-    r"(?:item(?=\.manifest)|inline_group)"
-    r"(?:\.objects(?:\[(?P<member>\d+)\])?)?"
-    r"(?:\.manifest)?\.?(?P<path>.*)"
-)
-"""Matches a request's field in the manifest of a step, such as `steps[2].item.manifest.spec.replicas`."""
-_FIELD_OF_APPLIED_OBJECT: Final = re.compile(r"objects\[(?P<object>\d+)\](?:\.manifest)?\.?(?P<path>.*)")
+_STEP: Final = r"(?:steps\[(?P<step>\d+)\]\.)?"
+"""`steps[2].`, or nothing in a request that has no steps."""
+_ITEM_OR_GROUP: Final = r"(?:item(?=\.manifest)|inline_group)"
+"""`inline_group`, or an `item` that is given as a manifest. An item that is given by name is in no file."""
+_MEMBER: Final = r"(?:\.objects(?:\[(?P<member>\d+)\])?)?"
+"""`.objects[1]` for one manifest of an inline group, or `.objects` for all of them."""
+_PATH_IN_MANIFEST: Final = r"(?:\.manifest)?\.?(?P<path>.*)"
+_FIELD_OF_STEP: Final = re.compile(_STEP + _ITEM_OR_GROUP + _MEMBER + _PATH_IN_MANIFEST)
+"""Matches `steps[2].item.manifest.spec.replicas` or `steps[2].inline_group.objects[1].manifest.spec.replicas`."""
+_FIELD_OF_APPLIED_OBJECT: Final = re.compile(r"objects\[(?P<object>\d+)\]" + _PATH_IN_MANIFEST)
 """Matches a request's field in one of its `objects`, such as `objects[0].spec.storageClassName`."""
 _NO_GANGS: Final = "its gang and topology, because the server does not watch PodGroups"
 _OWNER_KIND_OF_PODS: Final = {"TrainJob": "JobSet"}
@@ -132,7 +134,7 @@ class Workload:
     owner: Origin | None = None
     """The object that gives the workload its name, or None if the server's name for the step is the right one."""
     translated: bool = False
-    """Whether the steps stand in for another kind, so that a count of one step is not a count of the workload."""
+    """Whether an entry of the first step has a `translated` origin. A step's count is then not the workload's."""
 
     @property
     def name(self) -> tuple[str, str, str] | None:
@@ -213,8 +215,7 @@ class Application:
         `with_caveat` adds a caveat to the origins of their members. The result shares its origins with this
         application, so both then have the caveat.
         """
-        stand_in_groups = {key_of_group(entry.manifest) for entry in self.entries if entry.origin.translated}
-        stand_in_groups.discard(None)  # the key of the entries that are no groups
+        stand_in_groups = {key_of_group(entry.manifest) for entry in self.entries if _is_stand_in_group(entry)}
 
         entries = []
         for entry in self.entries:
@@ -274,18 +275,24 @@ def _split_into_steps(entries: Sequence[Entry]) -> list[list[Entry]]:
 
 
 def _owner_of_step(step_entries: Sequence[Entry]) -> Origin | None:
-    """Return the object after which a step is named, or None if the server names the step.
-
-    The server names a bare Pod or Run, and a tree of groups that the user wrote.
-    """
+    """Return the object after which a step is named, or None if the server names the step."""
     origins = {entry.origin for entry in _members_of(step_entries)}
-    if len(origins) != 1:
+    if len(origins) != 1:  # a tree without members, or with members from several objects
         return None
     origin = origins.pop()
-    is_single_controller = len(step_entries) == 1 and origin.source.kind not in ("Pod", "Run")
-    if is_single_controller or _has_translated_origin(step_entries):
+    if _has_translated_origin(step_entries):  # the server would name a stand-in or a PodGroup, not the workload
         return origin
-    return None
+
+    is_tree_written_by_user = len(step_entries) > 1
+    is_bare_item = origin.source.kind in ("Pod", "Run")
+    if is_tree_written_by_user or is_bare_item:
+        return None
+    return origin
+
+
+def _is_stand_in_group(entry: Entry) -> bool:
+    """Whether the entry is a PodGroup that the translation has added, or that belongs to another project."""
+    return entry.origin.translated and entry.manifest["kind"] in GROUPS
 
 
 def _has_translated_origin(step_entries: Sequence[Entry]) -> bool:
@@ -304,11 +311,15 @@ def _build_step(
     to_place = items.inline_group(*manifests) if is_tree(manifests) else manifests[0]
     step = whatif.step(to_place, count)
     if workload.translated and workload.owner is not None:
-        source = workload.owner.source
-        owner_kind = _OWNER_KIND_OF_PODS.get(source.kind, source.kind)
-        step.owner = f"{owner_kind}/{source.name}"
+        step.owner = _owner_of_existing_pods(workload.owner.source)
     step.autoscaled = step_entries[0].origin.autoscaled
     return step
+
+
+def _owner_of_existing_pods(source: Object) -> str:
+    """Return the `Kind/name` by which the server finds the Pods that an object has already. Its stand-ins own none."""
+    owner_kind = _OWNER_KIND_OF_PODS.get(source.kind, source.kind)
+    return f"{owner_kind}/{source.name}"
 
 
 def is_tree(manifests: Sequence[JSON]) -> bool:

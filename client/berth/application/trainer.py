@@ -93,20 +93,41 @@ def _apply_overrides(replicated_job: Any, train_job: Scope, ml_policy: Scope, *,
     if not isinstance(replicated_job, dict):
         return replicated_job
     is_mpi = ml_policy.at("mpi").value is not None
-    launcher_is_node = bool(ml_policy.at("mpi.runLauncherAsNode").value)
     is_job_of_nodes = (text(replicated_job, "name") == _NODE) if is_mpi else is_trainer
+    if is_job_of_nodes:
+        return _override_job_of_nodes(replicated_job, train_job, ml_policy, is_trainer=is_trainer)
+    if is_trainer:
+        return _override_mpi_launcher(replicated_job, train_job, ml_policy)
+    return replicated_job
 
-    result = replicated_job
-    if is_job_of_nodes and train_job.at(_NUM_NODES).value is not None:
-        node_count = train_job.number(_NUM_NODES, default=1)
-        pod_count = max(node_count - 1, 1) if launcher_is_node else node_count
-        result = _with_pod_count(result, pod_count, train_job)
-    elif is_trainer and ml_policy.value is not None:  # the TrainJob has no count for this Job, so the runtime's applies
-        result = _with_pod_count(result, ml_policy.number("numNodes", default=1), train_job)
 
-    if is_job_of_nodes or (is_trainer and launcher_is_node):
-        result = _with_resources_per_node(result, train_job)
-    return result
+def _override_job_of_nodes(replicated_job: JSON, train_job: Scope, ml_policy: Scope, *, is_trainer: bool) -> Any:
+    if train_job.at(_NUM_NODES).value is not None:
+        pod_count = train_job.number(_NUM_NODES, default=1)
+        if _launcher_is_node(ml_policy):
+            pod_count = max(pod_count - 1, 1)  # even with `numNodes: 1`, this Job keeps a Pod beside the launcher
+        replicated_job = _with_pod_count(replicated_job, pod_count, train_job)
+    elif is_trainer:
+        replicated_job = _with_count_of_runtime(replicated_job, train_job, ml_policy)
+    return _with_resources_per_node(replicated_job, train_job)
+
+
+def _override_mpi_launcher(launcher: JSON, train_job: Scope, ml_policy: Scope) -> Any:
+    launcher = _with_count_of_runtime(launcher, train_job, ml_policy)
+    if _launcher_is_node(ml_policy):
+        return _with_resources_per_node(launcher, train_job)
+    return launcher
+
+
+def _launcher_is_node(ml_policy: Scope) -> bool:
+    return bool(ml_policy.at("mpi.runLauncherAsNode").value)
+
+
+def _with_count_of_runtime(trainer: JSON, train_job: Scope, ml_policy: Scope) -> Any:
+    """Give the trainer the `numNodes` of the runtime's `mlPolicy`. Kubeflow does that even for the launcher of MPI."""
+    if ml_policy.value is None:
+        return trainer
+    return _with_pod_count(trainer, ml_policy.number("numNodes", default=1), train_job)
 
 
 def _with_pod_count(replicated_job: JSON, pod_count: int, train_job: Scope) -> Any:
