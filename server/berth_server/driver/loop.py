@@ -25,14 +25,14 @@ OWNER: Final = "driver"
 BATCH: Final = 32
 """The most keys that one Pop asks for."""
 MAX_BINDS: Final = 64
-"""The limit on open attempts, not counting those whose bind has stalled."""
+"""The limit on open attempts, each of which may lead to a bind. Those whose bind has stalled do not count."""
 MAX_STALLED: Final = 512
 """How many stalled binds may be open beyond MAX_BINDS. A bind has stalled after STALL_SECONDS."""
 MAX_STALLED_PIPELINED: Final = 160
 """The same limit over gRPC. With MAX_BINDS and a BATCH, it fills the 256 calls that a stream may have in progress."""
 WAIT_SECONDS: Final = 20.0
 """How long one Pop waits while the queue is empty."""
-TURN_SECONDS: Final = 0.015
+TIME_SLICE_SECONDS: Final = 0.015
 """How long the in-process driver plans a batch before it lets other tasks run.
 
 Planning a batch in a row, and then writing it in a row, takes a third less CPU than alternating between the two.
@@ -61,8 +61,8 @@ class Driver:
         self._pipelined = pipelined
         self._monotonic = monotonic
         self._plan_order = PlanOrder()
-        self._yield_after = 0.0
-        """The monotonic time from which the plans of the current batch yield to the event loop. See TURN_SECONDS."""
+        self._time_slice_end = 0.0
+        """The monotonic time at which the current batch has used up its TIME_SLICE_SECONDS."""
 
         self._open_attempts = Tasks(finished=lambda _: self._attempt_ended.set())
         self._attempt_ended = asyncio.Event()
@@ -107,7 +107,7 @@ class Driver:
         if not batch:
             return 0
 
-        self._yield_after = self._monotonic() + TURN_SECONDS
+        self._time_slice_end = self._monotonic() + TIME_SLICE_SECONDS
         for popped in batch:
             attempt = asyncio.create_task(self._place(popped), name=f"drive {popped.item.name}")
             self._open_attempts.add(attempt)
@@ -129,16 +129,18 @@ class Driver:
             await self._done(popped)
 
     async def _place_item(self, popped: PoppedItem) -> None:
+        """Plan the item during its turn in `_plan_order`, and then bind it.
+
+        After an exclusive turn, the bind is sent before the next item is planned, because this task is not suspended
+        between the end of the turn and the call of Bind. Otherwise the next plan could invalidate this reservation: for
+        example, only the first Pod that matches its own affinity term may go anywhere.
+        """
         # An item is independent if its placement stays valid wherever later items are placed.
         may_overlap = self._pipelined and popped.is_independent
         turn = self._plan_order.overlapping_turn() if may_overlap else self._plan_order.exclusive_turn()
         async with turn:
             await self._yield_if_batch_is_slow()
             reservation_id = await self._plan(popped)
-
-        # Unless plans overlap, this bind is sent before the next item is planned. Otherwise the next plan could
-        # invalidate this reservation: for example, only the first Pod that matches its own affinity term may go
-        # anywhere.
         if reservation_id is not None:
             await self._bind(popped, reservation_id)
 
@@ -161,11 +163,11 @@ class Driver:
             self._log.exception("placing a group failed", **log_fields(popped))
 
     async def _yield_if_batch_is_slow(self) -> None:
-        """Yield to the event loop once the batch has used up TURN_SECONDS.
+        """Yield to the event loop once the batch has used up TIME_SLICE_SECONDS.
 
         The queue order is kept, because this plan has its turn in `_plan_order`, and later plans wait for it to end.
         """
-        if not self._pipelined and self._monotonic() >= self._yield_after:
+        if not self._pipelined and self._monotonic() >= self._time_slice_end:
             await asyncio.sleep(0)
 
     async def _plan(self, popped: PoppedItem) -> str | None:

@@ -39,35 +39,29 @@ RowAndCounts = tuple[int, Sequence[int]]
 """The best row, or NO_ROW if none is feasible, and the number of rows with each code."""
 
 
-def decide_from_class(
-    cycle: Cycle, cached: CachedClass, volatile: Mapping[str, Prepared], *, has_volatile: bool
-) -> RowAndCounts:
+def decide_from_class(cycle: Cycle, cached: CachedClass, volatile: Mapping[str, Prepared]) -> RowAndCounts:
     """Pick a row from a class that is up to date.
 
-    `volatile` has the prepared values of the volatile plugins, and `has_volatile` says whether any applies to the item.
+    `volatile` has the prepared values of the volatile plugins. It is empty if none of them applies to the item.
     """
     if cached.cycle_state.argmax_beside_others is not None:
-        # The class has the measures of its ArgmaxScore, such as LeastLoaded for Runs, but other scores apply beside it.
-        # Those may depend on where other items are, so the cycle prepares them afresh.
-        return cycle.best(cached.codes, cached.measures), cached.counts
+        # The other scores may depend on where other items are, so the cycle prepares them afresh.
+        return cycle.choose_by_total(cached.codes, cached.measures), cached.counts
 
-    set_cycle_state(cycle, cached.cycle_state, volatile, has_volatile=has_volatile and cached.totals is not None)
+    set_cycle_state(cycle, cached.cycle_state, volatile)
     if cached.totals is None:
         return _best_row_by_measures(cycle, cached), cached.counts
-    if has_volatile:
+    if volatile:
         return _decide_with_volatile_plugins(cycle, cached, cached.totals, volatile)
-    best_row = cached.totals.best()
-    if cycle.view.steers:  # a waiting gang wants some rows
-        best_row = _apply_steering(cycle, best_row, cached.totals.total)
-    return best_row, cached.counts
+    return _best_row_by_totals(cycle, cached.totals), cached.counts
 
 
-def set_cycle_state(cycle: Cycle, stable: CycleState, volatile: Mapping[str, Prepared], *, has_volatile: bool) -> None:
-    """Give the cycle the prepared values of the class's plugins (`stable`), and of the volatile ones if any applies.
+def set_cycle_state(cycle: Cycle, stable: CycleState, volatile: Mapping[str, Prepared]) -> None:
+    """Give the cycle the prepared values of the class's plugins (`stable`), and those in `volatile`.
 
     The cycle then need not run PreFilter again to filter, to reserve, or to explain a rejection.
     """
-    if has_volatile:
+    if volatile:
         cycle.cycle_state = assemble(cycle.profile, {**stable.prepared, **volatile})
     else:
         cycle.cycle_state = stable
@@ -78,6 +72,13 @@ def _best_row_by_measures(cycle: Cycle, cached: CachedClass) -> int:
     assert cached.argmax_score is not None
     plugin, prepared = cached.argmax_score
     best_row: int = guarded(plugin.NAME, plugin.leader, prepared, cycle.view, cached.measures)
+    return best_row
+
+
+def _best_row_by_totals(cycle: Cycle, totals: CachedTotals) -> int:
+    best_row = totals.best()
+    if cycle.view.steers:  # a waiting gang wants some rows
+        return _apply_steering(cycle, best_row, totals.total)
     return best_row
 
 
@@ -124,10 +125,12 @@ def decide_on_only_row(cycle: Cycle, fixed_codes: Codes) -> RowAndCounts | None:
     if cycle.profile.custom:
         return None  # a custom Score runs even on a single row, so that its errors do not depend on the path
     counts = np.bincount(fixed_codes, minlength=len(cycle.profile.reasons) + 1).tolist()
-    if _may_have_earlier_rejections(cycle, counts):
+    # A row counts for its first rejection. If a fixed filter rejects a row, but comes after a filter that has not run
+    # yet, then that filter might reject the row first. Only the full path gives the right counts then.
+    if any(counts[_first_code_after_leading_fixed_filters(cycle) :]):
         return None
 
-    only_row = int(fixed_codes.argmin())
+    only_row = int(fixed_codes.argmin())  # FEASIBLE is the smallest code
     code = cycle.filter_one(only_row)
     if code == FEASIBLE:
         return only_row, counts
@@ -136,13 +139,9 @@ def decide_on_only_row(cycle: Cycle, fixed_codes: Codes) -> RowAndCounts | None:
     return NO_ROW, counts
 
 
-def _may_have_earlier_rejections(cycle: Cycle, counts: list[int]) -> bool:
-    """Whether a fixed filter has rejected rows although it runs after a filter that is not fixed.
-
-    A row counts for its first rejection. The earlier filter might reject those rows too, and the counts would be wrong.
-    """
+def _first_code_after_leading_fixed_filters(cycle: Cycle) -> int:
+    """Return the first code of the first filter that is not fixed. Codes ascend in the order of the filters."""
     for plugin, offset, _prepared in cycle.cycle_state.filters:
         if plugin.NAME not in cycle.profile.fixed:
-            first_code_of_plugin = offset + 1  # the codes ascend in the order of the filters
-            return any(counts[first_code_of_plugin:])
-    return False
+            return offset + 1
+    return len(cycle.profile.reasons) + 1  # all filters are fixed, and no row has this code

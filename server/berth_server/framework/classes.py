@@ -28,6 +28,7 @@ from berth_server.framework.class_decision import RowAndCounts, decide_from_clas
 from berth_server.framework.contracts import Codes, PluginError, Prepared
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import (
+    CycleState,
     assemble,
     prepare_some,
 )
@@ -37,10 +38,10 @@ from berth_server.framework.profile import Profile
 MAX_CLASSES = 256
 """Each class keeps several arrays as long as its pool, so this bounds the memory."""
 WAYS = 4
-"""The number of slots for classes with the same pool and requests.
+"""The number of slots in a *bucket*, which is the part of the cache for items with the same pool and requests.
 
 An item's class key cannot be computed in advance, because only a cached class knows which plugins are part of it. So a
-lookup compares the item with the class in each of these slots.
+lookup compares the item with the class in each slot of the item's bucket.
 """
 
 _PreparedByPlugin = dict[str, Prepared | None]
@@ -48,13 +49,13 @@ _PreparedByPlugin = dict[str, Prepared | None]
 
 
 class ClassCache:
-    """An LRU cache of classes. Each combination of pool and resource requests has `WAYS` slots."""
+    """An LRU cache of classes. Each class has a slot: one of the `WAYS` places in its bucket."""
 
-    __slots__ = ("_classes", "_next_way")
+    __slots__ = ("_classes", "_miss_count")
 
     def __init__(self) -> None:
-        self._next_way = 0
-        """Counts the misses. Modulo WAYS, it picks the slot to replace when all slots are taken."""
+        self._miss_count = 0
+        """Modulo WAYS, it picks the slot to replace in a full bucket."""
         self._classes: OrderedDict[Hashable, CachedClass] = OrderedDict()
 
     def __len__(self) -> int:
@@ -71,49 +72,45 @@ class ClassCache:
             return None  # each view creates its own empty pool, so a cached class would never match
 
         profile = cycle.profile
-        volatile = prepare_some(profile, cycle.item, cycle.view, profile.volatile)
-        has_volatile = any(prepared is not None for prepared in volatile.values())
-        if has_volatile and _chooses_volumes_or_devices(profile, volatile):
+        volatile = _prepare_volatile(cycle)
+        if volatile and _chooses_volumes_or_devices(profile, volatile):
             # Devices can replace a candidate's capacity, so even the stable filters depend on related objects.
             cycle.cycle_state = assemble(profile, _prepare_stable(cycle, volatile) | volatile)
             return None
-        if has_volatile and profile.custom:
+        if volatile and profile.custom:
             volatile |= _prepare_custom_after_volatile_filters(cycle, volatile)
 
         slot, cached = self._find(cycle, volatile)
         if cached is None:
-            return self._decide_for_new_class(cycle, slot, volatile, has_volatile=has_volatile)
+            return self._decide_for_new_class(cycle, slot, volatile)
         up_to_date = self._bring_up_to_date(slot, cached, cycle)
-        return decide_from_class(cycle, up_to_date, volatile, has_volatile=has_volatile)
+        return decide_from_class(cycle, up_to_date, volatile)
 
-    def _decide_for_new_class(
-        self, cycle: Cycle, slot: Hashable, volatile: _PreparedByPlugin, *, has_volatile: bool
-    ) -> RowAndCounts | None:
+    def _decide_for_new_class(self, cycle: Cycle, slot: Hashable, volatile: _PreparedByPlugin) -> RowAndCounts | None:
         """Compute and store the item's class, if that is possible and worthwhile, and decide like `decide`."""
         profile = cycle.profile
-        stable = assemble(profile, _prepare_stable(cycle, volatile)) if profile.volatile else cycle.cycle_state
+        stable = _stable_cycle_state(cycle, volatile)
         # The fixed filters read only labels and status. If they tie the item to one candidate, as they do each Pod of a
         # DaemonSet, there is nothing to score or to cache.
         fixed_codes = fixed_filter_codes(profile, stable, cycle.view)
         if _leave_only_one_row(fixed_codes):
-            set_cycle_state(cycle, stable, volatile, has_volatile=has_volatile)
+            set_cycle_state(cycle, stable, volatile)
             return decide_on_only_row(cycle, fixed_codes)
 
         computed = compute_class(cycle, stable, fixed_codes)
         if computed is None:
-            set_cycle_state(cycle, stable, volatile, has_volatile=has_volatile)
+            set_cycle_state(cycle, stable, volatile)
             return None
         self._store(slot, computed)
-        up_to_date = self._bring_up_to_date(slot, computed, cycle)
-        return decide_from_class(cycle, up_to_date, volatile, has_volatile=has_volatile)
+        return decide_from_class(cycle, computed, volatile)
 
-    def _find(self, cycle: Cycle, volatile: Container[str]) -> tuple[Hashable, CachedClass | None]:
+    def _find(self, cycle: Cycle, volatile: _PreparedByPlugin) -> tuple[Hashable, CachedClass | None]:
         """Return the slot for the item's class, and the class if it is cached."""
         pool = cycle.view.pool.key
-        lookup_key = _key_with_custom_plugins(cycle, volatile) if cycle.profile.custom else cycle.item.requests
+        bucket = _bucket_with_custom_plugins(cycle, volatile) if cycle.profile.custom else cycle.item.requests
         first_free_slot: Hashable | None = None
         for way in range(WAYS):
-            slot = (pool, lookup_key, way)
+            slot = (pool, bucket, way)
             cached = self._classes.get(slot)
             if cached is not None and cached.columns is cycle.view.columns:
                 if cached.is_valid_for(cycle):
@@ -121,11 +118,11 @@ class ClassCache:
             elif first_free_slot is None:  # the slot is empty, or its class is for an earlier layout of the pool
                 first_free_slot = slot
 
-        self._next_way += 1
+        self._miss_count += 1
         if first_free_slot is not None:
             return first_free_slot, None
         # All slots are taken, so they are replaced in turn. A wrong choice costs only one full evaluation.
-        return (pool, lookup_key, self._next_way % WAYS), None
+        return (pool, bucket, self._miss_count % WAYS), None
 
     def _bring_up_to_date(self, slot: Hashable, cached: CachedClass, cycle: Cycle) -> CachedClass:
         """Return the class with the rows recomputed that have changed since it was last used."""
@@ -147,14 +144,15 @@ class ClassCache:
         recomputed = compute_class(cycle, outdated.cycle_state, fixed_codes)
         assert recomputed is not None
         self._store(slot, recomputed)
-        self._classes.move_to_end(slot)
         return recomputed
 
     def _store(self, slot: Hashable, cached: CachedClass) -> None:
+        """Store the class as the most recently used one."""
         last_used = next(reversed(self._classes.values()), None)
         if last_used is not None and last_used.columns is not cached.columns:
             self._drop_classes_of_old_layouts()
         self._classes[slot] = cached
+        self._classes.move_to_end(slot)
         if len(self._classes) > MAX_CLASSES:
             self._classes.popitem(last=False)  # the least recently used
 
@@ -165,13 +163,32 @@ class ClassCache:
             del self._classes[slot]
 
 
+def _prepare_volatile(cycle: Cycle) -> _PreparedByPlugin:
+    """Prepare the profile's volatile plugins. The result is empty if they all skip the item."""
+    volatile = prepare_some(cycle.profile, cycle.item, cycle.view, cycle.profile.volatile)
+    return volatile if any(prepared is not None for prepared in volatile.values()) else {}
+
+
+def _names_outside_class(profile: Profile, volatile: _PreparedByPlugin) -> Container[str]:
+    """Return the profile's volatile plugins, even if they skip the item, and any custom ones added to `volatile`."""
+    return volatile or profile.volatile
+
+
 def _chooses_volumes_or_devices(profile: Profile, volatile: _PreparedByPlugin) -> bool:
     return any(volatile.get(plugin.NAME) is not None for plugin in profile.reservers)
 
 
-def _prepare_stable(cycle: Cycle, volatile: Container[str]) -> _PreparedByPlugin:
-    """Prepare the plugins that are part of the item's class: all but those named in `volatile`."""
-    names = [name for name in cycle.profile.plugins if name not in volatile]
+def _stable_cycle_state(cycle: Cycle, volatile: _PreparedByPlugin) -> CycleState:
+    """Return the PreFilter results of the plugins that are part of the item's class."""
+    if not cycle.profile.volatile:
+        return cycle.cycle_state  # every plugin is stable, and the cycle may have prepared them already
+    return assemble(cycle.profile, _prepare_stable(cycle, volatile))
+
+
+def _prepare_stable(cycle: Cycle, volatile: _PreparedByPlugin) -> _PreparedByPlugin:
+    """Prepare the plugins that are part of the item's class."""
+    outside = _names_outside_class(cycle.profile, volatile)
+    names = [name for name in cycle.profile.plugins if name not in outside]
     return prepare_some(cycle.profile, cycle.item, cycle.view, names)
 
 
@@ -187,11 +204,10 @@ def _prepare_custom_after_volatile_filters(cycle: Cycle, volatile: _PreparedByPl
     return prepare_some(profile, cycle.item, cycle.view, profile.custom.keys() & profile.plugins.keys())
 
 
-def _key_with_custom_plugins(cycle: Cycle, volatile: Container[str]) -> Hashable:
-    """Custom plugins can split a class into many, for example by namespace, so each of their keys has its own slots."""
-    custom_keys = [
-        plugin.class_key(cycle.item) for name, plugin in cycle.profile.custom.items() if name not in volatile
-    ]
+def _bucket_with_custom_plugins(cycle: Cycle, volatile: _PreparedByPlugin) -> Hashable:
+    """Custom plugins can split a class into many, for example by namespace, so each of their keys has a bucket."""
+    outside = _names_outside_class(cycle.profile, volatile)
+    custom_keys = [plugin.class_key(cycle.item) for name, plugin in cycle.profile.custom.items() if name not in outside]
     return (cycle.item.requests, *custom_keys)
 
 

@@ -112,7 +112,10 @@ class Cycle:
     # --- Filter ------------------------------------------------------------------------------------------------------
 
     def filter(self, rows: Rows | slice = ALL) -> Codes:
-        """Return each row's code: FEASIBLE, or else the code of the row's first rejection."""
+        """Return each row's code: FEASIBLE, or else the code of the row's first rejection.
+
+        `rows` is an array of rows, or ALL. No other slice is supported.
+        """
         row_count = len(self.view.columns) if isinstance(rows, slice) else len(rows)
         codes = np.zeros(row_count, np.uint8)
         feasible_rows: Rows | slice = rows
@@ -169,15 +172,15 @@ class Cycle:
             codes = self.filter()
         only_score = self.cycle_state.argmax_alone
         if only_score is None:
-            return self.best(codes)
+            return self.choose_by_total(codes)
 
         # The only score that applies is an ArgmaxScore, which finds its best row without scoring all rows.
         plugin, prepared = only_score
         measures = guarded(plugin.NAME, plugin.measure, prepared, self.view, ALL, codes == FEASIBLE)
         return int(guarded(plugin.NAME, plugin.leader, prepared, self.view, measures))
 
-    def best(self, codes: Codes, measures: Sequence[NDArray[Any]] | None = None) -> int:
-        """Return the row with the highest sum of scores, or NO_ROW if no row is feasible.
+    def choose_by_total(self, codes: Codes, measures: Sequence[NDArray[Any]] | None = None) -> int:
+        """The general case of `choose`: return the feasible row with the highest sum of scores, or NO_ROW.
 
         Pass `measures` if one of the scores is an ArgmaxScore, and the result of its `measure` is known for all rows.
         """
@@ -250,17 +253,11 @@ class Cycle:
         """
         assumptions: Assumptions = ()
         for reserver in self.profile.reservers:
+            # A Reserve plugin is a filter too. If it applies to the item, its prepared value is among the filters'.
             for plugin, _, prepared in self.cycle_state.filters:
                 if plugin is reserver:
                     assumptions += guarded(reserver.NAME, reserver.reserve, prepared, self.view, row)
         return assumptions
-
-    def reservers(self) -> list[ActiveFilter]:
-        """Return the filters of the Reserve plugins that apply to the item."""
-        reservers = self.profile.reservers
-        return [
-            (plugin, offset, prepared) for plugin, offset, prepared in self.cycle_state.filters if plugin in reservers
-        ]
 
     def reserve_if_possible(self, row: int) -> Assumptions:
         """Like `reserve`, for a row that may be infeasible. Return () if a Reserve plugin itself rejects the row."""
@@ -268,6 +265,13 @@ class Cycle:
             if self._verdict_on_row(plugin, prepared, row) != FEASIBLE:
                 return ()
         return self.reserve(row)
+
+    def reservers(self) -> list[ActiveFilter]:
+        """Return the filters of the Reserve plugins that apply to the item."""
+        reservers = self.profile.reservers
+        return [
+            (plugin, offset, prepared) for plugin, offset, prepared in self.cycle_state.filters if plugin in reservers
+        ]
 
     # --- explanations ------------------------------------------------------------------------------------------------
 
@@ -286,9 +290,9 @@ class Cycle:
         return codes
 
     def verdicts(self, rows: slice = ALL) -> NDArray[np.uint8]:
-        """Run every filter on `rows`, also after a rejection. Return the codes as uint8[active filters, rows].
+        """Return a table of codes, with a line for each active filter and an entry for each of `rows`.
 
-        Each filter's offset is already added to its verdicts, so the entries are codes of the profile.
+        Every filter runs, also after a rejection. Despite the name, each verdict has its filter's offset added.
 
         A custom filter sees only the rows that pass the built-in filters, or that could once other items are gone.
         """
@@ -300,20 +304,22 @@ class Cycle:
             if custom_filter is None:
                 verdicts = guarded(plugin.NAME, plugin.filter, prepared, self.view, rows)
             else:
-                verdicts = self._custom_verdicts(custom_filter, prepared, rows, earlier_codes=codes)
+                verdicts = self._custom_verdicts(custom_filter, prepared, rows, table_so_far=codes)
             codes[index] = verdicts_to_codes(verdicts, offset)
         return codes
 
-    def _custom_verdicts(self, plugin: CustomFilter, prepared: Prepared, rows: slice, earlier_codes: Codes) -> Codes:
-        """Return a custom filter's verdict on each row, given the codes of the filters that have run before it."""
+    def _custom_verdicts(
+        self, plugin: CustomFilter, prepared: Prepared, rows: slice, table_so_far: NDArray[np.uint8]
+    ) -> Codes:
+        """Return a custom filter's verdict on each row. In the table, the lines of the filters yet to run are all 0."""
         # The filter runs normally on the rows that no filter has rejected. The other rows get 0 for now.
-        highest_codes = earlier_codes.max(axis=0)
+        highest_codes = table_so_far.max(axis=0)
         verdicts = call_on_feasible_rows(plugin.filter, prepared, self.view, rows, highest_codes)
 
         # A row that only other items or other custom filters rule out may yet become feasible, as by an eviction. The
         # filter runs on those rows too, with its failures ignored.
         is_rejected = highest_codes != FEASIBLE
-        is_rejected_for_good = _mask_of_lasting_codes(self.profile)[earlier_codes].any(axis=0)
+        is_rejected_for_good = _mask_of_lasting_codes(self.profile)[table_so_far].any(axis=0)
         positions = np.flatnonzero(is_rejected & ~is_rejected_for_good)
         first_row = rows.start or 0
         verdicts[positions] = plugin.filter_tentatively(prepared, self.view, positions + first_row)

@@ -1,8 +1,8 @@
 """Optional protocols that make a plugin faster. They never change a plugin's results.
 
-A *row* is one candidate. A *key* is a row's unnormalized score, as `Score.score` returns it. A plugin is *row-local* if
-its result for a row depends only on the item's `Plugin.class_key` value and on that row's own data. The protocols serve
-three users:
+A *row* is one candidate. A row's *key* is its unnormalized score, as `Score.score` returns it. A plugin is *row-local*
+if its result for a row depends only on the item's `Plugin.class_key` value and on that row's own data. The protocols
+serve three users:
 
 - The class cache, which keeps results for items with equal scheduling inputs and updates only the changed rows:
   `IncrementalScore`, `RowFilter`, `RowScore`, `Fixed`, `Skippable`, `ArgmaxScore` and `RowArgmaxScore`.
@@ -66,6 +66,7 @@ class Fixed(Filter, Protocol):
     """
 
     FIXED: ClassVar[bool]
+    """Only True makes the filter fixed. NodeResourcesFit has the attribute as an IncrementalScore, with False."""
 
 
 @runtime_checkable
@@ -76,7 +77,7 @@ class Skippable(Filter, Protocol):
     """
 
     def can_reject(self, prepared: Prepared) -> bool:
-        """Whether the filter must run. The result must be the same for all items with one class key."""
+        """Whether the filter must run. The result must be the same for all items with an equal `class_key`."""
         ...
 
 
@@ -85,10 +86,10 @@ class Excluding(Protocol):
     """A Filter that keeps certain items apart, so that a group can rule out a topology domain by counting."""
 
     def exclusions(self, item: Item, view: View) -> Sequence[tuple[Hashable, str]]:
-        """Return (rule, label key) pairs. Two items with an equal pair never share a value of that label.
+        """Return pairs of what the item needs for itself, and the label within whose domains it needs that.
 
-        The key "" means that they never share a candidate. For example, NodePorts returns (host port, "") for each
-        port.
+        Two items with an equal pair never share a domain. For example, InterPodAffinity returns an anti-affinity term
+        with its topology label. NodePorts returns a host port with the label "", which means a single candidate.
         """
         ...
 
@@ -102,13 +103,16 @@ class Repeatable(Filter, Protocol):
     """
 
     def copy_key(self, item: Item, view: View) -> Hashable:
-        """Return a key that is equal for the items that are copies of each other, for this plugin and on this view."""
+        """Return a value that is equal for items that are copies of each other, for this plugin and on this view."""
         ...
 
     def repulsion(self, prepared: Prepared, item: Item, view: View) -> tuple[Codes, Codes] | None:
-        """Return the codes that `filter` reads, and the code that each feasible row gets once a copy is placed on it.
+        """Return how a copy of the item rules out the row that it is placed on, as two arrays with a code for each row.
 
-        The caller may write to the first array. Return None if a copy changes any other row's code, or any score.
+        The first is the array in `prepared` from which `filter` takes its results. The second has the code that a
+        feasible row gets once it has a copy. To place a copy, the caller writes that code into the first array.
+
+        Return None if a copy changes any other row's code, or any score.
         """
         ...
 

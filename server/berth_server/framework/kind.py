@@ -18,7 +18,7 @@ import msgspec
 
 from berth_server.framework.advice import KindAdvice
 from berth_server.framework.contracts import Nearest
-from berth_server.framework.eligibility import Ineligibility, Settled
+from berth_server.framework.eligibility import Ineligibility, Ineligible, Settled
 from berth_server.framework.enabled_plugins import Factory
 from berth_server.framework.metadata import KeptMetadata
 from berth_server.framework.plain_advice import PlainAdvice
@@ -43,12 +43,16 @@ class Hides(Enum):
     """The result of `KindDecoding.stand_in` if nothing can take the place of an undecodable object."""
 
     OBJECTS = "objects"
-    """The object could hold anything, such as any device, so its whole resource counts as one that cannot be listed."""
+    """Berth acts as if it could not list any object of this type, because the object could hold anything.
+
+    An example is a ResourceClaim that does not show which devices it has.
+    """
 
 
 class Messages(Frozen):
     """The words that messages and metrics use for a kind."""
 
+    # The names of things. A "member" here is a candidate, as a member of its pool.
     items: str
     """The plural noun for the items."""
     candidates: str
@@ -59,29 +63,33 @@ class Messages(Frozen):
     """Like `member`, for a candidate with a `{name}`: `Runtime Pod gpu-1 of runtime gpu in namespace data`."""
     pool_metadata: Callable[[PoolKey], Mapping[str, str]]
     """Returns the error metadata that identifies a pool."""
-    none: str
-    """The reason to report when the pool has no candidates at all."""
     rights: str
     """The RBAC name of the resource that Berth writes to assign an item, such as `pods/binding`."""
+
+    # Why an item does not fit.
+    none: str
+    """The reason to report when the pool has no candidates at all."""
     unavailable: Sequence[str] = ("",)
     """The reason for each value of `Candidate.unavailable`. Index 0 means available and is empty."""
     phrases: Mapping[str, str] = msgspec.field(default_factory=dict)
     """The text that replaces a reason in messages. A reason without an entry is printed as it is."""
     errors: frozenset[str] = frozenset()
     """The reasons for which the status message also names the mistake in what the item asks for (`Nearest.error`)."""
-    wakeups: Mapping[ChangeKind, str] = msgspec.field(default_factory=dict)
-    """The wake-up metric's label value for each type of change that can add free capacity."""
-    causes: Mapping[ChangeKind, str] = msgspec.field(default_factory=dict)
-    """The activation metric's label value for each type of change that is not in `wakeups`."""
     remedies: Mapping[str, str] = msgspec.field(default_factory=dict)
     """For each reason, a hint about what would help. Hints about capacity are computed from the missing amounts."""
-    scheduled: str = "assigned to {candidate}"
-    """The text of the Event `Scheduled`. It may also contain the item's `{namespace}` and `{name}`."""
     culprit: Callable[[Item, View, Rows, str], Nearest | None] = lambda *_: None
     """Given rows that were rejected for one reason, names the item's constraint that is at fault.
 
     A result of None leaves the wording to the filter.
     """
+
+    # Events and metrics.
+    scheduled: str = "assigned to {candidate}"
+    """The text of the Event `Scheduled`. It may also contain the item's `{namespace}` and `{name}`."""
+    wakeups: Mapping[ChangeKind, str] = msgspec.field(default_factory=dict)
+    """The wake-up metric's label value for each type of change that can add free capacity."""
+    causes: Mapping[ChangeKind, str] = msgspec.field(default_factory=dict)
+    """The activation metric's label value for each type of change that is not in `wakeups`."""
 
     def describe(self, pool: PoolKey, name: str = "") -> str:
         """Describe the candidate of the pool that has this name or, without a name, any candidate of the pool."""
@@ -92,11 +100,11 @@ class Share(Frozen):
     """An item's contribution to the utilization of a topology domain, for one resource."""
 
     resource: str
-    """The resource whose capacity the usage is divided by."""
+    """The resource whose capacity the usage is divided by, such as cpu."""
     use: str
-    """The name under which the ledger has the usage of other items. It can differ from `resource`.
+    """The name of the ledger's sum that counts as the usage of the other items.
 
-    For Pods it is a sum that includes default requests for containers without any.
+    For Runs it equals `resource`. For Pods it names a separate sum, with default requests for containers without any.
     """
     amount: int
     """The item's own usage, in whole units."""
@@ -134,14 +142,17 @@ class KindEligibility(Protocol):
     """
 
     def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
-        """Return why the item cannot be scheduled now, or None if it can. Reservations are not considered."""
+        """Return why the item cannot be scheduled now, or None if it can. Reservations are not considered.
+
+        This is the whole answer: `settled`, `delayed`, and reasons such as a scheduling gate or membership of a group.
+        """
         ...
 
     def settled(self, item: Item) -> Settled | None:
-        """Return why the item cannot be scheduled until the item itself changes, or None if there is no such reason."""
+        """Return a reason that lasts until the item itself changes, such as being assigned or invalid, or None."""
         ...
 
-    def delayed(self, item: Item, *, wall: int, monotonic: float) -> Settled | None:
+    def delayed(self, item: Item, *, wall: int, monotonic: float) -> Ineligible | None:
         """Return the item's retry delay, or None if it is not waiting for a retry."""
         return None
 
@@ -225,13 +236,13 @@ class KindWrites(Protocol):
         raise TypeError("the assignments of this kind are final")
 
     def eviction(self, member: Item | None, preemptor: str, mark: str) -> EvictionWrites:
-        """Return the writes that evict an item.
+        """Return the writes that evict a victim. They do not name it; the caller addresses them.
 
         Args:
-            member: An item that the capacity is for, if one is known.
+            member: An item that the capacity is for, if one is known: the preemptor, or a member of its group.
             preemptor: The lowercase kind of the preemptor, such as `pod` or `podgroup`.
-            mark: If the item's whole group is evicted, the time and a digest of the members, which the watch later
-                shows as `Item.eviction_mark`. It is "" if the item is evicted alone.
+            mark: If the victim's whole group is evicted, the time and a digest of the members, which the watch later
+                shows as `Item.eviction_mark`. It is "" if the victim is evicted alone.
         """
         write = self.unassigned("Preempted", f"preempted to accommodate a higher priority {preemptor}")
         return EvictionWrites(announce=None, remove=write, withdraw=None)
