@@ -7,16 +7,11 @@ incomplete, which is a warning.
 There is one exception. A user who may list only the Pods of one namespace can still ask why they wait, because gates,
 claims, quotas and the scheduler's reports need no Nodes. That user gets a single warning in place of the error.
 
-A "subject" is what the command asks about:
-
-- `Run` or `Pod`: where objects of that kind can be placed.
-- `runs`, `pods` or `groups`: a list of those objects.
-- `members`, or no subject at all: the placement of both Runs and Pods, as far as the cluster serves them.
-- `causes`, beside any of these: why things wait. The exception above applies only to this subject.
+An `item_kind` is `Run` or `Pod`. A plain `kind` is that of any resource, such as `Node`.
 """
 
 from collections.abc import Collection, Iterator, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.app.embedded.gap_messages import EFFECTS, FIX_FOR_MISSING_RIGHT, PURPOSES, UNKNOWN_CAPACITY_WARNING
 from berth_server.framework.kinds import Kinds
@@ -36,27 +31,64 @@ class GapError(Exception):
     """The snapshot cannot answer the question. The message names what is missing and why it is needed."""
 
 
+class _Topic(NamedTuple):
+    """A kind that a command names, to list its objects or else to place them."""
+
+    kind: str
+    is_list: bool
+
+
+class _CommandSubjects:
+    """What a command asks about, parsed from its *subjects*.
+
+    - `Run` or `Pod`: where objects of that kind can be placed.
+    - `runs`, `pods` or `groups`: a list of those objects.
+    - `members`, or no subject at all: the placement of both Runs and Pods, as far as the cluster serves them.
+    - `causes`, beside any of these: why things wait.
+    """
+
+    def __init__(self, subjects: Collection[str]) -> None:
+        self.asks_why = _CAUSES in subjects
+        other_subjects = [subject for subject in subjects if subject != _CAUSES]
+        self._places_all_kinds = not other_subjects or _MEMBERS in other_subjects
+
+        self.topics: list[_Topic] = []
+        for subject in other_subjects:
+            if subject in _KINDS_BY_LIST_SUBJECT:
+                self.topics.append(_Topic(_KINDS_BY_LIST_SUBJECT[subject], is_list=True))
+            elif subject != _MEMBERS:
+                self.topics.append(_Topic(subject, is_list=False))
+
+    def asks_only_for_lists(self) -> bool:
+        return not self._places_all_kinds and all(topic.is_list for topic in self.topics)
+
+    def asks_to_place(self, item_kind: str) -> bool:
+        return self._places_all_kinds or _Topic(item_kind, is_list=False) in self.topics
+
+
 class Gaps:
     """Compares the resources in a snapshot with those that a command needs."""
 
     def __init__(
         self,
         kinds: Kinds,
-        listed: Mapping[str, Listed],
+        outcome_by_kind: Mapping[str, Listed],
         subjects: Collection[str],
         relevant_kinds: Collection[str] | None,
     ) -> None:
-        """`listed` has the result of each list, by kind. `relevant_kinds` are those to warn about; None means all.
+        """`relevant_kinds` are those to warn about; None means all.
 
-        In a result, `absent` is the reason why the kind could not be listed, and `failure` describes a failed request.
-        `namespace` is set if the user may list the kind only there.
+        In the outcome of a list, `absent` is the reason why the kind could not be listed, and `failure` describes a
+        failed request. `namespace` is set if the user may list the kind only there.
         """
         self._kinds = kinds
-        self._outcome_by_kind = listed
-        self._relevant_kinds = listed.keys() if relevant_kinds is None else relevant_kinds
-        self._subjects = [subject for subject in subjects if subject != _CAUSES]
+        self._item_kinds = [item_kind.name for item_kind in kinds]
+        self._resource_by_kind = kinds.followed
+        self._outcome_by_kind = outcome_by_kind
+        self._relevant_kinds = outcome_by_kind.keys() if relevant_kinds is None else relevant_kinds
+        self._subjects = _CommandSubjects(subjects)
 
-        explains_pods = _CAUSES in subjects and listed[_POD].absent is None
+        explains_pods = self._subjects.asks_why and outcome_by_kind[_POD].absent is None
         self.explains_without_capacity = explains_pods and bool(self._missing_essentials(_POD))
         """Whether Pods are explained without knowing what is free on the Nodes.
 
@@ -65,52 +97,45 @@ class Gaps:
 
     def warnings(self) -> list[str]:
         """Return a warning for each way in which the answer is incomplete. Raises GapError if it would be useless."""
-        for subject in self._subjects:
-            error = self._error_for(subject)
+        for topic in self._subjects.topics:
+            error = self._error_for_listing(topic.kind) if topic.is_list else self._error_for_placing(topic.kind)
             if error:
                 raise GapError(error)
 
-        if self._subjects and all(subject in _KINDS_BY_LIST_SUBJECT for subject in self._subjects):
+        if self._subjects.asks_only_for_lists():
             return self._warnings_for_lists()
         return self._warnings_for_placement()
 
     def warnings_without_placement(self) -> list[str]:
         """Return the warnings for an answer in which nothing has to be placed."""
-        all_resources = list(self._kinds.followed.values())
+        all_resources = list(self._resource_by_kind.values())
         return list(self._warn_of_incomplete(all_resources, common_effect="the answer leaves out their state"))
 
     # --- Errors. Each method returns why the snapshot cannot answer, or None if it can. ---
 
-    def _error_for(self, subject: str) -> str | None:
-        if subject == _MEMBERS:  # either Runs or Pods are enough, which `_warnings_for_placement` checks
-            return None
-        if subject in _KINDS_BY_LIST_SUBJECT:
-            return self._error_for_listing(_KINDS_BY_LIST_SUBJECT[subject])
-        return self._error_for_placing(subject)
-
     def _error_for_listing(self, kind: str) -> str | None:
-        listed = self._outcome_by_kind[kind]
-        if listed.absent is Absence.NOT_SERVED:
+        outcome = self._outcome_by_kind[kind]
+        if outcome.absent is Absence.NOT_SERVED:
             # Pods can declare groups without the API of PodGroups.
             return None if kind == POD_GROUP else self._describe_unserved(kind)
-        if listed.failure:
-            return listed.failure
-        if listed.absent:
+        if outcome.failure:
+            return outcome.failure
+        if outcome.absent:
             return f"you may not list {self._resource_name(kind)}: {FIX_FOR_MISSING_RIGHT}"
         return None
 
-    def _error_for_placing(self, kind: str) -> str | None:
-        listed = self._outcome_by_kind[kind]
-        if listed.absent is Absence.NOT_SERVED:
-            hint = "; for a Pod, write pod/NAME" if kind == "Run" else ""
-            return self._describe_unserved(kind) + hint
-        if listed.failure:
-            return listed.failure
-        if kind == _POD and self.explains_without_capacity:  # such a user gets a warning instead
+    def _error_for_placing(self, item_kind: str) -> str | None:
+        outcome = self._outcome_by_kind[item_kind]
+        if outcome.absent is Absence.NOT_SERVED:
+            hint = "; for a Pod, write pod/NAME" if item_kind == "Run" else ""
+            return self._describe_unserved(item_kind) + hint
+        if outcome.failure:
+            return outcome.failure
+        if item_kind == _POD and self.explains_without_capacity:  # such a user gets a warning instead
             return None
-        missing = self._missing_essentials(kind)
+        missing = self._missing_essentials(item_kind)
         if missing:
-            return f"you may not list {' or '.join(missing)}: {PURPOSES[kind]}; {FIX_FOR_MISSING_RIGHT}"
+            return f"you may not list {' or '.join(missing)}: {PURPOSES[item_kind]}; {FIX_FOR_MISSING_RIGHT}"
         return None
 
     def _describe_unserved(self, kind: str) -> str:
@@ -120,39 +145,29 @@ class Gaps:
         """Return the resources without which the items of a kind cannot be placed, and that are not fully listed."""
         missing = []
         for followed in self._resources_for_placing(item_kind):
-            listed = self._outcome_by_kind[followed.kind]
-            if followed.role in (Role.ITEM, Role.CANDIDATE) and listed.absent:
+            outcome = self._outcome_by_kind[followed.kind]
+            if followed.role in (Role.ITEM, Role.CANDIDATE) and outcome.absent:
                 missing.append(followed.api.resource)
-            elif item_kind == _POD and followed.kind == _POD and listed.namespace:
+            elif item_kind == _POD and followed.kind == _POD and outcome.namespace:
                 # The Pods of one namespace do not show how full a Node is.
-                missing.append(f"{followed.api.resource} outside namespace {listed.namespace}")
+                missing.append(f"{followed.api.resource} outside namespace {outcome.namespace}")
         return missing
 
     # --- Warnings ---
 
     def _warnings_for_lists(self) -> list[str]:
         """Return the warnings for a command that only lists objects. A list of groups also counts their members."""
-        resources = [self._kinds.followed[_KINDS_BY_LIST_SUBJECT[subject]] for subject in self._subjects]
-        if "groups" in self._subjects:
+        kinds = [topic.kind for topic in self._subjects.topics]
+        resources = [self._resource_by_kind[kind] for kind in kinds]
+        if POD_GROUP in kinds:
             resources += self._group_resources()
-            resources += [self._kinds.followed[item_kind.name] for item_kind in self._kinds]
+            resources += [self._resource_by_kind[item_kind] for item_kind in self._item_kinds]
         return list(self._warn_of_incomplete(resources))
 
     def _warnings_for_placement(self) -> list[str]:
         """Return the warnings for a question about where items fit. Raises GapError if no kind can be placed."""
         asked_kinds = self._asked_item_kinds()
-        placeable_kinds = []
-        warnings = []
-        for kind in asked_kinds:
-            if kind not in self._relevant_kinds:
-                continue
-            error = self._error_for_placing(kind)
-            if error:
-                warnings.append(f"what is shown of {kind}s may be wrong: {error}")
-            else:
-                placeable_kinds.append(kind)
-        if not placeable_kinds:
-            raise GapError(self._error_for_placing(_POD) or "")
+        placeable_kinds, warnings = self._placeable_kinds_and_warnings(asked_kinds)
 
         if self.explains_without_capacity and _POD in asked_kinds:
             # Such a user lacks nearly every right outside the namespace, and one line says what that means.
@@ -160,43 +175,69 @@ class Gaps:
             return [UNKNOWN_CAPACITY_WARNING.format(missing=missing), *warnings]
 
         resources: list[Followed] = []
-        for kind in placeable_kinds:
-            resources += self._resources_for_placing(kind)
+        for item_kind in placeable_kinds:
+            resources += self._resources_for_placing(item_kind)
         resources += self._group_resources()
         return [*warnings, *self._warn_of_incomplete(resources), *self._warn_of_single_namespace(resources)]
 
     def _asked_item_kinds(self) -> list[str]:
         """Return those of `Run` and `Pod` that the command asks about, and that the cluster serves."""
-        served = [
-            kind.name for kind in self._kinds if self._outcome_by_kind[kind.name].absent is not Absence.NOT_SERVED
-        ]
-        if not self._subjects or _MEMBERS in self._subjects:
-            return served
-        return [kind for kind in served if kind in self._subjects]
+        served = [kind for kind in self._item_kinds if self._outcome_by_kind[kind].absent is not Absence.NOT_SERVED]
+        return [item_kind for item_kind in served if self._subjects.asks_to_place(item_kind)]
+
+    def _placeable_kinds_and_warnings(self, asked_kinds: list[str]) -> tuple[list[str], list[str]]:
+        """Return the relevant item kinds that can be placed, and a warning for each that cannot. Raises GapError.
+
+        A kind that the command names has passed the check in `warnings`. So an error is found here only for a command
+        about both Runs and Pods, such as `berth top`, which is of use as long as one of the two can be placed.
+        """
+        placeable_kinds = []
+        warnings = []
+        for item_kind in asked_kinds:
+            if item_kind not in self._relevant_kinds:
+                continue
+            error = self._error_for_placing(item_kind)
+            if error:
+                warnings.append(f"what is shown of {item_kind}s may be wrong: {error}")
+            else:
+                placeable_kinds.append(item_kind)
+
+        if not placeable_kinds:  # of the two errors, report that of Pods, which every cluster has
+            raise GapError(self._error_for_placing(_POD) or "")
+        return placeable_kinds, warnings
 
     def _warn_of_incomplete(self, resources: list[Followed], common_effect: str = "") -> Iterator[str]:
         """Yield a warning for each resource that was not read in full. `common_effect` replaces those of EFFECTS."""
         kinds = [resource.kind for resource in resources if resource.kind in self._relevant_kinds]
-        forbidden_by_effect: dict[str, list[str]] = {}
-        for kind in dict.fromkeys(kinds):
-            effect = common_effect or EFFECTS.get(kind, "they count as absent")
-            if self._outcome_by_kind[kind].absent is Absence.FORBIDDEN:
-                forbidden_by_effect.setdefault(effect, []).append(self._resource_name(kind))
+        effect_by_kind = {kind: common_effect or EFFECTS.get(kind, "they count as absent") for kind in kinds}
+        for kind, effect in effect_by_kind.items():
+            yield from self._warn_of_other_version(kind)
             yield from self._warn_of_unreadable(kind, effect)
+        yield from self._warn_of_forbidden(effect_by_kind)
 
-        # Forbidden resources with the same effect share one warning.
-        for effect, names in forbidden_by_effect.items():
-            yield f"you may not list {' or '.join(names)}, so {effect}"
+    def _warn_of_other_version(self, kind: str) -> Iterator[str]:
+        """This happens only to the resources of devices, and always names their own effect."""
+        if self._outcome_by_kind[kind].absent is Absence.OTHER_VERSION:
+            name = self._resource_name(kind)
+            yield f"the cluster serves {name} only in a version that Berth cannot read, so {EFFECTS[kind]}"
 
     def _warn_of_unreadable(self, kind: str, effect: str) -> Iterator[str]:
-        listed = self._outcome_by_kind[kind]
+        outcome = self._outcome_by_kind[kind]
         name = self._resource_name(kind)
-        if listed.absent is Absence.OTHER_VERSION:
-            yield f"the cluster serves {name} only in a version that Berth cannot read, so {EFFECTS[kind]}"
-        if listed.failure:
-            yield f"{listed.failure}, so {effect}"
-        if listed.undecodable:
-            yield f"{listed.undecodable} of the {name} cannot be decoded, so only what they hold is counted"
+        if outcome.failure:
+            yield f"{outcome.failure}, so {effect}"
+        if outcome.undecodable:
+            yield f"{outcome.undecodable} of the {name} cannot be decoded, so only what they hold is counted"
+
+    def _warn_of_forbidden(self, effect_by_kind: Mapping[str, str]) -> Iterator[str]:
+        """Forbidden resources with the same effect share one warning."""
+        names_by_effect: dict[str, list[str]] = {}
+        for kind, effect in effect_by_kind.items():
+            if self._outcome_by_kind[kind].absent is Absence.FORBIDDEN:
+                names_by_effect.setdefault(effect, []).append(self._resource_name(kind))
+
+        for effect, names in names_by_effect.items():
+            yield f"you may not list {' or '.join(names)}, so {effect}"
 
     def _warn_of_single_namespace(self, resources: list[Followed]) -> Iterator[str]:
         """Yield a warning about the resources that the user may list only in one namespace."""
@@ -216,9 +257,9 @@ class Gaps:
         """Return the resources of groups: those of Kubernetes, and the PodGroups of other projects, such as Volcano."""
         return [
             followed
-            for followed in self._kinds.followed.values()
+            for followed in self._resource_by_kind.values()
             if followed.role is Role.GROUP or followed.kind in FOREIGN_KINDS
         ]
 
     def _resource_name(self, kind: str) -> str:
-        return self._kinds.followed[kind].api.resource
+        return self._resource_by_kind[kind].api.resource

@@ -15,6 +15,7 @@ seen the Pod. Such a *gap* is reported too.
 5. The refusal lasts. It is only a doubt if the real Pod may fare better, or if the upgrade needs no new Pod.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 from http import HTTPStatus
 
@@ -98,9 +99,9 @@ class RefusedPod(Frozen):
     async def _find_lifting_object(self, message: str) -> str | None:
         """Return the kind and name of the object whose change may lift the refusal, or None if the refusal lasts."""
         # New labels of the namespace may turn on a rule that repairs the Pod, or turn off the rule that refused it.
-        switched = await self.gap_reporter.rules_switched_by_labels(self.pod, self.changes)
-        may_be_repaired = any(rule.stage is AdmissionStage.MUTATION for rule in switched.on)
-        is_refusing_rule_off = any(rule.mention in message for rule in switched.off)
+        rules = await self.gap_reporter.rules_gained_and_lost(self.pod, self.changes)
+        may_be_repaired = any(rule.stage is AdmissionStage.MUTATION for rule in rules.gained)
+        is_refusing_rule_off = any(rule.mention in message for rule in rules.lost)
         if may_be_repaired or is_refusing_rule_off:
             return f"Namespace {self._namespace}"
 
@@ -110,17 +111,30 @@ class RefusedPod(Frozen):
         return None
 
     async def _report_lifted_refusal(self, message: str, lifting_title: str) -> TriedObject:
-        """Note the harmless refusal, and report the stages of admission that it has kept the Pod from."""
         hidden_stages = _stages_hidden_by(helm_messages.refusing_stage(message, self.changes))
+        limits_hide_security = AdmissionStage.POD_SECURITY in hidden_stages and helm_messages.is_about_limits(message)
+        if limits_hide_security:
+            return await self._report_after_asking_pod_security(message, lifting_title, hidden_stages)
+        return await self._add_note_and_gap(message, lifting_title, hidden_stages)
 
-        if AdmissionStage.POD_SECURITY in hidden_stages and helm_messages.is_about_limits(message):
-            # Pod Security ignores resources, so a Pod without them gets past the LimitRange to the true answer.
-            retry = await dry_run_pod(self.client, without_resources(self.pod))
-            if is_refusal(retry) and helm_messages.is_from_pod_security(helm_messages.message_of(retry)):
-                return await self.interpret(retry)
-            if self._has_passed_pod_security(retry):
-                hidden_stages.remove(AdmissionStage.POD_SECURITY)
+    async def _report_after_asking_pod_security(
+        self, message: str, lifting_title: str, hidden_stages: Sequence[AdmissionStage]
+    ) -> TriedObject:
+        """Send the Pod again without resources, which gets it past the LimitRange. Pod Security ignores resources."""
+        retry = await dry_run_pod(self.client, without_resources(self.pod))
+        if is_refusal(retry) and helm_messages.is_from_pod_security(helm_messages.message_of(retry)):
+            # This refusal replaces the lifted one. It does not hide Pod Security, so no third Pod is sent.
+            return await self.interpret(retry)
 
+        if self._has_passed_pod_security(retry):
+            still_hidden = [stage for stage in hidden_stages if stage is not AdmissionStage.POD_SECURITY]
+            return await self._add_note_and_gap(message, lifting_title, still_hidden)
+        return await self._add_note_and_gap(message, lifting_title, hidden_stages)
+
+    async def _add_note_and_gap(
+        self, message: str, lifting_title: str, hidden_stages: Sequence[AdmissionStage]
+    ) -> TriedObject:
+        """Note the harmless refusal in `why_unvalidated`, and report the stages that it has kept the Pod from."""
         note = f"until the upgrade has changed {lifting_title}, {_describe_refusal(message)}"
         workload = replace(self.workload, why_unvalidated=note)
         gap = "a refusal that the upgrade lifts hides what other webhooks and policies do with its Pods"
@@ -144,21 +158,28 @@ class RefusedPod(Frozen):
         return replace(self.workload, refusal=f"{problem}; {self._suggest_fix(problem)}")
 
     def _suggest_fix(self, problem: str) -> str:
-        """Return what helps against a lasting refusal.
+        late_change = self._find_change_too_late_for_hook(problem)
+        if late_change is None:
+            return "correct the Pod template"
+        return f"Helm applies {late_change.title} only after this hook, so apply that in an earlier release"
 
-        A pre-upgrade hook runs before Helm applies the other objects. So the release may have the very change that
-        would admit the hook's Pod, although `self.changes` lacks it.
+    def _find_change_too_late_for_hook(self, problem: str) -> TriedObject | None:
+        """Return the change anywhere in the release that would admit the Pod.
+
+        Those in `self.changes` have not helped, or the refusal would not last. Only for a pre-upgrade hook does the
+        release have further changes, because Helm runs such a hook before it applies the other objects.
         """
         for change in changes_among(self.release_objects):
             if self._is_refused_for_lack_of(change, problem) or may_lift_refusal(change, problem, self._namespace):
-                return f"Helm applies {change.title} only after this hook, so apply that in an earlier release"
-        return "correct the Pod template"
+                return change
+        return None
 
     def _is_refused_for_lack_of(self, change: TriedObject, problem: str) -> bool:
         """Whether `change` is a new ServiceAccount or class that the Pod needs, and that the refusal names."""
         is_account_or_class = change.body["kind"] in NAMED_BY
         if not change.is_new or not is_account_or_class:
             return False
+        # Pod Security never misses an object, but its message may have the same name, as that of a container.
         if helm_messages.is_from_pod_security(problem):
             return False
         name = text(change.body, "metadata", "name")
@@ -170,12 +191,13 @@ def _describe_refusal(message: str) -> str:
 
 
 def _stages_hidden_by(refusing_stage: AdmissionStage) -> list[AdmissionStage]:
-    """Return the stages whose result a refusal hides. No Pod comes back, so that includes the mutations."""
-    hidden = [stage for stage in AdmissionStage if stage >= refusing_stage or stage is AdmissionStage.MUTATION]
+    """Return the stages whose result a refusal hides."""
+    hidden = {stage for stage in AdmissionStage if stage > refusing_stage}  # these have not run
+    hidden.add(AdmissionStage.MUTATION)  # no Pod comes back to show the mutations
     # The refusing stage may have a second policy or webhook, but a namespace has only one Pod Security level.
-    if refusing_stage is AdmissionStage.POD_SECURITY:
-        hidden.remove(AdmissionStage.POD_SECURITY)
-    return hidden
+    if refusing_stage is not AdmissionStage.POD_SECURITY:
+        hidden.add(refusing_stage)
+    return sorted(hidden)
 
 
 def _upgrade_needs_new_pods(workload: TriedObject) -> bool:

@@ -22,11 +22,42 @@ from berth_server.kube.dry_run import DryRunClient
 _NAME_LABEL: Final = "kubernetes.io/metadata.name"
 
 
-class SwitchedRules(NamedTuple):
-    """The rules that start to apply, and those that stop."""
+class GainedAndLostRules(NamedTuple):
+    """The rules that start to apply to a Pod, and those that stop."""
 
-    on: list[Rule]
-    off: list[Rule]
+    gained: list[Rule]
+    lost: list[Rule]
+
+
+class _NamespaceLabels:
+    """Looks up the labels of a namespace: today, during the dry runs, or after the release's changes."""
+
+    def __init__(self, client: DryRunClient) -> None:
+        self._client = client
+
+    async def today(self, name: str) -> JSON | None:
+        """Return the labels in the cluster, or None without the right to know."""
+        # The role `berth-why` may list namespaces, but not get one.
+        listed = await self._client.list_if_allowed("/api/v1/namespaces", fieldSelector=f"metadata.name={name}")
+        if listed is None:
+            return None
+        found = sequence(listed, "items")
+        if found:
+            return _labels_of(found[0])
+        return {_NAME_LABEL: name, "name": name}  # the labels that Helm's --create-namespace will give it
+
+    async def during_dry_runs(self, namespace: TriedObject) -> JSON:
+        """Return the labels under which the namespace's objects were tried. For a new one, that was in `default`."""
+        if namespace.is_new:
+            return await self.today("default") or {}
+        return _labels_of(namespace.live)
+
+    async def after(self, name: str, changes: Sequence[TriedObject]) -> JSON | None:
+        """Return the labels once Helm has applied the changes, or None without the right to know."""
+        namespace = _find_new_or_relabelled_namespace(name, changes)
+        if namespace is not None:
+            return _labels_of(namespace.body)
+        return await self.today(name)
 
 
 class GapReporter:
@@ -39,6 +70,7 @@ class GapReporter:
     def __init__(self, client: DryRunClient) -> None:
         self._client = client
         self._rules = ClusterRules(client)
+        self._labels = _NamespaceLabels(client)
 
     async def report_gap(
         self,
@@ -49,7 +81,7 @@ class GapReporter:
         stages: Sequence[AdmissionStage],
     ) -> TriedObject:
         """Add `gap`, which says why the result of these stages of admission is not known for the Pod."""
-        labels = await self._namespace_labels(pod["metadata"]["namespace"], changes)
+        labels = await self._labels.after(pod["metadata"]["namespace"], changes)
         known = await self._rules.after(changes)
         concerned_titles = _titles_of_checks_for(pod, labels, known.rules, stages)
         if concerned_titles:
@@ -69,8 +101,8 @@ class GapReporter:
 
         The release can change the namespace's labels so that the rule no longer applies, or delete the rule.
         """
-        switched = await self.rules_switched_by_labels(pod, changes)
-        if any(rule.stage is AdmissionStage.MUTATION for rule in switched.off):
+        rules = await self.rules_gained_and_lost(pod, changes)
+        if any(rule.stage is AdmissionStage.MUTATION for rule in rules.lost):
             return True
         return await self._may_delete_mutating_rule(pod, changes)
 
@@ -84,22 +116,22 @@ class GapReporter:
 
         today = await self._rules.today()
         deleted_rules = [rule for rule in today.rules if rule not in remaining.rules]
-        labels = await self._namespace_labels_today(pod["metadata"]["namespace"])
+        labels = await self._labels.today(pod["metadata"]["namespace"])
         return any(rule.applies(_creation_of(pod), labels) for rule in deleted_rules)
 
-    async def rules_switched_by_labels(self, pod: JSON, changes: Sequence[TriedObject]) -> SwitchedRules:
+    async def rules_gained_and_lost(self, pod: JSON, changes: Sequence[TriedObject]) -> GainedAndLostRules:
         """Return the rules for the Pod that the release turns on and off with the labels of its namespace."""
-        namespace = _find_relabelled_namespace(pod["metadata"]["namespace"], changes)
-        if namespace is None or namespace.is_new:
-            return SwitchedRules(on=[], off=[])
+        namespace = _find_new_or_relabelled_namespace(pod["metadata"]["namespace"], changes)
+        if namespace is None or namespace.is_new:  # a new namespace has no old labels to compare with
+            return GainedAndLostRules(gained=[], lost=[])
 
         write = _creation_of(pod)
         known = await self._rules.after(changes)
         before = [rule for rule in known.rules if rule.applies(write, _labels_of(namespace.live))]
         after = [rule for rule in known.rules if rule.applies(write, _labels_of(namespace.body))]
-        return SwitchedRules(
-            on=[rule for rule in after if rule not in before],
-            off=[rule for rule in before if rule not in after],
+        return GainedAndLostRules(
+            gained=[rule for rule in after if rule not in before],
+            lost=[rule for rule in before if rule not in after],
         )
 
     async def report_new_labels(
@@ -110,7 +142,7 @@ class GapReporter:
         The dry runs were made under the old labels, so those rules have seen neither. With `pod=None`, only Helm's own
         request for the object counts.
         """
-        namespace = _find_relabelled_namespace(namespace_name, changes)
+        namespace = _find_new_or_relabelled_namespace(namespace_name, changes)
         if namespace is None:
             return tried
 
@@ -119,13 +151,13 @@ class GapReporter:
             writes.append(_creation_of(pod))
         if not writes:
             return tried
-        return await self._report_rules_turned_on(tried, namespace, writes, changes)
+        return await self._report_rules_affected_by_labels(tried, namespace, writes, changes)
 
-    async def _writes_by_helm(self, tried: TriedObject, namespace: str) -> list[Write]:
+    async def _writes_by_helm(self, tried: TriedObject, namespace_name: str) -> list[Write]:
         """Return Helm's own request for the object, or [] if that request changes nothing inside the namespace."""
         if tried.is_unchanged or tried.is_dropped or tried.refusal:
             return []
-        path = await self._client.path_of(tried.body, namespace)
+        path = await self._client.path_of(tried.body, namespace_name)
         if tried.body["kind"] == "Namespace" or "/namespaces/" not in path:
             return []
 
@@ -133,55 +165,38 @@ class GapReporter:
         is_update = bool(tried.live) and not tried.is_hook  # Helm creates a hook anew, even if it exists
         return [Write(tried.body, resource, "UPDATE" if is_update else "CREATE")]
 
-    async def _report_rules_turned_on(
+    async def _report_rules_affected_by_labels(
         self, tried: TriedObject, namespace: TriedObject, writes: Sequence[Write], changes: Sequence[TriedObject]
     ) -> TriedObject:
-        """Compare the rules for these writes under the old and the new labels of the namespace."""
-        old_labels = await self._labels_during_dry_run(namespace)
+        """Add a doubt if the new labels may affect a rule for these writes, or a note if a webhook may read them."""
+        old_labels = await self._labels.during_dry_runs(namespace)
         new_labels = _labels_of(namespace.body)
         known = await self._rules.after(changes)
-        switched_titles = []
-        webhook_titles = []  # a webhook may read any label of the namespace, and Berth cannot see which
-        for rule in known.rules:
-            seen_writes = [write for write in writes if rule.applies(write, new_labels)]
-            if any(rule.is_switched(write, old_labels, new_labels) for write in seen_writes):
-                switched_titles.append(rule.title)
-            if seen_writes and rule.is_webhook:
-                webhook_titles.append(rule.title)
-
         gap = f"a dry run cannot check it with the new labels of {namespace.title}"
-        if switched_titles:
-            return tried.with_doubt(f"{gap}; that concerns {_join_unique(switched_titles)}")
+
+        affected_titles = [rule.title for rule in known.rules if _is_affected(rule, writes, old_labels, new_labels)]
+        if affected_titles:
+            return tried.with_doubt(f"{gap}; that concerns {_join_unique(affected_titles)}")
+
         forbidden = known.forbidden_resources(list(AdmissionStage))
         if forbidden:
             return tried.with_doubt(f"{gap}; {_ask_for_right_to_list(forbidden)}")
+
+        # A webhook may read any label of the namespace, and Berth cannot see which.
+        webhook_titles = [rule.title for rule in known.rules if _is_webhook_for(rule, writes, new_labels)]
         if webhook_titles:
             return tried.with_caveat(f"{gap}; they turn on nothing, but {_join_unique(webhook_titles)} may read them")
         return tried
 
-    async def _labels_during_dry_run(self, namespace: TriedObject) -> JSON:
-        if not namespace.is_new:
-            return _labels_of(namespace.live)
-        # The objects of a new namespace have had their dry runs in `default`.
-        return await self._namespace_labels_today("default") or {}
 
-    async def _namespace_labels(self, name: str, changes: Sequence[TriedObject]) -> JSON | None:
-        """Return the labels that a namespace will have after the changes, or None without the right to know."""
-        namespace = _find_relabelled_namespace(name, changes)
-        if namespace is not None:
-            return _labels_of(namespace.body)
-        return await self._namespace_labels_today(name)
+def _is_affected(rule: Rule, writes: Sequence[Write], old_labels: JSON, new_labels: JSON) -> bool:
+    """Whether the new labels turn the rule on for a write, or the rule sees a write and reads a changed label."""
+    seen_writes = [write for write in writes if rule.applies(write, new_labels)]
+    return any(rule.is_switched(write, old_labels, new_labels) for write in seen_writes)
 
-    async def _namespace_labels_today(self, name: str) -> JSON | None:
-        """Return the labels of a namespace in the cluster, or None without the right to know."""
-        # The role `berth-why` may list namespaces, but not get one.
-        listed = await self._client.list_if_allowed("/api/v1/namespaces", fieldSelector=f"metadata.name={name}")
-        if listed is None:
-            return None
-        found = sequence(listed, "items")
-        if found:
-            return _labels_of(found[0])
-        return {_NAME_LABEL: name, "name": name}  # the labels that Helm's --create-namespace will give it
+
+def _is_webhook_for(rule: Rule, writes: Sequence[Write], namespace_labels: JSON) -> bool:
+    return rule.is_webhook and any(rule.applies(write, namespace_labels) for write in writes)
 
 
 def _titles_of_checks_for(
@@ -201,8 +216,7 @@ def _creation_of(pod: JSON) -> Write:
     return Write(pod, resource="pods", operation="CREATE")
 
 
-def _find_relabelled_namespace(name: str, changes: Sequence[TriedObject]) -> TriedObject | None:
-    """Return the namespace if the release creates it or changes its labels."""
+def _find_new_or_relabelled_namespace(name: str, changes: Sequence[TriedObject]) -> TriedObject | None:
     for change in changes:
         if change.title != f"Namespace {name}" or change.is_dropped or change.refusal:
             continue

@@ -44,8 +44,7 @@ async def try_start_on_namespace(question: Question, store: SnapshotStore, servi
     if question.needs_cluster(store, service.state) or question.may_wait_for_held_volume(service.state):
         return False
 
-    # Find out whether the namespace exists. kube-system always does, so it is read too: without it, a missing
-    # namespace would look as if no Namespaces were known.
+    # The answer says "There is no namespace x" only if it sees kube-system, which proves that Namespaces can be read.
     await _list_into_service(store, service, [Namespace.kind], ListScope(names={question.namespace, "kube-system"}))
     await _list_relevant_nodes(question, store, service)
     return True
@@ -55,15 +54,25 @@ async def _list_relevant_nodes(question: Question, store: SnapshotStore, service
     """List the Nodes that an answer about bound Pods needs. The Node of a Pod that is not ready may be the cause."""
     pods = question.asked_items(service.state)
     suspect_nodes = {pod.assigned_name for pod in pods if has_trouble(pod) and pod.assigned}
-    if suspect_nodes and len(suspect_nodes) <= _MAX_NAMED_NODES:
-        await _list_into_service(store, service, [NODE], ListScope(names=suspect_nodes))
 
-    # The service holds no Node if the suspects were too many to read by name, or if all of them are gone. A missing
-    # Node counts as gone only once the service knows some other Node.
-    lacks_suspect_nodes = bool(suspect_nodes) and not service.ingest.views[NODE].known
-    # The answer about a DaemonSet counts the Nodes that the DaemonSet leaves out.
-    if lacks_suspect_nodes or _names_daemon_set(question, service.state):
+    if len(suspect_nodes) > _MAX_NAMED_NODES:
         await _list_into_service(store, service, [NODE])
+        return
+
+    if suspect_nodes:
+        await _list_into_service(store, service, [NODE], ListScope(names=suspect_nodes))
+        if not _knows_any_node(service):
+            # All suspects are gone. But a missing Node counts as gone only once the service knows some other Node.
+            await _list_into_service(store, service, [NODE])
+            return
+
+    # The answer about a DaemonSet counts the Nodes that the DaemonSet leaves out.
+    if _names_daemon_set(question, service.state):
+        await _list_into_service(store, service, [NODE])
+
+
+def _knows_any_node(service: PlacementService) -> bool:
+    return bool(service.ingest.views[NODE].known)
 
 
 def _names_daemon_set(question: Question, state: ClusterState) -> bool:
@@ -101,16 +110,20 @@ def _needed_deferrable_kinds(question: Question, state: ClusterState) -> set[str
         return set(_DEFERRABLE_KINDS)
 
     needed: set[str] = set()
-    # A name without a kind may also be a Run's, and a group that is evicted as a whole may have Runs as members.
-    if len(state.groups) > 0 or any(asked.kind == ANY for asked in question.names):
+    may_name_run = any(asked.kind == ANY for asked in question.names)
+    may_evict_runs = len(state.groups) > 0  # a group that is evicted as a whole may have Runs as members
+    if may_name_run or may_evict_runs:
         needed.update(RUN_KINDS)
-    # Jobs say which Pods a gang has that is declared by labels or by another project's PodGroup.
-    has_declared_gang = any(group.source for group in state.groups)
-    if has_declared_gang:
-        needed.add(JOBS.kind)
+    if _has_declared_gang(state):
+        needed.add(JOBS.kind)  # the Jobs say which Pods such a gang has
     for pod in _pods_that_may_be_filtered(pods, state):
         needed.update(kinds_claimed_by(pod))
     return needed
+
+
+def _has_declared_gang(state: ClusterState) -> bool:
+    """Whether labels or another project's PodGroup define a gang. A group of the Workload API has no `source`."""
+    return any(group.source for group in state.groups)
 
 
 def _find_lone_unbound_pods(question: Question, state: ClusterState) -> list[Item] | None:
@@ -121,24 +134,24 @@ def _find_lone_unbound_pods(question: Question, state: ClusterState) -> list[Ite
         if uid is None:
             return None
         pod = state.items[uid]
-        if pod.group or pod.declaration or pod.assigned:
+        is_in_group_or_declares_gang = pod.group or pod.declaration
+        if is_in_group_or_declares_gang or pod.assigned:
             return None
         pods.append(pod)
     return pods
 
 
 def _pods_that_may_be_filtered(asked_pods: Sequence[Item], state: ClusterState) -> Iterator[Item]:
-    """Yield the Pods on which an answer may run the filters.
-
-    Waiting Pods compete for the same Nodes, and a remedy that adds a Node starts the DaemonSets on it. A preview of
-    preemption prefers victims that fit elsewhere.
-    """
+    """Yield the Pods on which an answer may run the filters."""
     yield from asked_pods
     highest_priority = max(pod.priority for pod in asked_pods)
     for pod in state.items.values():
-        # The priority of a group's member is that of its group, so any member may be a victim.
-        may_be_victim = pod.priority < highest_priority or pod.group
-        if pod.stage is Stage.PENDING or may_be_victim or pod.is_daemon:
+        if (
+            pod.stage is Stage.PENDING  # it competes for the same Nodes
+            or pod.priority < highest_priority  # a preview of preemption prefers victims that fit elsewhere
+            or pod.group  # a member has its group's priority, so any member may be such a victim
+            or pod.is_daemon  # a remedy that adds a Node starts the DaemonSets on it
+        ):
             yield pod
 
 
