@@ -4,6 +4,10 @@ Time passes between the Pop of a key and its Plan. For example, a small Pod is p
 which an urgent Pod waits. If the small Pod were planned now, it would take that Node. So its attempt is postponed.
 
 A key is *woken* if it was rejected, and an event may since have made it schedulable. Only woken keys outrank others.
+Priorities are compared as `QueueKey.level`, which includes a boost for some groups.
+
+Nothing is postponed while the queue's *allowance* is spent: the share of time that postponed and failed early attempts
+may take. Otherwise urgent keys that never fit could keep all others waiting.
 """
 
 from berth_server.queue.entry import Entry
@@ -27,9 +31,10 @@ class Outranking:
         return self._is_behind_late_done(entry.key, now) or self._is_behind_woken_key(entry, now)
 
     def _is_behind_woken_key(self, entry: Entry, now: float) -> bool:
+        """Whether the first woken key of higher priority in the entry's pools still waits, or was popped later."""
         higher_uid = self._queues.precedence.above(entry.key, now)
         if higher_uid is None:
-            return False
+            return False  # there is no such key, or the allowance is spent
         higher = self._queues.entries[higher_uid]
         if higher.state is not KeyState.IN_FLIGHT:
             return True
@@ -41,16 +46,16 @@ class Outranking:
 
         For example, its Plan has found no Node, a Pod has ended since, and the driver's Done is still on its way.
         """
-        if not self._queues.waits_before_done:
-            return False  # no attempt is waiting for its Done
-        if self._queues.precedence.allowance.is_spent(now):
+        # These attempts have placed nothing and lack only their Done. Each has the wait that its Done will begin.
+        coming_wait_by_attempt = self._queues.waits_before_done
+        if not coming_wait_by_attempt or self._queues.precedence.allowance.is_spent(now):
             return False
 
         pools = set(key.all_pools)
-        for attempt, wait in self._queues.waits_before_done.items():
+        for attempt, coming_wait in coming_wait_by_attempt.items():
             other = self._queues.in_flight[attempt]
             is_higher_in_same_pool = other.key.level > key.level and not pools.isdisjoint(other.key.all_pools)
-            if is_higher_in_same_pool and self._would_be_woken_at_done(other, wait):
+            if is_higher_in_same_pool and self._would_be_woken_at_done(other, coming_wait):
                 return True
         return False
 

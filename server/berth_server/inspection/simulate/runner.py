@@ -10,6 +10,10 @@ An update is different: `forecast/` plays all its steps after the drain, includi
 out those whose controller it has a model of. For the others, such as gangs, each rehearsal calls back into this module.
 
 Before all that, added Nodes get a Pod of each of the cluster's DaemonSets that the request does not update.
+
+A step is identified by its `field`, which is its path in the request. A step with `per_candidate` is a DaemonSet.
+A result *fits* if its items are placed in the end. It *passes* if, in addition, its rollout or drain is not known to
+get stuck on the way.
 """
 
 from collections.abc import Sequence
@@ -85,6 +89,7 @@ class Runner:
         self.survey = Survey(
             reader, fork, creator, self._placer, self._preemptor, limits, always_preempts=request.preempt
         )
+        """What the rehearsals of a forecast share: the fork, the tools that change it, and facts about the cluster."""
         self._reader = reader
         self._admission = creator.admission
         self._refused: list[StepResult] = []
@@ -103,22 +108,34 @@ class Runner:
         if not request.repeats:  # repeated steps place new copies, which have no Pods in the cluster
             await self._existing.register_workloads([step for step, _ in steps])
         await self._place_daemons_on_added_nodes(request, editor)
-        daemon_results = {} if request.update else await self._place_daemon_steps(steps)
-        await self._existing.collect_pods(updates=request.update)
+        if request.update:
+            return await self._run_update(request, steps, editor)
+        return await self._run_placement(request, steps, editor)
+
+    async def _run_update(self, request: SimulateRequest, steps: _Steps, editor: Editor) -> SimulateResult:
+        """Leave both the drain and the steps to a forecast."""
+        await self._existing.collect_pods(updates=True)
+        forecasts = await self._forecast(steps, editor, updated_steps=steps)
+        self._remove_drained(editor)
+        return await self._summarize(request, _steps_from_forecasts(steps, forecasts), _drain_results(forecasts))
+
+    async def _run_placement(self, request: SimulateRequest, steps: _Steps, editor: Editor) -> SimulateResult:
+        """Place the DaemonSets, forecast the drain if there is one, and place the remaining steps."""
+        daemon_results = await self._place_daemon_steps(steps)
+        await self._existing.collect_pods(updates=False)
 
         forecasts = []
-        if request.update or editor.items_to_evict:
-            forecasts = await self._forecast(request, steps, editor)
+        if editor.items_to_evict:
+            forecasts = await self._forecast(steps, editor, updated_steps=[])
+        self._remove_drained(editor)
+
+        placed = await self._place_non_daemon_steps(request, steps, daemon_results)
+        return await self._summarize(request, placed, _drain_results(forecasts))
+
+    def _remove_drained(self, editor: Editor) -> None:
+        """Delete the candidates that the request both drains and removes."""
         for uid in editor.remove_after_drain:
             self.survey.fork.delete(uid)
-
-        if request.update:
-            placed = _steps_from_forecasts(steps, forecasts)
-        else:
-            placed = await self._place_other_steps(request, steps, daemon_results)
-        # A result without a path in the request is about the evicted items of one owner.
-        drain_results = [result for result in forecasts if not result.step.field]
-        return await self._summarize(request, placed, drain_results)
 
     async def _place_daemons_on_added_nodes(self, request: SimulateRequest, editor: Editor) -> None:
         for daemon, candidate_uids in editor.daemons_to_place:
@@ -135,40 +152,39 @@ class Runner:
                 results[step.field] = await self._place_step(step, subject)
         return results
 
-    async def _forecast(self, request: SimulateRequest, steps: _Steps, editor: Editor) -> list[StepResult]:
-        """Play the drain, and then the steps if the request is an update. Return the results of both."""
+    async def _forecast(self, steps: _Steps, editor: Editor, *, updated_steps: _Steps) -> list[StepResult]:
+        """Play the drain, and then `updated_steps`, which are all steps or none. Return the results of both."""
         existing = self._existing
-        updated_steps = steps if request.update else []
         rollouts = [step for step, _ in updated_steps if existing.has_rollout(step)]
-        # Berth has no model of the controllers of the other steps, so it replaces all their Pods at once.
-        others = [(step, subject) for step, subject in updated_steps if not existing.has_rollout(step)]
-        for step, _ in others:
+        # Where Berth has no model of a step's controller, it replaces all Pods at once.
+        unmodelled = [(step, subject) for step, subject in updated_steps if not existing.has_rollout(step)]
+        for step, _ in unmodelled:
             await existing.remove_old_pods(step)
 
-        async def place_others() -> list[StepResult]:
-            """Place the steps without a model. Each rehearsal calls this anew, on the fork that it has rolled back."""
+        async def place_unmodelled() -> list[StepResult]:
+            """Each rehearsal calls this anew, on the fork that it has rolled back."""
             self._tree_placer.reset_detail_limits()
-            return [existing.with_replaced_count(await self._place_step(step, subject)) for step, subject in others]
+            return [existing.with_replaced_count(await self._place_step(step, subject)) for step, subject in unmodelled]
 
         self.survey.placed_by_steps = {subject.uid for _, subject in steps if isinstance(subject, Item)}
-        return await Forecaster(self.survey, editor, rollouts, place_others).forecast()
+        return await Forecaster(self.survey, editor, rollouts, place_unmodelled).forecast()
 
-    async def _place_other_steps(
+    async def _place_non_daemon_steps(
         self, request: SimulateRequest, steps: _Steps, daemon_results: dict[str, StepResult]
     ) -> _PlacedSteps:
         """Place the steps that are not DaemonSets, and return the results of all steps."""
-        others = [(step, subject) for step, subject in steps if not step.per_candidate]
-        rounds = await self._place_in_rounds(request, others)
+        non_daemons = [(step, subject) for step, subject in steps if not step.per_candidate]
+        rounds = await self._place_in_rounds(request, non_daemons)
 
         daemons_fit = all(result.fits for result in daemon_results.values())
         last_round_fits = all(result.fits for result in rounds.last_results)
         # `fill` goes on until a round fails, so it succeeds if any round has fitted.
-        others_fit = rounds.fitting_count > 0 if request.fill else last_round_fits
+        non_daemons_fit = rounds.fitting_count > 0 if request.fill else last_round_fits
 
         by_path = daemon_results | _by_path(rounds.last_results)
         each_step = self._limits.pause.each(steps)
         results = [self._existing.with_running_count(by_path[step.field]) async for step, _ in each_step]
-        return _PlacedSteps(results, daemons_fit and others_fit, rounds.fitting_count)
+        return _PlacedSteps(results, daemons_fit and non_daemons_fit, rounds.fitting_count)
 
     async def _place_in_rounds(self, request: SimulateRequest, steps: _Steps) -> _Rounds:
         """Place the steps as often as the request asks, or until a round does not fit."""
@@ -216,6 +232,11 @@ def _steps_from_forecasts(steps: _Steps, forecasts: Sequence[StepResult]) -> _Pl
     by_path = _by_path(forecasts)
     results = [by_path[step.field] for step, _ in steps]
     return _PlacedSteps(results, fits=all(result.passes for result in results), fitting_rounds=0)
+
+
+def _drain_results(forecasts: Sequence[StepResult]) -> list[StepResult]:
+    """Return the results that have no path in the request. Each is about the evicted items of one owner."""
+    return [result for result in forecasts if not result.step.field]
 
 
 def _by_path(results: Sequence[StepResult]) -> dict[str, StepResult]:

@@ -4,6 +4,10 @@ The `search` package finds the cheapest victims, but there are two reasons to se
 
 - The search runs in short steps, and a change of the cluster may invalidate its result.
 - The cheapest victim may take very long to go, such as a Pod with a grace period of an hour.
+
+A plan waits for the items of its victims (`items`), and for items that leave without an eviction (`awaited`), such as
+Pods that terminate already. It may also count on *departed* items: Pods that have ended, but whose devices or volumes
+the controllers have yet to release.
 """
 
 from collections.abc import Callable, Sequence
@@ -70,7 +74,8 @@ class PlanSearch(Frozen):
         if not isinstance(plan, Preemption):
             return plan
         while True:
-            seconds = self.times.seconds_until_all_gone([*plan.items, *plan.awaited])
+            victims_and_leaving = [*plan.items, *plan.awaited]
+            seconds = self.times.seconds_until_all_gone(victims_and_leaving)
             if seconds <= LONG_WAIT_SECONDS:
                 return plan
             max_seconds = seconds / 2
@@ -83,11 +88,16 @@ class PlanSearch(Frozen):
         """Whether a plan that takes at most `max_seconds` should replace a slower one."""
         if len(quicker.placed) < len(slow.placed):
             return False
-        # A long grace period must not shield a running item at the expense of a more important one.
+
+        # A long grace period must not shield a running item at the expense of a more important one. If the plan is slow
+        # only because of items that leave anyway, there is no such item to shield.
         has_slow_victim = self.times.seconds_until_all_gone(slow.items) > max_seconds
-        if has_slow_victim and quicker.cost.priority > slow.cost.priority:
+        evicts_higher_priority = quicker.cost.priority > slow.cost.priority
+        if has_slow_victim and evicts_higher_priority:
             return False
-        return quicker.cost.violations <= slow.cost.violations
+
+        exceeds_budgets_further = quicker.cost.violations > slow.cost.violations
+        return not exceeds_budgets_further
 
     async def _find_cheapest_plan(self, limits: SearchLimits) -> Preemption | NoPreemption | None:
         """Search within the limits, and again if the cluster changes meanwhile."""
@@ -141,20 +151,21 @@ class PlanSearch(Frozen):
     async def _search_once(self, units: Units, departed: Departed) -> Preemption | None:
         context = await self._new_context(departed)
         plan = await choose(context, units, self.request.tree, alone=self.request.is_lone_item)
-        if plan is None or departed is None:
+        has_assumed_release = departed is not None
+        if plan is None or not has_assumed_release:
             return plan
-        # The search has assumed that ended items release their devices and volumes. Record that in the plan only if
-        # the placement depends on it.
-        if await self._needs_release(plan):
-            return replace(plan, departed=departed)
-        return plan
+        if await self._fits_without_release(plan):
+            return plan
+        return replace(plan, departed=departed)  # record what the placement depends on
 
-    async def _needs_release(self, plan: Preemption) -> bool:
-        """Whether the plan's placement fails until the devices or volumes of ended items are released."""
+    async def _fits_without_release(self, plan: Preemption) -> bool:
+        """Whether the plan's placement works even if departed items keep their devices and volumes."""
         context = await self._new_context(departed=None)
+        # Removing a pending member removes its nomination, which would otherwise be in the way of the placement.
         await remove_from_trial(context, [*self.request.members(), *plan.awaited])
+        # The victims are chosen already, so no rule has to limit the choice.
         units = Units(self.reader.state, self.request.priority, VictimRules())
-        return not await Scenario(context, units).all_fit(plan.victims, plan.placed)
+        return await Scenario(context, units).all_fit(plan.victims, plan.placed)
 
     async def _new_context(self, departed: Departed) -> PlacementContext:
         """Return a context whose trial has the members that need no preemption."""

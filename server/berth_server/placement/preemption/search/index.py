@@ -7,7 +7,7 @@ of their items to a *slot*: a position in the `SlotArrays`, with the item's prio
 `refresh` first marks rows as *stale*, and then reads them. A row is stale if:
 
 - the pool's log of changes names it, such as after a bind;
-- one of its items has been chosen as a victim, or was spared;
+- one of its items has been chosen as a victim, or has stopped being a victim;
 - a PodGroup with members there has changed its priority, or what is evicted with them;
 - the search needs a resource that the index lacks so far.
 
@@ -42,8 +42,8 @@ class _GroupRank(NamedTuple):
     """The properties of a PodGroup that the slots of its members depend on."""
 
     priority: int
-    level: int
-    """The `Unit.level` of its members."""
+    eviction_level: int
+    """What goes when a member is evicted: that item (ITEM_LEVEL), the whole PodGroup, or a whole CompositePodGroup."""
 
 
 class _IndexedGroup(NamedTuple):
@@ -168,7 +168,9 @@ class OccupantIndex:
     def _read_row(self, state: ClusterState, row: int) -> None:
         """Fill the slots of a row from the state, unless its items are unchanged."""
         items = items_on(state, self.columns.uids[row])
-        if items and items == self._items_by_row[row]:
+        remembered_items = self._items_by_row[row]
+        is_remembered = remembered_items != []  # an empty list may stem from `_force_rewrite`, and so proves nothing
+        if is_remembered and items == remembered_items:
             return
         self._items_by_row[row] = items
 
@@ -177,14 +179,14 @@ class OccupantIndex:
         if terminating:
             self.terminating[row] = terminating
 
-        group_levels = self._index_groups(state, row, items)
+        eviction_levels = self._index_groups(state, row, items)
         staying = [item for item in items if not item.terminating and item.uid not in self._evicting_uids]
         entries = [(state.groups.priority_of(item), item) for item in staying]
-        self.slots.write_row(row, entries, group_levels)
+        self.slots.write_row(row, entries, eviction_levels)
         self._read_protection(state, row)
 
     def _index_groups(self, state: ClusterState, row: int, items: list[Item]) -> dict[_GroupKey, int]:
-        """Record the PodGroups that have members on a row. Return the `Unit.level` of those that are evicted whole."""
+        """Record the PodGroups that have members on a row. Return the eviction level of those that go whole."""
         keys = {(item.namespace, item.group) for item in items if item.group}
         levels = {}
         for key in keys:
@@ -192,8 +194,8 @@ class OccupantIndex:
             if key not in self._groups:
                 self._groups[key] = _IndexedGroup(rank, set())
             self._groups[key].rows.add(row)
-            if rank is not None and rank.level != ITEM_LEVEL:
-                levels[key] = rank.level
+            if rank is not None and rank.eviction_level != ITEM_LEVEL:
+                levels[key] = rank.eviction_level
         return levels
 
     def _read_protection(self, state: ClusterState, row: int) -> None:
