@@ -113,19 +113,18 @@ class Transfers:
         old_has_ended = self._losses.unknown_id_error(request.reservation_id, request.owner)
         current = self._reservations.of_item(item.uid)
 
-        # If this leader has made the transfer, it knows the ID of the new reservation, the heir.
+        # Only the leader that has made the transfer knows the ID of the new reservation, the heir.
         heir_id = self._losses.heir_of(request.reservation_id, request.owner)
-        if heir_id:
-            is_heir_of_this_item = heir_id[ITEM_DIGITS] == item_digits(item.uid)
-            if not is_heir_of_this_item:
-                raise old_has_ended
-            if current is None or current.id != heir_id:
-                raise self._losses.unknown_id_error(heir_id, request.owner)
+        if heir_id and not _is_id_for_item(heir_id, item):
+            raise old_has_ended  # the place has passed to another item
+        if heir_id and (current is None or current.id != heir_id):
+            raise self._losses.unknown_id_error(heir_id, request.owner)  # the heir has ended too
 
-        # A new leader cannot tell to which item the previous one has passed the place. It accepts any reservation that
-        # the same owner has for this item.
-        may_have_passed = old_has_ended.metadata.get("cause") in {LOSSES[End.TRANSFERRED].cause, NEW_LEADER.cause}
-        if not may_have_passed or current is None or current.owner != request.owner:
+        # Every leader checks the rest. A new one can check no more, so it accepts any reservation that the same owner
+        # has for this item.
+        if not _may_have_been_transferred(old_has_ended):
+            raise old_has_ended
+        if current is None or current.owner != request.owner:
             raise old_has_ended
 
         if current.state is State.HELD:
@@ -193,9 +192,9 @@ class Transfers:
 
         row = row_of(cycle, old.candidate.ref, self._reader.kind(item))
         rejection_code = cycle.filter_one(row)  # 0 if the item fits
-        if rejection_code and self._may_ignore_holds(old, item, cycle, row, without_stand_in):
-            view_without_holds = without_stand_in.view(above_holds(item))
-            cycle = Cycle(cycle.profile, item, view_without_holds)
+        if rejection_code and self._may_use_kept_capacity(old, item, cycle, row, without_stand_in):
+            view_with_nothing_kept = without_stand_in.view(above_holds(item))
+            cycle = Cycle(cycle.profile, item, view_with_nothing_kept)
             rejection_code = cycle.filter_one(row)
         if rejection_code:
             raise conflict(item, old.candidate.name, rejection_at(cycle, row, rejection_code))
@@ -209,25 +208,42 @@ class Transfers:
         if unsupported_constraint:
             raise not_eligible(item, unsupported_constraint)
 
-    def _may_ignore_holds(self, old: Reservation, item: Item, cycle: Cycle, row: int, without_stand_in: Trial) -> bool:
+    def _may_use_kept_capacity(
+        self, old: Reservation, item: Item, cycle: Cycle, row: int, without_stand_in: Trial
+    ) -> bool:
         """Whether the item may be filtered as if no capacity were kept for waiting items.
 
         If the stand-in is in the way of those items just as much, the transfer takes nothing more from them. The
         exception is a stand-in that needed its higher priority to get past a standing reservation.
         """
         stand_in = self._reader.state.items[old.item.uid]
-        if _requests_more(cycle.item, than=stand_in):
+        if not _is_as_much_in_the_way(stand_in, cycle, row, without_stand_in):
             return False
-
-        # Compare the rejections of the two, with the stand-in at the item's priority.
-        stand_in_view = without_stand_in.view(replace(stand_in, priority=cycle.item.priority))
-        stand_in_cycle = Cycle(cycle.profile, stand_in, stand_in_view)
-        rejections_of_item = set(cycle.filter_all(row))
-        rejections_of_stand_in = set(stand_in_cycle.filter_all(row))
-        if not rejections_of_item.issubset(rejections_of_stand_in):
-            return False
-
         return not self._lending.overrides_standing(old, item)
+
+
+def _is_id_for_item(reservation_id: str, item: Item) -> bool:
+    """Whether an ID was made for this item. The slice ITEM_DIGITS of every ID is a hash of the item's UID."""
+    return reservation_id[ITEM_DIGITS] == item_digits(item.uid)
+
+
+def _may_have_been_transferred(has_ended: PlacementError) -> bool:
+    """Whether the error says that a reservation was transferred, or that only an earlier leader knew its end."""
+    return has_ended.metadata.get("cause") in {LOSSES[End.TRANSFERRED].cause, NEW_LEADER.cause}
+
+
+def _is_as_much_in_the_way(stand_in: Item, item_cycle: Cycle, row: int, without_stand_in: Trial) -> bool:
+    """Whether the stand-in requests at least as much as the cycle's item, and gets each of its rejections on `row`."""
+    item = item_cycle.item
+    if _requests_more(item, than=stand_in):
+        return False
+
+    # The priority for which a view is made decides which kept capacity counts. It must be the same for both.
+    view_at_item_priority = without_stand_in.view(replace(stand_in, priority=item.priority))
+    stand_in_cycle = Cycle(item_cycle.profile, stand_in, view_at_item_priority)
+    rejections_of_item = set(item_cycle.filter_all(row))
+    rejections_of_stand_in = set(stand_in_cycle.filter_all(row))
+    return rejections_of_item.issubset(rejections_of_stand_in)
 
 
 def _requests_more(item: Item, *, than: Item) -> bool:

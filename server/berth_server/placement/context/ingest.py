@@ -8,10 +8,11 @@ if the watch cannot go on. This module runs those tasks, and passes on what they
 - `ObjectApplier` applies one object, from a page or from a watch event.
 - `UpdatePublisher` tells the subscribers what has changed.
 
-Three things can disturb that course:
+Four things can disturb that course:
 
+- A list finds the API missing or forbidden. The kind is then *absent*: Berth cannot know its objects.
 - The list of an *optional* kind hangs. After OPTIONAL_SECONDS without progress it is *overdue*: the server goes on, and
-  treats the kind as unavailable until the list succeeds.
+  the kind is absent too until the list succeeds.
 - A view has to reach a version, but its watch is silent. `catch_up` then aborts the watch, which causes a new list.
 - A list is older than the view. Usually the API server lags, so the list is ignored and repeated. If that happens
   RESTORED_LISTS times in a row, etcd must have been restored from a backup, and all views start over.
@@ -115,7 +116,7 @@ class Ingest(Timed):
     async def wait_for_optional(self, updates: Mapping[str, asyncio.Task[object]]) -> None:
         """Wait for tasks that each bring an optional kind up to date, for as long as they make progress.
 
-        A task that is still running then is *overdue*. Until it succeeds, its kind is unavailable, which holds back
+        A task that is still running then is *overdue*. Until it succeeds, its kind is absent, which holds back
         what depends on that kind.
         """
         self._tasks += updates.values()
@@ -128,7 +129,7 @@ class Ingest(Timed):
 
     async def _wait_while_progressing(self, updates: Mapping[str, asyncio.Task[object]]) -> None:
         # The server has already given up waiting for an overdue kind, and does not wait for it again.
-        awaited = [task for kind, task in updates.items() if not self.views[kind].overdue]
+        awaited = [task for kind, task in updates.items() if self.views[kind].overdue == 0]
         all_finished = asyncio.gather(*awaited, return_exceptions=True)
         while not all_finished.done():
             progress_before = self._first_list_progress(updates)
@@ -141,24 +142,33 @@ class Ingest(Timed):
                 return
 
     def _first_list_progress(self, kinds: Iterable[str]) -> int:
-        """Return a number that changes when a first list ends, or gets to a page that no earlier try has reached."""
-        views = [self.views[kind] for kind in kinds]
-        return sum(view.most_pages for view in views if not view.listed)
+        """Count the pages of the unfinished first lists.
+
+        The count rises when a list gets to a page that no earlier try has reached, and falls when a list ends.
+        """
+        unfinished = [self.views[kind] for kind in kinds if not self.views[kind].listed]
+        return sum(view.most_pages for view in unfinished)
 
     def _go_on_without(self, kind: str, overdue_task: asyncio.Task[object]) -> None:
         resource = self._kinds.followed[kind].api.resource
         self._log.warning(f"cannot list {resource}: going on without them, and trying again", kind=kind)
-        self.views[kind].overdue += 1
-        self._objects.publish_absence(kind)
+        self._count_overdue_tasks(kind, change=1)
         overdue_task.add_done_callback(partial(self._on_overdue_task_done, kind))
 
     def _on_overdue_task_done(self, kind: str, task: asyncio.Task[object]) -> None:
         if task.cancelled() or task.exception() is not None:
             return  # the server is stopping
-        self.views[kind].overdue -= 1
-        self._objects.publish_absence(kind)
+        self._count_overdue_tasks(kind, change=-1)
         if not self.views[kind].absent:
             self._log.info(f"{self._kinds.followed[kind].api.resource} is available now", kind=kind)
+
+    def _count_overdue_tasks(self, kind: str, *, change: int) -> None:
+        """Update the count, and tell the plugins whether the kind is absent now.
+
+        A kind can have several overdue tasks, such as its first list and a `catch_up`.
+        """
+        self.views[kind].overdue += change
+        self._objects.publish_absence(kind)
 
     async def follow(self) -> None:
         """Wait for the watch tasks. If one crashes, raise its exception: the state is then no longer reliable."""
@@ -193,20 +203,21 @@ class Ingest(Timed):
         view = self.views[kind]
         absent_lists_before = view.absent_lists
         while not await self.wait_for(kind, version, self._clock.monotonic() + patience):
-            if view.absent_lists > absent_lists_before:
-                return  # a list has found the API missing or forbidden, so the view will never reach that version
+            was_found_absent = view.absent_lists > absent_lists_before
+            if was_found_absent:
+                return  # the API is missing or forbidden, so the view will never reach that version
             self._abort_watch(kind)
 
     @property
     def synced(self) -> bool:
-        """Whether every kind has been listed, or is known to be unavailable."""
-        return all(view.listed or view.overdue for view in self.views.values())
+        """Whether every kind has been listed, or is overdue."""
+        return all(view.listed or view.overdue > 0 for view in self.views.values())
 
     def age(self, kind: str) -> float:
         """Return the seconds since the view of `kind` was last known to be up to date."""
-        # No decision relies on an unavailable kind, so it must not make the whole view look stale.
+        # No decision relies on an overdue kind, so it must not make the whole view look stale.
         view = self.views[kind]
-        if view.overdue:
+        if view.overdue > 0:
             return 0.0
         watch_age = self._store.age(kind)
         if view.confirmed_at is None:
@@ -277,7 +288,7 @@ class Ingest(Timed):
         """List a kind. Return False if the list is older than the view. Do not run two lists of a kind at once."""
         pages = self._store.list(kind)
         if self.views[kind].absent and self._kinds.followed[kind].role is Role.ITEM:
-            # The kind has appeared after the start, so the driver may be running.
+            # The driver may be running already. It must not place an item before it knows all capacity in use.
             pages = assigned_first(pages, self._kinds[kind])
         pause = ShortSteps(self._clock)
         async for page in pages:

@@ -8,14 +8,12 @@ The quota applies to the caller's identity, across all its owner tokens. A drive
 chose them, and their holds end with their lease. Neither has an unauthenticated listener (a Unix socket or a port),
 because all its callers share one identity.
 
-A *wait* in line (WaitForReservation) counts like a hold. Which of the caller's other waits count depends on the moment:
-
-- When a new call arrives, all waits with an open call count.
-- Before anything is evicted, kept or reserved for a wait, only the waits count for which places are kept already.
+A *wait* in line (WaitForReservation) counts like a hold. The quota is checked at two moments: see `_Moment`.
 """
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from enum import Enum, auto
 from itertools import chain
 from typing import Final
 
@@ -39,6 +37,15 @@ _MIN_RETRY_SECONDS: Final = 0.1
 """The shortest retry delay that a refusal suggests, in seconds."""
 
 
+class _Moment(Enum):
+    """When the quota is checked. That decides which of the caller's other waits count."""
+
+    NEW_CALL = auto()
+    """A call arrives, to reserve or to wait. All waits with an open call count."""
+    SERVING_WAIT = auto()
+    """Something is about to be evicted, kept or reserved for a wait. Only the waits with kept places count."""
+
+
 class Quota(Frozen):
     """Counts a caller's holds, and what it waits for in the queue. Changes nothing."""
 
@@ -53,8 +60,9 @@ class Quota(Frozen):
         exempt from the limit on its share.
         """
         waiter = self._reader.waiters.get(replaced)
-        is_in_line = waiter is not None and waiter.owner == owner
-        if error := self._refusal(items, owner, replaced, is_in_line=is_in_line):
+        serves_own_wait = waiter is not None and waiter.owner == owner
+        moment = _Moment.SERVING_WAIT if serves_own_wait else _Moment.NEW_CALL
+        if error := self._refusal(items, owner, moment, except_key=replaced):
             raise error
 
     def counts_against_share(self, waiter: Waiter) -> bool:
@@ -74,7 +82,7 @@ class Quota(Frozen):
         """
         needs_share_check = waiter.is_counted and not continues_turn
         items = waiter.items if needs_share_check else ()
-        if error := self._refusal(items, waiter.owner, key, is_in_line=False):
+        if error := self._refusal(items, waiter.owner, _Moment.NEW_CALL, except_key=key):
             raise error
 
     def refusal_in_line(self, key: str, items: Sequence[Item]) -> PlacementError | None:
@@ -82,21 +90,18 @@ class Quota(Frozen):
         waiter = self._reader.waiters.get(key)
         if waiter is None or not waiter.owner:  # a new leader does not know the owner until the caller is back
             return None
-        return self._refusal(items, waiter.owner, key, is_in_line=True)
+        return self._refusal(items, waiter.owner, _Moment.SERVING_WAIT, except_key=key)
 
-    def _refusal(self, items: Sequence[Item], owner: str, replaced: str, *, is_in_line: bool) -> PlacementError | None:
-        """Return the error if the owner may not add `items` to its holds and waits, leaving out that of `replaced`.
-
-        With `is_in_line`, the items are about to be served in the queue. Otherwise they come with a new call.
-        """
+    def _refusal(self, items: Sequence[Item], owner: str, moment: _Moment, *, except_key: str) -> PlacementError | None:
+        """Return the error if the owner may not add `items` to its holds and waits, other than that of `except_key`."""
         identity = identity_of(owner)
         if identity in TRUSTED:
             return None
 
         reservations = self._counted_reservations(identity)
-        waits = self._waits_with_kept_places(identity) if is_in_line else self._open_waits(identity)
+        waits = self._open_waits(identity) if moment is _Moment.NEW_CALL else self._waits_with_kept_places(identity)
         holds = waits | _items_by_hold(reservations)  # a wait counts like a hold
-        holds.pop(replaced, None)
+        holds.pop(except_key, None)
 
         excess = self._excess_of_count(len(holds)) or self._excess_of_share(holds.values(), items)
         if excess is None:
@@ -124,13 +129,19 @@ class Quota(Frozen):
 
         A turn between two calls is left out. The caller's wait may have run out, and it may turn to something else.
         """
+        with_open_call = self._reader.waiters.present
         waits = {}
-        for uid, waiter in self._reader.waiters.present.items():
-            if identity_of(waiter.owner) != identity:
-                continue
-            # Even with no items to count, a wait adds to the number of holds.
-            waits[uid] = list(waiter.items) if waiter.is_counted else self._items_with_kept_place(waiter)
+        for uid, waiter in with_open_call.items():
+            if identity_of(waiter.owner) == identity:
+                waits[uid] = self._items_in_share(waiter)  # even without items, a wait adds to the number of holds
         return waits
+
+    def _items_in_share(self, waiter: Waiter) -> list[Item]:
+        """Return the items of an open wait that count against the caller's share."""
+        if waiter.is_counted:
+            return list(waiter.items)
+        # The wait needs new candidates, so it takes of the existing ones only what is kept for it.
+        return self._items_with_kept_place(waiter)
 
     def _waits_with_kept_places(self, identity: str) -> dict[str, list[Item]]:
         """Return the items for which places are freed or kept, for each wait of a caller that has such items.
@@ -138,7 +149,9 @@ class Quota(Frozen):
         The other waits are left out. Otherwise two waits that exceed the limit together would block each other for
         ever.
         """
-        all_turns = self._reader.waiters.present | self._reader.waiters.expected
+        with_open_call = self._reader.waiters.present
+        between_two_calls = self._reader.waiters.expected
+        all_turns = with_open_call | between_two_calls
         waits = {}
         for uid, waiter in all_turns.items():
             if identity_of(waiter.owner) != identity:
@@ -149,8 +162,9 @@ class Quota(Frozen):
         return waits
 
     def _items_with_kept_place(self, waiter: Waiter) -> list[Item]:
-        holds = self._reader.state.holds
-        return [item for item in waiter.items if holds.is_nominee(item.uid)]
+        """Return the items of a wait for which the queue keeps a candidate, for example after a preemption."""
+        kept_places = self._reader.state.holds
+        return [item for item in waiter.items if kept_places.is_nominee(item.uid)]
 
     def _excess_of_count(self, hold_count: int) -> str | None:
         """Describe the excess if a caller with this many holds may not get another."""

@@ -148,17 +148,25 @@ async def _find_needed_victims(scenario: Scenario, placed: tuple[Placed, ...], v
         for member in placed:
             near.update(await scenario.blockers.find(member.item, member.candidate))
 
-    def order_for_sparing(units: Iterable[Unit]) -> list[Unit]:
-        # False sorts first: the far units, because they can usually all be spared together. Among the far units and
-        # among the near ones, those that break a budget come first.
-        return sorted(units, key=lambda unit: (unit in near, not violations[unit]))
+    all_by_importance = violations.keys()
+    near_by_importance = (unit for unit in all_by_importance if unit in near)
+    if only_capacity_matters:  # no far unit can be in the way, and no filter needs to run
+        return await scenario.spare_by_capacity(_order_for_sparing(near_by_importance, near, violations), placed)
 
-    near_by_importance = (unit for unit in violations if unit in near)
-    if only_capacity_matters:
-        return await scenario.spare_by_capacity(order_for_sparing(near_by_importance), placed)
-    if await scenario.all_fit(near, placed):  # all far units are spared at once
-        return await scenario.spare(order_for_sparing(near_by_importance), placed)
-    return await scenario.spare(order_for_sparing(violations.keys()), placed)
+    far_units_can_stay = await scenario.all_fit(near, placed)
+    possible_victims = near_by_importance if far_units_can_stay else all_by_importance
+    return await scenario.spare(_order_for_sparing(possible_victims, near, violations), placed)
+
+
+def _order_for_sparing(by_importance: Iterable[Unit], near: set[Unit], violations: _Violations) -> list[Unit]:
+    """Return the units in the order in which they are put back. Units that tie keep their order of importance."""
+
+    def sort_key(unit: Unit) -> tuple[int, int]:
+        far_first = 1 if unit in near else 0  # the far units can usually all be spared together
+        budget_breakers_first = 0 if violations[unit] else 1
+        return far_first, budget_breakers_first
+
+    return sorted(by_importance, key=sort_key)
 
 
 class _CandidateCost(NamedTuple):
@@ -169,10 +177,16 @@ class _CandidateCost(NamedTuple):
     """(priority, number of items) for each priority, the highest first."""
     items: int
     unit_sizes: tuple[tuple[int, int], ...]
-    """(`Unit.level`, number of items) for each unit, the most important first."""
+    """(level, number of items) for each unit, the most important first.
+
+    The level rises from a single item to a PodGroup to a CompositePodGroup.
+    """
 
     def first_criteria(self) -> tuple[int, int, int]:
-        """Return the violations, the highest priority, and the number of items of that priority."""
+        """Return the violations, the highest priority, and the number of items of that priority.
+
+        `_compare_costs` begins with the same criteria, so a cost that loses by these loses there too.
+        """
         if not self.items:
             return (-1, 0, 0)  # a candidate without victims beats every other
         top_priority, its_items = self.items_by_priority[0]
@@ -242,7 +256,8 @@ class _CandidateCosts:
         return criteria
 
     def _compute_cost(self, candidate: str) -> _CandidateCost:
-        units = [unit for unit in self._scenario.units.on(candidate) if unit not in self._condemned]
+        most_important_first = self._scenario.units.on(candidate)  # so the highest priority comes first too
+        units = [unit for unit in most_important_first if unit not in self._condemned]
         items_by_priority: Counter[int] = Counter()
         for unit in units:
             items_by_priority[unit.priority] += len(unit.items)
