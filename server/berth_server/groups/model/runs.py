@@ -6,7 +6,8 @@ of controllers whose Pods must start together, such as a launcher Job and its wo
 
 A *start* is one execution of a workload, such as one Job of a CronJob, or a JobSet with all its Jobs. `runs_of` first
 describes each start as if it were a run by itself, called a *part*. It then takes the parts in order of age, and each
-either joins the latest run or begins a new one, by the rules in `joining`.
+either joins the latest run or begins a new one, by the rules in `joining`. Above all, a part stays apart from the
+latest run if both are *whole* (have their minimum by themselves), or if their Pods run in different topology domains.
 
 One controller can also have several runs, such as the steps of a workflow: see `leftovers`. The cases are in
 tests/unit/groups/model and tests/unit/placement/context, and testkit/lives generates more.
@@ -54,15 +55,17 @@ def runs_of(
         members_by_owner[member.owner].append(member)
     job_by_owner = _find_jobs(state, namespace, gang, members_by_owner)
     job_by_owner.update(drafted_jobs or {})
-    sees_jobs = any(job_by_owner.values())
+    has_seen_any_job = any(job_by_owner.values())
 
     # Controllers of one start, such as the Jobs of a JobSet, form one part.
     part_by_start: defaultdict[WorkloadStart, GangRun] = defaultdict(GangRun)
     for owner, job in job_by_owner.items():
         if job is None:
-            part = _describe_from_pods(owner, members_by_owner[owner], minimum, sees_jobs=sees_jobs)
+            part = _describe_from_pods(owner, members_by_owner[owner], minimum)
         else:
             part = _describe_job(job, members_by_owner[owner], minimum)
+        controller = owner if job is None else job.owner
+        part.is_presumed_whole = _is_presumed_whole(part, controller, has_seen_any_job=has_seen_any_job)
         if not owner.is_job:
             part.replicas = max(owner.replicas(state.related, namespace), live_pods.get(owner, 0))
         if len(placed) > 1 and owner in placed:  # with a single placed controller, no domains need comparing
@@ -109,11 +112,8 @@ def _describe_job(job: JobProgress, members: list[Membership], group_minimum: in
     return part
 
 
-def _describe_from_pods(owner: GangOwner, members: list[Membership], group_minimum: int, *, sees_jobs: bool) -> GangRun:
-    """Return the run that a controller would be by itself, if it is no Job or is a Job that Berth has not seen.
-
-    `sees_jobs` is True if Berth has seen any Job of this gang.
-    """
+def _describe_from_pods(owner: GangOwner, members: list[Membership], group_minimum: int) -> GangRun:
+    """Return the run that a controller would be by itself, if it is no Job or is a Job that Berth has not seen."""
     has_controller = bool(owner.titles)
     part = GangRun(
         members,
@@ -123,24 +123,34 @@ def _describe_from_pods(owner: GangOwner, members: list[Membership], group_minim
         created=min(member.arrival for member in members),
     )
     _apply_declarations(part, owner, [member.declaration for member in members], group_minimum)
-    if owner.is_job and sees_jobs:
-        part.is_presumed_whole = True  # the watch has not shown this Job yet, so its size is unknown
     return part
 
 
 def _apply_declarations(part: GangRun, owner: GangOwner, declarations: list[Declaration], group_minimum: int) -> None:
-    """Set the minimum of a controller's part, and whether the part counts as having that minimum."""
+    """Set the part's minimum. A Job with `min-count: all` becomes a gang of its own, even in a JobSet."""
     declared_minimums = [declaration.minimum for declaration in declarations]
     part.minimum = max([group_minimum, *declared_minimums])
 
     wants_all = owner.is_job and any(declaration.wants_all for declaration in declarations)
-    if wants_all and group_minimum <= part.size:
-        # The Job has `min-count: all`, and the PodGroup asks for no more. So it is a gang of its own, even in a JobSet.
+    pods_of_job = part.size  # how many Pods the Job runs at once, or 0 if Berth has not seen the Job
+    if wants_all and group_minimum <= pods_of_job:
         part.starts = [WorkloadStart(owner.title, owner.uid)]
         part.wants_all = True
-        part.is_presumed_whole = True
-    elif owner.job_set:
-        part.is_presumed_whole = True  # the JobSet's other Jobs may not exist yet, so its size is unknown
+
+
+def _is_presumed_whole(part: GangRun, owner: GangOwner, *, has_seen_any_job: bool) -> bool:
+    """Whether a controller's part counts as having its minimum, however few Pods it is known to have.
+
+    If that is wrong, its Pods only wait, whereas joining another run could start half a gang.
+    """
+    if part.wants_all:
+        return True  # its minimum is its own size
+    if owner.job_set:
+        return True  # the JobSet's other Jobs may not exist yet
+    # The watch may show a Job after its Pods. But if Berth sees no Job of the gang, as when it may not list Jobs, then
+    # presuming each of them whole would keep a launcher apart from its workers.
+    is_unseen_job = owner.is_job and not part.jobs
+    return is_unseen_job and has_seen_any_job
 
 
 def _find_domain(
@@ -175,6 +185,7 @@ def _join_into_runs(parts: Iterable[GangRun]) -> list[GangRun]:
             runs[-1].absorb(part)
             continue
         if runs and waits_as_copy(part, runs[-1]):
+            # Like a second RayCluster, the part repeats the latest run's workload. Its message will name the original.
             part.copy_of = runs[-1].starts[0].workload
         runs.append(part)
     return [run for run in runs if run.members]

@@ -2,7 +2,8 @@
 
 The first of these that applies wins:
 
-1. The item's own state: it is assigned, reserved, invalid or not to be scheduled.
+1. The item's own state: it is assigned, reserved, invalid, not to be scheduled, or a manifest that the API server
+   would refuse.
 2. A retry delay or a scheduling gate.
 3. The filters reject every candidate, or the item's group does not fit.
 4. The item fits, and waits for something else, such as a volume, another scheduler or the queue.
@@ -80,25 +81,30 @@ class CauseFinder:
     def full_cause(self, evaluation: Evaluation, *, is_stored: bool) -> WaitCause:
         """Return the item's cause with all its facts, also those that are costly or true of this item alone.
 
-        `is_stored` is False for a manifest. That does not wait, so it gets a `cause` only if it has no group and fits
-        nowhere.
+        `is_stored` is False for a manifest. A manifest does not wait, so its result has a clause for the user only if
+        it has no group and fits nowhere.
         """
-        item = evaluation.item
         own_cause = cause_in_own_state(evaluation)
-        if own_cause and evaluation.kind.eligibility.settled(item):
-            # For an assigned or invalid item the filters do not matter.
-            return own_cause if is_stored else replace(own_cause, cause=None)
+        if own_cause is None:
+            return self._full_cause_of_unplaced(evaluation, is_stored=is_stored)
+        wait = self._full_own_cause(evaluation, own_cause)
+        return wait if is_stored else _without_clause(wait)
 
-        # A reserved item or a refused manifest has its own cause too, but the filters still give the nearest candidate.
-        rejection = cause_of_rejection(self._reader, self._service.reservations, evaluation, with_evidence=True)
-        wait = own_cause or self._cause_of_unplaced(evaluation, rejection, is_stored=is_stored)
+    def _full_own_cause(self, evaluation: Evaluation, own_cause: WaitCause) -> WaitCause:
+        if evaluation.kind.eligibility.settled(evaluation.item):
+            return own_cause  # for an assigned or invalid item the filters do not matter
+        # For a reserved item or a refused manifest, the filters still give the nearest candidate.
+        return _with_nearest_row(own_cause, self._rejection_with_evidence(evaluation))
 
-        is_only_rejected = rejection and not own_cause and not item.group
-        keeps_cause = is_stored or is_only_rejected
-        if not keeps_cause:
-            wait = replace(wait, cause=None)
-        nearest_row = rejection.nearest_row if rejection else None
-        return replace(wait, nearest_row=nearest_row)
+    def _full_cause_of_unplaced(self, evaluation: Evaluation, *, is_stored: bool) -> WaitCause:
+        rejection = self._rejection_with_evidence(evaluation)
+        wait = self._cause_of_unplaced(evaluation, rejection, is_stored=is_stored)
+        wait = _with_nearest_row(wait, rejection)
+        is_rejected_without_group = rejection is not None and not evaluation.item.group
+        return wait if is_stored or is_rejected_without_group else _without_clause(wait)
+
+    def _rejection_with_evidence(self, evaluation: Evaluation) -> WaitCause | None:
+        return cause_of_rejection(self._reader, self._service.reservations, evaluation, with_evidence=True)
 
     def _evaluate(self, item: Item) -> Evaluation:
         return Evaluation(self._reader, self._reader.new_cycle(item, self._read.profile))
@@ -169,3 +175,13 @@ class CauseFinder:
         """A LeaderWorkerSet with `startupPolicy: LeaderReady` has a PodGroup that asks only for the leader."""
         group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         return group is not None and is_split_by_operator(item.declaration, item.labels, group.minimum)
+
+
+def _without_clause(wait: WaitCause) -> WaitCause:
+    """Drop the clause that the user would read, such as "it needs 3 cpu", and its facts. The verdict stays."""
+    return replace(wait, cause=None)
+
+
+def _with_nearest_row(wait: WaitCause, rejection: WaitCause | None) -> WaitCause:
+    """Add the candidate that comes nearest to fitting. There is none if the item fits, and so has no `rejection`."""
+    return replace(wait, nearest_row=rejection.nearest_row if rejection else None)

@@ -5,8 +5,10 @@ capacity on one candidate. From then on, the item waits only while *rivals* (oth
 with enough capacity. The rivals' total run time is finite, and the range ends when it is used up. This upper bound
 holds in whatever order the rivals start, so the queue need not be simulated.
 
-For example, the only candidate has capacity for one item, and its running item ends in 60 s. Two rivals of 30 s each
-wait too. The range is then from 60 s to 120 s.
+The fewer rivals run at once, the longer their total run time lasts. So the end of the range assumes that only as many
+run as it takes to keep the item out. For example, an item of 1 cpu waits for the only candidate, whose 2 cpu are freed
+in 60 s. Four rivals of 1 cpu and 30 s each wait too. Two of them must run at once to keep the item out, which uses up
+their 120 s within 60 s. The range is then from 60 s to 120 s.
 """
 
 from collections.abc import Iterator
@@ -36,11 +38,15 @@ class _CapacityOpening(NamedTuple):
     """A time at which a candidate has freed enough for the item."""
 
     seconds_from_now: float
-    new_slots: int
-    """How many more rivals must run on that candidate from then on, to keep the item waiting.
+    more_rivals: int
+    """How many more rivals than before must run on that candidate from then on, to keep the item out."""
 
-    A *slot* is the place of one such rival. While the item waits, each slot uses up the rivals' total run time.
-    """
+
+class _WaitRange(NamedTuple):
+    """When the item starts, in seconds from now."""
+
+    earliest: float
+    latest: float
 
 
 async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool) -> ExpectedStart | None:
@@ -60,13 +66,10 @@ async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool
     pause = ShortSteps(reader.clock)
     await _add_other_items(reader, cycle.item, candidates, rivals, pause)
 
-    openings: list[_CapacityOpening] = []
-    async for opening in pause.each(candidates.openings(rivals)):
-        heappush(openings, opening)
-    if not openings:
+    wait_range = await _range_of_wait(candidates.openings(rivals), rivals.total_seconds, pause)
+    if wait_range is None:
         return None
-    earliest = openings[0].seconds_from_now
-    latest = await _when_rivals_have_run(rivals.total_seconds, openings, pause)
+    earliest, latest = wait_range
     if latest > HORIZON_SECONDS:
         return None
 
@@ -185,13 +188,13 @@ class _FreeCapacity:
         needs = _amounts_of(self._item, like=self._item)
         for uid, ends in self._ends.items():
             free = self._free_now[uid]
-            slots_so_far = 0
+            rivals_so_far = 0
             for seconds_from_now, freed in sorted(ends):
                 free = [before + more for before, more in zip(free, freed, strict=True)]
                 if _covers(free, needs):
-                    slots = rivals.fewest_to_fill(free)
-                    yield _CapacityOpening(seconds_from_now, new_slots=slots - slots_so_far)
-                    slots_so_far = slots
+                    rivals_to_fill = rivals.fewest_to_fill(free)
+                    yield _CapacityOpening(seconds_from_now, more_rivals=rivals_to_fill - rivals_so_far)
+                    rivals_so_far = rivals_to_fill
 
 
 async def _add_other_items(
@@ -209,25 +212,33 @@ async def _add_other_items(
             rivals.add_if_rival(other)
 
 
-async def _when_rivals_have_run(total_seconds: float, openings: list[_CapacityOpening], pause: ShortSteps) -> float:
-    """Return the time by which the slots in the heap `openings` can have run that much work. Pops from the heap.
+async def _range_of_wait(
+    openings: Iterator[_CapacityOpening], run_time_of_rivals: float, pause: ShortSteps
+) -> _WaitRange | None:
+    """Return the first opening, and the time at which the rivals' run time is used up. None if nothing opens.
 
-    Each slot works from its opening on. With slots that open at 10 s and at 20 s, 30 s of work are done at 30 s.
+    If one rival runs from 10 s on and a second from 20 s on, a total run time of 30 s is used up at 30 s.
     """
-    seconds_left = total_seconds
-    time = openings[0].seconds_from_now
-    slots = 0
-    while openings:
-        opening = openings[0]
-        done_until_then = (opening.seconds_from_now - time) * slots
-        if done_until_then > seconds_left:
+    heap: list[_CapacityOpening] = []
+    async for opening in pause.each(openings):
+        heappush(heap, opening)
+    if not heap:
+        return None
+
+    earliest = heap[0].seconds_from_now
+    time = earliest
+    run_time_left = run_time_of_rivals
+    running_rivals = 0
+    while heap:
+        opening = heappop(heap)
+        used_until_opening = (opening.seconds_from_now - time) * running_rivals
+        if used_until_opening > run_time_left:
             break
-        heappop(openings)
-        seconds_left -= done_until_then
+        run_time_left -= used_until_opening
         time = opening.seconds_from_now
-        slots += opening.new_slots
+        running_rivals += opening.more_rivals
         await pause()
-    return time + seconds_left / slots
+    return _WaitRange(earliest, latest=time + run_time_left / running_rivals)
 
 
 def _amounts_of(item: Item, *, like: Item) -> _Amounts:

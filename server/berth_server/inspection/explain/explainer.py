@@ -1,7 +1,11 @@
 """Builds the answer of Explain for one item: its verdict, its reason and its queue position. It changes nothing.
 
 The placement in the answer is a dry run of Plan, so Explain and Plan always agree. The item is either *stored*, which
-means that it exists in the cluster, or a manifest in the request. An `Advisor` adds the remedies afterwards.
+means that it exists in the cluster, or a manifest in the request.
+
+The *reason* is the answer's headline: a word and a sentence, such as "fits on 0 of 3 Nodes: ...". The *cause* goes
+deeper, with a clause such as "it needs 3 cpu, more than is free". It is returned beside the answer, because an
+`Advisor` may find a root cause behind it. The `Advisor` then adds the cause and the remedies to the answer.
 """
 
 from collections.abc import Sequence
@@ -79,10 +83,11 @@ class Explainer:
         now = self.now()
         evaluation = Evaluation(self._reader, cycle)
         plan = dry_run(self._reader, self._reservations, evaluation, now=now)
-        wait = causes.full_cause(evaluation, is_stored=is_stored)
+        wait_cause = causes.full_cause(evaluation, is_stored=is_stored)
         status = self._status_of(evaluation, place, is_stored=is_stored)
         reason = self._reason_of(item, plan, status)
-        wait = _with_clause_if_unobstructed(wait, item, plan, status)
+        if wait_cause.cause is None and _is_stored_and_has_place(plan, status):
+            wait_cause = replace(wait_cause, cause=_cause_from_reason(item, plan, status))
 
         has_other_scheduler = reason.word == IneligibleReason.OTHER_SCHEDULER.value
         answer = ExplainResult(
@@ -94,17 +99,17 @@ class Explainer:
             created_at=_created_at(item) if is_stored else None,
             queue=place,
             matrix=_matrix_if_asked(cycle, plan, request.matrix_rows),
-            notes=[] if has_other_scheduler else self._notes(evaluation, plan, wait.cause, now),
+            notes=[] if has_other_scheduler else self._notes(evaluation, plan, wait_cause.cause, now),
         )
 
         if isinstance(plan.result, Unschedulable):
             would_fit_if = self._unproven_hints(cycle)
-            nearest = _describe_nearest(evaluation.kind, cycle, wait.nearest_row, now)
+            nearest = _describe_nearest(evaluation.kind, cycle, wait_cause.nearest_row, now)
             answer = replace(answer, would_fit_if=would_fit_if, nearest=nearest)
         if _waits_only_for_a_candidate(plan, status):
             start = await expected_start(self._reader, cycle, now, queued=is_stored)
             answer = replace(answer, expected_start=start)
-        return ExplainedItem(item, wait, answer)
+        return ExplainedItem(item, wait_cause, answer)
 
     async def _locate(self, request: ExplainRequest, causes: CauseFinder) -> tuple[Item, QueuePlace | None]:
         """Return the item and its position in the queue. This does all the slow work that precedes the evaluation."""
@@ -144,9 +149,9 @@ class Explainer:
         notes = standing_notes(self._reader.state, item, now)
 
         if isinstance(plan.result, Unschedulable):
-            wait = self.queue.wait_of(item)
-            if wait is not None and is_left_to_caller(wait):
-                notes.append(f"{item.title} {wait.message}.")
+            wait_in_queue = self.queue.wait_of(item)
+            if wait_in_queue is not None and is_left_to_caller(wait_in_queue):
+                notes.append(f"{item.title} {wait_in_queue.message}.")
 
         # The answers for a kind that proposes no remedies show no cause, so a note has to say this.
         is_reserved_for_another = cause is not None and cause.reason == RESERVED_FOR_ANOTHER
@@ -181,13 +186,16 @@ class Explainer:
         )
 
 
-def _with_clause_if_unobstructed(wait: WaitCause, item: Item, plan: PlanResult, status: ItemStatus) -> WaitCause:
-    """A stored item that fits or is reserved has no obstacle, so its cause is whatever it waits for."""
-    fits_or_is_reserved = isinstance(plan.result, Fits) or plan.verdict.reason == RESERVED
-    if wait.cause is not None or not status.is_stored or not fits_or_is_reserved:
-        return wait
+def _is_stored_and_has_place(plan: PlanResult, status: ItemStatus) -> bool:
+    """Whether the item is in the cluster, and either fits or is reserved."""
+    has_place = isinstance(plan.result, Fits) or plan.verdict.reason == RESERVED
+    return status.is_stored and has_place
+
+
+def _cause_from_reason(item: Item, plan: PlanResult, status: ItemStatus) -> Cause:
+    """Return what an item with a place still waits for, as in "it fits on n1, and is waiting in the queue"."""
     reason = reason_of_fitting(item, plan, status)
-    return replace(wait, cause=Cause(reason.word, f"it {reason.text}"))
+    return Cause(reason.word, f"it {reason.text}")
 
 
 def _waits_only_for_a_candidate(plan: PlanResult, status: ItemStatus) -> bool:

@@ -1,8 +1,9 @@
 """Tries whether a proposed change lets a set of pending items fit, in the cheapest way that is enough.
 
-- A change to the items, such as lower requests, or the end of terminating items: on a `Trial`, which is a light overlay
-  on the live state.
-- A change to the cluster, such as another Node: on a fork, which is a copy of the state and costs much more.
+- A change to the items (`Proposal.edit`), such as lower requests, or the end of terminating items: on a `Trial`, which
+  is a light overlay on the live state.
+- A change to the cluster, such as another Node: on a fork, which is a copy of the state and costs much more. The trial
+  is then laid over that fork.
 - A change after which a Deployment or a StatefulSet would create or delete Pods: in a rehearsal, which plays the
   controller on a fork.
 """
@@ -49,7 +50,10 @@ class PendingProver(Frozen):
     effort: search.Effort
     effort_for_rehearsals: search.Effort
     needs_only_changed_candidates: bool
-    """Whether the items can only go where the cluster changes, so that a fork needs just the changed candidates."""
+    """Whether the items are equal replicas, and each candidate's verdict on them depends on no other candidate.
+
+    They can then only go where the cluster changes, so a fork needs just the changed candidates.
+    """
 
     async def prove(self, proposal: Proposal) -> Remedy | None:
         """Try one proposal. Return its remedy, with the steps that it needs, or None if the items would not fit."""
@@ -86,9 +90,10 @@ class PendingProver(Frozen):
 
     async def _prove_by_rehearsal(self, rollout: CurrentRollout, proposal: Proposal) -> Remedy | None:
         """Play the proposal under the Pods' controller, on a fork of the whole cluster."""
-        # An edit must let the pending Pods fit, unless they are outdated. A trial shows that without the costly fork.
-        needs_trial = proposal.edit is not None and not rollout.is_updating
-        if needs_trial and await self._place_after_change(proposal) is None:
+        # A trial rules out a useless edit without the costly fork. During an update it cannot, because the pending Pods
+        # may have an earlier template than the one that is edited.
+        can_rule_out_on_trial = proposal.edit is not None and not rollout.is_updating
+        if can_rule_out_on_trial and await self._place_after_change(proposal) is None:
             return None
 
         async with self._changed_fork(proposal, self.effort_for_rehearsals) as simulation:
@@ -96,17 +101,23 @@ class PendingProver(Frozen):
 
     async def _place_after_change(self, proposal: Proposal) -> list[str] | None:
         """Return the name of each pending item's candidate after the change, or None if the items would not fit."""
-        changes_cluster = proposal.candidates or proposal.related or proposal.remedy.added
-        if changes_cluster:
+        if _changes_cluster(proposal):
             return await self._place_on_fork(proposal)
+        return await self._place_on_live_state(proposal)
 
-        evaluation_count = 1 if self.needs_only_changed_candidates else len(self.pending_set.members)
-        self.effort.spend(len(self.reader.state.candidates) * evaluation_count)
+    async def _place_on_live_state(self, proposal: Proposal) -> list[str] | None:
+        self.effort.spend(self._work_of_trial())
         return await place_on_trial(self.reader, self.pending_set, proposal, self.read.profile, self.pause)
+
+    def _work_of_trial(self) -> int:
+        candidate_count = len(self.reader.state.candidates)
+        if self.needs_only_changed_candidates:
+            return candidate_count  # such replicas are filtered once, and then placed by counting
+        return candidate_count * len(self.pending_set.members)
 
     async def _place_on_fork(self, proposal: Proposal) -> list[str] | None:
         only_uids = None
-        if self.needs_only_changed_candidates and not proposal.related:
+        if self.needs_only_changed_candidates and not _changes_claim(proposal):
             only_uids = self._uids_of_involved_candidates(proposal)
         async with self._changed_fork(proposal, self.effort, only_uids) as simulation:
             return await place_on_trial(simulation.reader, self.pending_set, proposal, self.read.profile, self.pause)
@@ -114,7 +125,8 @@ class PendingProver(Frozen):
     def _uids_of_involved_candidates(self, proposal: Proposal) -> list[str]:
         """Return the UIDs of the candidates that the proposal changes, and of the one that it copies."""
         uids = [candidate.uid for candidate in proposal.candidates]
-        copied = self.reader.state.candidate_named(self.pending_set.item.pool, proposal.remedy.like)
+        name_to_copy = proposal.remedy.like  # "n1" in the remedy "3 more Nodes like n1"
+        copied = self.reader.state.candidate_named(self.pending_set.item.pool, name_to_copy)
         if copied is not None:
             uids.append(copied.uid)
         return uids
@@ -146,6 +158,16 @@ class PendingProver(Frozen):
 
         work_of_tables = len(state.items)  # even the smallest fork copies the tables of all items
         return search.WORK_PER_COPIED_OBJECT * object_count + work_of_tables
+
+
+def _changes_cluster(proposal: Proposal) -> bool:
+    """Whether the proposal changes candidates, as by uncordoning a Node, adds copies of one, or changes a claim."""
+    return bool(proposal.candidates) or proposal.remedy.added > 0 or _changes_claim(proposal)
+
+
+def _changes_claim(proposal: Proposal) -> bool:
+    """Whether the proposal adds or replaces a PersistentVolumeClaim. No proposal changes other related objects."""
+    return bool(proposal.related)
 
 
 def _edits_daemon_set(proposal: Proposal, item: Item) -> bool:
@@ -198,7 +220,7 @@ def _tree_to_place(pending_set: PendingSet, proposal: Proposal) -> Tree:
     """Return the items that the proposal must place, as they are after its edit."""
     item = pending_set.item
     tree = pending_set.tree
-    if proposal.related and not item.group:
+    if _changes_claim(proposal) and not item.group:
         # A claim concerns only the replicas that use it. Each replica of a StatefulSet has its own.
         users_of_claim = [member for member in pending_set.members if member.spec == item.spec]
         tree = as_gang(users_of_claim)

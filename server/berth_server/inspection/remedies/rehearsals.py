@@ -89,7 +89,7 @@ def _size_of_steps(outcome: _Outcome) -> tuple[int, int]:
 
 async def _rehearse_once(rehearsal: Rehearsal, rollout: CurrentRollout, proposal: Proposal) -> _Outcome | None:
     """Apply the proposal in one rehearsal. Return what else that took, or None if the proposal does not help."""
-    owner = await rehearsal.join(rollout.key)
+    owner = await rehearsal.join(rollout.key)  # the workload; `owner.model` plays its controller
     owner.is_asked_about = True  # as opposed to a workload that only competes for capacity
     bound_before = {pod for pod in owner.model.active if pod.node}
 
@@ -105,9 +105,10 @@ async def _rehearse_once(rehearsal: Rehearsal, rollout: CurrentRollout, proposal
 
 
 def _apply_proposal(owner: Participant, rollout: CurrentRollout, proposal: Proposal) -> None:
-    """Give the controller its stated policy, and the template that the proposal edits."""
+    """Give the controller the strategy in the Deployment's spec, if that was read, and the edited template."""
     model = owner.model
     if rollout.stated_policy:
+        # The remedy tells the user to resume a paused Deployment, so it is played as resumed.
         model.apply(replace(rollout.stated_policy, is_paused=False), model.wanted, model.target)
     if proposal.edit is None:
         return
@@ -132,7 +133,7 @@ async def _unblock_rollout(
 
     # 1. A StatefulSet may create a deleted Pod from the earlier template again, so the partition comes first.
     partition = None
-    if rollout.is_stateful_set and (is_edit or model.policy.partition is None):
+    if rollout.is_stateful_set and _may_change_partition(model.policy, is_edit=is_edit):
         partition = await _lower_partition(rehearsal, owner)
 
     # 2. Delete the outdated Pending Pods that the controller waits for.
@@ -145,6 +146,22 @@ async def _unblock_rollout(
         max_unavailable = model.limits.max_unavailable + 1
         await _set_policy(rehearsal, owner, replace(model.policy, max_unavailable=IntOrPercent(max_unavailable)))
     return UserSteps(partition, deleted_pods, max_unavailable)
+
+
+def _may_change_partition(policy: UpdatePolicy, *, is_edit: bool) -> bool:
+    """Whether a remedy may set a StatefulSet's partition.
+
+    A partition that the user has set keeps Pods outdated on purpose, so only an edit that must reach them lowers it.
+    """
+    return is_edit or _lacks_rolling_update(policy)
+
+
+def _lacks_rolling_update(policy: UpdatePolicy) -> bool:
+    """Whether a StatefulSet's spec has no `rollingUpdate`, and so no partition.
+
+    That differs from a partition of 0: the controller keeps as many ordinals on the earlier template as have it now.
+    """
+    return policy.partition is None
 
 
 async def _lower_partition(rehearsal: Rehearsal, owner: Participant) -> int | None:
@@ -160,10 +177,9 @@ async def _lower_partition(rehearsal: Rehearsal, owner: Participant) -> int | No
     lowest_ordinal = min(pod.slot for pod in stuck_pods)
     lowest_index = max(lowest_ordinal - policy.first_ordinal, 0)
 
-    if policy.partition is None:
-        # Without a partition, the controller keeps as many ordinals on the earlier template as have it now.
+    if _lacks_rolling_update(policy):
         partition = 0
-    elif policy.partition > lowest_index:
+    elif policy.partition and policy.partition > lowest_index:
         partition = lowest_index
     else:
         return None
