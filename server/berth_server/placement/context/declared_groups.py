@@ -80,19 +80,23 @@ class DeclaredGroups:
         return replace(item, group=group_name)
 
     def _with_gang_of_job(self, item: Item) -> Item:
-        """Put a Pod that names a PodGroup of the Workload API into the gang that its Job declares, if there is one.
+        """Return the Pod as a member of the gang that its Job's template declares, if its PodGroup hides that gang.
 
-        With the feature gate WorkloadWithJob, a Job that asks for no such PodGroup gets one with the basic policy. That
-        PodGroup would hide the declared gang.
+        For example, a Job's template has the gang label "train", and the Job does not use the Workload API. With the
+        feature gate WorkloadWithJob, Kubernetes still puts its Pods into a PodGroup, which has the basic policy. The
+        Pods then name that PodGroup, and not "train".
         """
         if item.declaration is not None or not item.owner_uid:
             return item
         job = progress_of(owner_of(item).stored(self._state.related, item.namespace))
         if not job or not job.target:
-            return item  # the Pod has no Job whose template names a group
-        if not self._kinds.of(item).eligibility.is_ours(item) or not job.declaration:
+            return item  # the Pod has no Job, or the template names neither a gang nor a PodGroup
+        if not self._kinds.of(item).eligibility.is_ours(item):
             return item
-        return replace(item, declaration=job.declaration, group=job.declaration.name)
+        gang_of_template = job.declaration
+        if not gang_of_template:
+            return item  # the template itself names the PodGroup
+        return replace(item, declaration=gang_of_template, group=gang_of_template.name)
 
     def member_changed(self, before: Item | None, after: Item | None) -> None:
         """Handle an added, updated or deleted item."""
@@ -114,8 +118,9 @@ class DeclaredGroups:
                 changed_gangs.append(new_gang_key)
 
         for gang_key in changed_gangs:
-            # The runs depend only on a sample of the members: the oldest and the newest of those that are alike.
-            if self._members_by_gang[gang_key].has_new_sample:
+            # Of a Job's 1,000 pending Pods, only the oldest and the newest affect the runs (see `GangMembers`).
+            may_runs_have_changed = self._members_by_gang[gang_key].has_new_sample
+            if may_runs_have_changed:
                 self._derive(gang_key, only_changed=True)
 
     # --- other objects --------------------------------------------------------------------------------------------
@@ -144,20 +149,22 @@ class DeclaredGroups:
         The Pods that the Job has yet to create decide whether a group is complete.
         """
         namespace, job_name = name
-        gangs_of_pods = self._controllers.gangs_of(JOB, name)
+        named_by_pods = self._controllers.gangs_of(JOB, name)  # declared gangs, and PodGroups of the Workload API
         change = self._controllers.observe_job(name)
         if change.before == change.after:
             return
-        if change.before is None:
-            self._move_early_pods_into_gang(namespace, gangs_of_pods)
 
-        # Without any Pod yet, only the Job's template names the group.
-        for gang in sorted(gangs_of_pods | change.template_gangs()):
+        named_by_template = change.template_gangs()  # the only source while the Job has no Pod
+        is_new_job = change.before is None
+        if is_new_job:
+            self._move_early_pods_into_gang(namespace, named_by_pods)
+
+        for gang in sorted(named_by_pods | named_by_template):
             self._derive((namespace, gang), only_changed=True)
             for group in self._groups_of_gang(namespace, gang):
                 # Of the derived groups, wake only the run that this Job belongs to.
                 if not group.source or job_name in group.jobs:
-                    self._publisher.publish(group=group.uid, by_controller=True)
+                    self._wake(group)
 
     def _move_early_pods_into_gang(self, namespace: str, group_names: set[str]) -> None:
         """Apply `_with_gang_of_job` to the members of these groups, which were seen before their Job."""
@@ -176,21 +183,22 @@ class DeclaredGroups:
                 self.member_changed(before, after)
 
     def _controller_changed(self, resource: str, name: Named) -> None:
-        """Update the groups of a controller, and wake them if it was created, deleted, adopted or scaled.
-
-        Such a change decides whether the controller's Pods count as members, and how many more are to come.
-        """
+        """Update the groups of a ReplicaSet or StatefulSet after any change. Only some changes also wake them."""
         namespace, _ = name
         gangs = sorted(self._controllers.gangs_of(resource, name))
         for gang in gangs:
             self._derive((namespace, gang))
 
-        has_changed = self._controllers.observe_controller(resource, name, has_gangs=bool(gangs))
-        if not has_changed:
-            return
-        for gang in gangs:
-            for group in self._groups_of_gang(namespace, gang):
-                self._publisher.publish(group=group.uid, by_controller=True)
+        # To be created, deleted, adopted or scaled decides whether its Pods are members, and how many more will come.
+        affects_members = self._controllers.observe_controller(resource, name, has_gangs=bool(gangs))
+        if affects_members:
+            for gang in gangs:
+                for group in self._groups_of_gang(namespace, gang):
+                    self._wake(group)
+
+    def _wake(self, group: Group) -> None:
+        """Tell the queue that a controller of the group has changed, so that the group may be complete now."""
+        self._publisher.publish(group=group.uid, by_controller=True)
 
     def _groups_of_gang(self, namespace: str, gang: str) -> list[Group]:
         """Return the groups of all runs of a gang, or the PodGroup of the Workload API that has its name."""
@@ -256,7 +264,11 @@ class DeclaredGroups:
     # --- for the other packages -----------------------------------------------------------------------------------
 
     def add_alias(self, member: Item, alias: str, uid: str) -> None:
-        """Let callers go on naming a member's run by `alias`, its UID at the previous leader. Here it has `uid`."""
+        """Let callers go on naming a member's run by `alias`, its UID at the previous leader. Here it has `uid`.
+
+        The two can differ, because the UID is derived from the run's first workload, and each replica may have seen the
+        workloads in another order.
+        """
         if not member.declaration:
             return
         members = self._members_by_gang.get((member.namespace, member.declaration.name))

@@ -1,8 +1,11 @@
 """Applies a list of the API server to the state, page by page, for `Ingest`.
 
-A list replaces all objects of a kind, such as all Nodes. It does not say which objects were deleted since the watch
+A list replaces all objects of a resource, such as all Nodes. It does not say which objects were deleted since the watch
 broke. So the first page copies the names of all known objects to `KindView.unlisted`, each page crosses its objects off
 that copy, and the last page removes the objects that are left.
+
+`page.kind` is the name of the resource, and `view` is the `KindView` that records the progress of its list and watch.
+A resource that cannot be listed, because its API is missing or forbidden, gets a page with that reason in `absent`.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
@@ -30,18 +33,18 @@ class ListApplier:
     _kinds: Kinds
     _views: Mapping[str, KindView]
     _open_lists: set[str]
-    """The required kinds whose list has begun and not ended. Overcommits are not counted while there is one."""
+    """The required resources whose list has begun and not ended. Overcommits are not counted while there is one."""
     _objects: ObjectApplier
     _declared: DeclaredGroups
     _publisher: UpdatePublisher
     _advance_to: Callable[[str, int], None]
-    """Called with the kind and the version of each list that has been applied whole."""
+    """Called with the resource and the version of each list that has been applied whole."""
 
     def open_page(self, page: Listing) -> bool:
         """Note the progress of a list before a page is applied. Return False if the list is older than the view."""
         view = self._views[page.kind]
         if page.absent:
-            view.absent_lists += 1
+            view.absent_lists += 1  # this tells `Ingest.catch_up` to stop waiting
             self._record_absence(page)
         elif view.listed and page.version < view.version:
             # Ignore a list from a lagging API server. It may lack recent assignments, whose capacity would look free.
@@ -49,16 +52,15 @@ class ListApplier:
 
         if page.first:
             self._begin_list(page.kind)
-        view.pages += 1
-        view.most_pages = max(view.most_pages, view.pages)
+        _count_page(view)
         return True
 
-    def _begin_list(self, kind: str) -> None:
-        # The list of an optional kind may never end, and overcommits must be counted all the same.
-        if not self._kinds.followed[kind].optional:
-            self._open_lists.add(kind)
+    def _begin_list(self, resource: str) -> None:
+        # The list of an optional resource may never end, and overcommits must be counted all the same.
+        if not self._kinds.followed[resource].optional:
+            self._open_lists.add(resource)
 
-        view = self._views[kind]
+        view = self._views[resource]
         view.unlisted = view.known.copy()
         view.nameless = 0
         view.pages = 0
@@ -67,10 +69,16 @@ class ListApplier:
         """Apply the objects of a page. Yield after each change, where the caller may let other tasks run."""
         yield from self._put_objects(page)
         yield from self._declared.derive_deferred()
-        # A first list publishes no update for an item that only runs, so the events of such items are still due.
-        self._publisher.publish()
+        self._publish_remaining_events()
         if page.last:
             yield from self._finish_list(page)
+
+    def _publish_remaining_events(self) -> None:
+        """Pass on, in one `Update`, the events that the state has collected and no subscriber has seen.
+
+        In a first list, `ObjectApplier` stores the items that only run without publishing, so their events pile up.
+        """
+        self._publisher.publish()
 
     def _put_objects(self, page: Listing) -> Iterator[None]:
         view = self._views[page.kind]
@@ -104,7 +112,7 @@ class ListApplier:
         self._advance_to(page.kind, page.version)
 
     def _record_absence(self, page: Listing) -> None:
-        """Record why a kind could not be listed, if so, and whether the cluster serves it through an older API."""
+        """Record why a resource could not be listed, if so, and whether the cluster serves it through an older API."""
         view = self._views[page.kind]
         if view.listed_absent == page.absent and view.older == page.older:
             return
@@ -113,8 +121,14 @@ class ListApplier:
         self._objects.publish_absence(page.kind)
 
 
+def _count_page(view: KindView) -> None:
+    """Count a page. While `most_pages` grows, `Ingest` knows that a slow first list is getting further."""
+    view.pages += 1
+    view.most_pages = max(view.most_pages, view.pages)
+
+
 async def assigned_first(pages: AsyncIterator[Listing], kind: Kind) -> AsyncIterator[Listing]:
-    """Reorder a list so that pending items come last.
+    """Reorder the list of the items of `kind`, such as all Runs, so that the pending ones come last.
 
     If an API is installed after the server has started, its first list is applied while the driver is running. Assigned
     items must come first, so that no item is placed before all used capacity is known.

@@ -2,11 +2,10 @@
 
 `Actuator` has the writes sent with two methods:
 
-1. `prepare`, once. It waits until nothing that the plan counts on is in doubt:
-   - The dry run of the preemptor's binding must succeed.
-   - So must the dry runs of earlier preemptions, because the plan counts on their victims and avoids their places.
-   - A preemption of lower priority whose victims the plan awaits must have ended its current try. It may spare them.
-   Then it asks for the taints, and ends the drivers' reservations that are in the way.
+1. `prepare`, once. It waits for the dry run of the preemptor's binding, which must succeed. A plan may also rely on
+   other preemptions, for example on the capacity that their victims will free. If one of those is called off, its
+   victims stay. So `prepare` waits for their dry runs too, and for the current writes of those of lower priority. Then
+   it asks for the taints, and ends the drivers' reservations that are in the way.
 2. `try_writes`, once and again for each retry. It writes the nominations and the taints, and announces the eviction in
    each victim's status. Then it checks the plan again, and only then removes the victims.
 
@@ -49,6 +48,33 @@ class TryResult(Frozen):
 
 _SUCCESS: Final = TryResult()
 _INCOMPLETE: Final = TryResult(is_incomplete=True)
+_FAILED: Final = "failed"
+"""The outcome, as the metric labels it, of a preemption in which an eviction was forbidden. It stops the others."""
+
+
+class _VictimRemoval:
+    """One try at removing a preemption's victims, whose units are removed concurrently.
+
+    The try stops if the preemption ends, if a member stops waiting, or if the API server forbids one eviction.
+    """
+
+    def __init__(self, ongoing: Ongoing, table: OngoingTable, evictor: Evictor) -> None:
+        self._ongoing = ongoing
+        self._table = table
+        self._evictor = evictor
+        self._member_count = len(ongoing.waiting)
+
+    async def remove_unit(self, eviction: Eviction) -> bool:
+        """Remove the victims of one unit. Return whether all writes succeeded."""
+        is_done = await self._evictor.remove(eviction, self._is_still_wanted)
+        if eviction.is_refused:
+            self._ongoing.label_if_unscheduled = _FAILED
+        return is_done
+
+    def _is_still_wanted(self) -> bool:
+        has_failed = self._ongoing.label_if_unscheduled == _FAILED
+        all_still_wait = len(self._ongoing.waiting) == self._member_count
+        return self._table.is_current(self._ongoing) and all_still_wait and not has_failed
 
 
 @dataclass(eq=False)
@@ -63,7 +89,7 @@ class PlanWriter:
     _validator: Validator
     _tainter: Tainter | None
     _request_review: Callable[[], None]
-    """Has all preemptions checked for a lost place. No place is given up while a dry run is in flight."""
+    """Starts a review, which ends the preemptions whose place something else has taken."""
     _call_off_if_displaced: Callable[[Ongoing], Awaitable[None]]
     """Calls a preemption off if it waits to retry a write, and its plan no longer holds."""
 
@@ -89,8 +115,16 @@ class PlanWriter:
         try:
             return await dry_run
         finally:
-            self._table.dry_runs.discard(dry_run)
-            self._request_review()
+            self._finish_dry_run(dry_run)
+
+    def _finish_dry_run(self, dry_run: DryRun) -> None:
+        """Forget a dry run, and repeat the review that it may have held up.
+
+        A review gives up no lost place while a dry run is in flight. That dry run's preemption may be what has taken
+        the place, and gives it back if the dry run fails.
+        """
+        self._table.dry_runs.discard(dry_run)
+        self._request_review()
 
     async def _wait_for_lower_priorities(self, ongoing: Ongoing) -> str:
         """Settle the preemptions of lower priority whose victims this plan awaits. Return an objection, or "".
@@ -119,7 +153,7 @@ class PlanWriter:
     def _end_reservations_of_drivers(self, ongoing: Ongoing) -> None:
         """End the reservations of lower priority that are in the way and still wait for their claims.
 
-        The reservations of callers are protected like victims, so they end only after the last check.
+        A caller that loses its reservation is harmed like a victim, so `try_writes` ends those only with the victims.
         """
         in_the_way = self._validator.yielding_reservations(ongoing.plan)
         of_drivers = [reservation for reservation in in_the_way if not reservation.is_callers]
@@ -168,26 +202,15 @@ class PlanWriter:
 
     async def _remove_victims(self, ongoing: Ongoing) -> bool:
         """Evict the victims for as long as the preemptor needs all of them. Return whether all writes succeeded."""
-        member_count = len(ongoing.waiting)
-
-        async def remove(eviction: Eviction) -> bool:
-            is_done = await self._evictor.remove(eviction, is_wanted)
-            if eviction.is_refused:
-                ongoing.label_if_unscheduled = "failed"
-            return is_done
-
-        def is_wanted() -> bool:
-            # The units are removed concurrently. `remove` sets this label once the API server has forbidden one.
-            is_any_refused = ongoing.label_if_unscheduled == "failed"
-            all_still_wait = len(ongoing.waiting) == member_count
-            return self._table.is_current(ongoing) and all_still_wait and not is_any_refused
-
-        return await for_each(ongoing.evictions, remove)
+        removal = _VictimRemoval(ongoing, self._table, self._evictor)
+        return await for_each(ongoing.evictions, removal.remove_unit)
 
     async def find_objection(self, ongoing: Ongoing) -> str:
         """Return why a preemption's plan no longer holds, or ""."""
         pause = ShortSteps(self._reader.clock)
-        may_have_evicted = not ongoing.is_writing or ongoing.has_committed_eviction
+        # Once the writes are over, `ongoing.evictions` is emptied, and no longer shows that a victim was removed.
+        are_writes_over = not ongoing.is_writing
+        may_have_evicted = are_writes_over or ongoing.has_committed_eviction
         return await self._validator.objection(
             ongoing.preemptor, ongoing.plan, ongoing.profile, pause, may_have_evicted=may_have_evicted
         )

@@ -12,7 +12,7 @@ requests, as its *warmth*:
 - ALL_DEVICES: every device has been, so no allocation makes the Site cold again.
 """
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Container, Iterator, Sequence
 from math import inf
 from typing import Final
 
@@ -69,7 +69,7 @@ def _extra_claims(item: Item, view: View) -> list[Claim | None]:
 
 def _warm_up_claims(claims: Sequence[Claim], view: View) -> Iterator[None]:
     """Compile the selectors of these claims, and evaluate them on each Site that is not warmed up for them yet."""
-    # The view is valid only until the first yield, so everything is read from it now.
+    # The view is valid only until the first yield, so it is not used after these lines.
     index = view.index(DeviceIndex)
     layout = index.layout(view)
     classes = dict(index.classes)
@@ -82,26 +82,33 @@ def _warm_up_claims(claims: Sequence[Claim], view: View) -> Iterator[None]:
     if not cold_site_numbers:
         return
 
-    # The cycle rejects too many or too long selectors, and a missing class, without evaluating anything.
+    # The cycle evaluates nothing in three cases, and neither does the warm-up. The last is known only after compiling.
     options = _all_options(shape)
     selector_lists = selectors_of(claims, classes)
-    if is_oversized(selector_lists) or any(option.device_class not in classes for option in options):
+    has_too_much_text = is_oversized(selector_lists)
+    if has_too_much_text or _lacks_class(options, classes):
         return
-
     yield from _compile_selectors(selector_lists)
-    if cost_limit.excess(claims, classes):
-        return  # the selectors are too expensive, so the cycle will not evaluate them either
+    is_too_slow_to_evaluate = bool(cost_limit.excess(claims, classes))
+    if is_too_slow_to_evaluate:
+        return
 
     enough_devices = _devices_that_end_the_search(shape, options)
     for site_number in cold_site_numbers:
         site = sites[site_number]
         wanted_devices = enough_devices if len(site.devices) <= _FEW_DEVICES else inf
-        # The search is never run. It only evaluates single devices. `usage` may be switched to any view, which does no
-        # harm: it only decides how many verdicts are cached.
-        search = DeviceSearch(shape, classes, site, index.usage.uses, steps=0)
+        # Other Pods' cycles change these allocations between the steps. At worst, the warm-up then stops at another
+        # device than the Pod's cycle will, which evaluates the rest itself.
+        allocations = index.usage.uses
+        search = DeviceSearch(shape, classes, site, allocations, steps=0)  # never run, only asked about single devices
         for option in options:
             yield from _evaluate_option(search, site, option, wanted_devices)
         warmth[site_number] = ALL_DEVICES if wanted_devices == inf else FIRST_FREE
+
+
+def _lacks_class(options: Sequence[Option], classes: Container[str]) -> bool:
+    """Whether an option names a DeviceClass that does not exist."""
+    return any(option.device_class not in classes for option in options)
 
 
 def _all_options(shape: Sequence[Requests]) -> list[Option]:
@@ -115,11 +122,20 @@ def _all_options(shape: Sequence[Requests]) -> list[Option]:
 
 def _compile_selectors(selector_lists: Collection[Selectors]) -> Iterator[None]:
     if any(selector_lists):
-        compile_device_selector("true")  # loads the library, which must not count as this Pod's work
+        _load_cel_library()
     distinct_expressions = frozenset().union(*selector_lists)
     for expression in distinct_expressions:
         yield
         compile_device_selector(expression)
+
+
+def _load_cel_library() -> None:
+    """Have the first compilation import the large CEL library.
+
+    Call this before the first yield: the time after it counts against the share that the Pod's namespace has for
+    warm-ups (`placement.cycle.warm_ups`).
+    """
+    compile_device_selector("true")
 
 
 def _devices_that_end_the_search(shape: Sequence[Requests], options: Sequence[Option]) -> float:
@@ -146,11 +162,14 @@ def _evaluate_option(search: DeviceSearch, site: Site, option: Option, wanted_de
     free_matches = 0
     for device in site.devices:
         yield
-        if search.selects(option, device) is not True:
+        verdict = search.selects(option, device)  # this call fills the cache
+        is_match = verdict is True  # the verdict can also be the message of an error
+        if not is_match:
             continue
         if device.counters:
             continue  # picking another device may use up those counters, so this one may not stay available
-        if search.obstacle(option, device):
+        why_unusable = search.obstacle(option, device)  # for example, the device is in use
+        if why_unusable:
             continue
         free_matches += 1
         if free_matches == wanted_devices:
