@@ -11,10 +11,14 @@ is removed, changes, or times out.
 The member that has the turn leaves the unschedulable pool, and passes through the other sub-queues like any key:
 
 1. `clear_class` gives it the turn, and activates it.
-2. When it is popped, `try_to_join_class` sends it back if its class has been blocked again meanwhile. Any other popped
-   key joins its waiting class there without an attempt, unless that very key was activated.
+2. When it is popped, `try_to_join_class` returns it to the pool if its class has been blocked again meanwhile.
 3. If it is reserved, `record_success` gives the turn to the next member. If it is rejected, `pass_turn_on` ends the
    turn, and `block_class` blocks the class.
+
+A popped key that has no turn, such as a new Pod, joins its class in the pool without an attempt, if that class waits.
+A key that was activated by itself, for example because its item has changed, is always tried.
+
+A key whose wait says nothing about equal keys, such as one that is not eligible, waits in *a class of its own*.
 
 Members that are never tried still need a status that says why they wait. `take_unreported` hands them out. While a
 class is clear, its members may be placed in a moment, so they are set aside as `newcomers` until it is blocked again.
@@ -63,15 +67,15 @@ class ClassProbe:
     def refresh_signature(self, entry: Entry, now: float) -> None:
         """Recompute the signature of a key that is not waiting as unschedulable. If it changed, end the key's turn.
 
-        Signatures are expensive to compute. If the key has no class to join, as a Pod has none while only gangs wait,
-        the signature is left unset until `ensure_signature` needs it.
+        Signatures are expensive to compute. If no class waits that the key could join, the signature is left unset
+        until `ensure_signature` needs it. For example, a Pod cannot join a class of gangs.
         """
         signature: Signature = None
         if self._queues.waiting.may_have_class_for(entry.key):
             signature = self._signature(entry.key.uid)
 
-        # A key is put in a class of its own for a single wait, so it leaves that class now.
-        if signature != entry.signature or entry.in_own_class:
+        leaves_its_class = signature != entry.signature or entry.in_own_class  # a class of its own lasts for one wait
+        if leaves_its_class:
             self.pass_turn_on(entry, now)
             entry.signature = signature
             entry.in_own_class = False
@@ -83,7 +87,7 @@ class ClassProbe:
         if key_class is None:
             return False
         if entry.must_be_tried:
-            return False  # this very key was activated, for example because its item has changed
+            return False  # the key was activated by itself
 
         has_turn = key_class.turn_holder == entry.key.uid
         if has_turn and key_class.is_clear:
@@ -95,11 +99,11 @@ class ClassProbe:
 
     def _join_class(self, entry: Entry, key_class: KeyClass, now: float) -> None:
         self._queues.enter(entry, KeyState.UNSCHEDULABLE)
-        entry.signature = key_class.signature
+        entry.signature = key_class.signature  # an equal value, of which all members share one copy
         if key_class.is_clear:
             # The key may be placed in a moment, so its status is updated only if the class is blocked again.
             key_class.newcomers.append(entry.key.uid)
-            self.clear_class(key_class, now)
+            self._start_next_turn(key_class, now)
         else:
             self._unreported[entry.key.uid] = None
 
@@ -116,7 +120,7 @@ class ClassProbe:
         """Block the class of a newly unschedulable key until an event matches `hints`."""
         key_class = self._queues.waiting.class_of(entry.key.uid)
         assert key_class is not None
-        entry.signature = key_class.signature
+        entry.signature = key_class.signature  # the shared copy, or None in a class of its own
         self._queue_status_updates(key_class, rejected=entry)
 
         self._queues.waiting.block(key_class, hints, entry.wait)
@@ -143,6 +147,10 @@ class ClassProbe:
     def clear_class(self, key_class: KeyClass, now: float) -> bool:
         """Clear a class and activate its next member, unless one is being tried. Return whether a key was activated."""
         key_class.is_clear = True
+        return self._start_next_turn(key_class, now)
+
+    def _start_next_turn(self, key_class: KeyClass, now: float) -> bool:
+        """Give the turn to the first member of a cleared class, unless one has it. Return whether a turn began."""
         if key_class.turn_holder != NOBODY:
             return False
         first_in_line = key_class.line.head()
@@ -207,7 +215,7 @@ class ClassProbe:
             return
         self._end_turn(key_class)
         if key_class.is_clear and not rejects_whole_class:
-            self.clear_class(key_class, now)
+            self._start_next_turn(key_class, now)
 
     def _end_turn(self, key_class: KeyClass) -> None:
         self._turn_deadlines.discard(key_class.turn_holder)

@@ -4,6 +4,13 @@ A fork is a private copy of the cluster state. For a step such as "10 replicas o
 another. If the eighth fits nowhere, the result has 7 placed, and the diagnosis of the eighth. A DaemonSet instead gets
 one copy on each Node that it selects. `forecast/` uses the other public methods for the Pods of its rehearsals.
 
+The *subject* is the item that a step names. What is placed for it is one of these:
+
+- *Copies*, if the step asks for a number of them. They are additional items, without a UID.
+- The subject itself, if the fork has it.
+- Otherwise a *replacement*, which is made from the step's manifest, or from a subject that a change has removed. It is
+  stored under the subject's UID, so that later steps find it.
+
 A row is the index of a candidate in the item's pool.
 """
 
@@ -59,25 +66,27 @@ class Placer:
     # --- the steps of a simulation --------------------------------------------------------------------------------
 
     async def run(self, step: Step, subject: Item) -> StepResult:
-        """Place what the step asks for, up to the first copy that does not fit. `subject` is the item that it names."""
+        """Place what the step asks for, up to the first copy that does not fit."""
         item = await self._first_item(step, subject)
-        result = StepResult(
-            step, StepName.of(subject), [item.pool], items=step.requested, caveats=_admission_caveats(item)
-        )
+        result = StepResult(step, StepName.of(subject), [item.pool], items=step.requested)
 
         # An obstacle is a verdict that does not depend on the candidates: the item has a place already, is invalid, or
-        # is refused by the API server.
+        # is refused by the API server. A refusal is left to the loop over copies, because a DaemonSet that selects no
+        # Node creates nothing.
         obstacle = self.evaluation(item).obstacle()
-        if obstacle is not None and obstacle.code is VerdictCode.PLACED:
-            return replace(result, placed=1, items_placed=1, last=self._verdict_already_placed(item))
-        # A refusal is left to the loop over copies, because a DaemonSet that selects no Node creates nothing.
         if obstacle is not None and obstacle.code is not VerdictCode.REFUSED:
-            return replace(result, last=obstacle)
+            return self._result_without_placing(result, item, obstacle)
 
-        # An item without a UID that is no copy takes the place of the subject, as when a change has removed that.
-        replaces_subject = not step.copies and not item.uid
+        is_replacement = not step.copies and not item.uid
         result = await self.with_scheduling_caveats(result, item)
-        return await self._place_all(result, item, replaced=subject if replaces_subject else None)
+        return await self._place_all(result, item, replaced=subject if is_replacement else None)
+
+    def _result_without_placing(self, result: StepResult, item: Item, obstacle: Verdict) -> StepResult:
+        """Return the result for an item that has a place already, or cannot get any."""
+        result = replace(result, caveats=_admission_caveats(item))
+        if obstacle.code is VerdictCode.PLACED:
+            return replace(result, placed=1, items_placed=1, last=self._verdict_already_placed(item))
+        return replace(result, last=obstacle)
 
     async def _first_item(self, step: Step, subject: Item) -> Item:
         """Return the first item to place: one made from a manifest, the subject itself, or a pending copy of it."""
@@ -153,20 +162,28 @@ class Placer:
         return item
 
     def _record_placement(self, placed: Placed, replaced: Item | None = None) -> None:
-        """Record a placement in the fork and in the quotas.
-
-        An item that takes the place of a `replaced` one gets the identity of that, so that later steps find it.
-        """
-        uid = placed.item.uid if replaced is None else replaced.uid
-        if replaced is not None and replaced.holds_capacity:
-            self._fork.move(replace(replaced, terms=placed.item.terms), placed.candidate, placed.assumed)
-        elif uid:
-            self._fork.place(replace(placed.item, uid=uid), placed.candidate, placed.assumed)
+        """Record a placement in the fork and in the quotas. `replaced` is the subject, if a replacement was placed."""
+        if replaced is None:
+            self._put_on_fork(placed, placed.item.uid)
+        elif replaced.holds_capacity:
+            self._move_subject(replaced, placed)
         else:
-            # No later step can refer to a copy without a UID, so it is stored in a cheaper form.
-            self._fork.place_copy(presence_of(placed.item), placed.candidate, placed.assumed)
+            self._put_on_fork(placed, replaced.uid)
         self._creator.admission.charge([placed.item])
         self._limits.placed += 1
+
+    def _put_on_fork(self, placed: Placed, uid: str) -> None:
+        if uid:
+            self._fork.place(replace(placed.item, uid=uid), placed.candidate, placed.assumed)
+        else:
+            # No later step can refer to an item without a UID, so it is stored in a cheaper form.
+            self._fork.place_copy(presence_of(placed.item), placed.candidate, placed.assumed)
+
+    def _move_subject(self, subject: Item, replacement: Placed) -> None:
+        """Let a subject that was running run on its replacement's candidate, and not only be reserved there."""
+        # The terms include the claims, and the replacement has new ones for its ephemeral volumes.
+        moved = replace(subject, terms=replacement.item.terms)
+        self._fork.move(moved, replacement.candidate, replacement.assumed)
 
     # --- DaemonSets -----------------------------------------------------------------------------------------------
 

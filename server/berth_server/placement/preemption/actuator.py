@@ -79,7 +79,13 @@ class Actuator:
         self.ongoing = self.table.by_key
         """The preemptions in progress, by the UID of the preemptor's queue key."""
         self._retry_or_hold_timers = context.timers.deadlines(self._retry_or_end)
-        """When each preemption retries its writes, or else stops holding capacity."""
+        """At most one timer for each preemption, depending on its stage:
+
+        - During a try of the writes: none.
+        - Between two tries: when it retries.
+        - After the writes, while it awaits items: none.
+        - After the last awaited item has gone: when it stops holding the capacity.
+        """
         self.keys_giving_way = context.timers.deadlines(self.wake)
         """The keys that must not preempt for the moment, because a higher priority has taken over their victims."""
 
@@ -110,7 +116,13 @@ class Actuator:
         """
         candidates = self._reader.state.candidates
         candidate_names = {member.item.uid: candidates[member.candidate].name for member in plan.placed}
-        inherits_victims = self._end_earlier_preemptions(preemptor, plan)
+        earlier = self.ongoing.get(subject_of(preemptor).uid)
+        has_victims = bool(plan.victims)
+        if earlier is not None and not plan.victims:
+            # The plan only continues the earlier one. The metric counts the two once, when the new one ends.
+            has_victims = earlier.has_victims
+            earlier.has_victims = False
+        self._end_earlier_preemptions(preemptor)
         self._nominate_members(preemptor, candidate_names, message)
 
         evictions = [build_unit_eviction(self._reader, unit, preemptor, plan, cause) for unit in plan.victims]
@@ -121,23 +133,15 @@ class Actuator:
         ongoing = self._add_record(preemptor, plan, profile)
         ongoing.evictions = evictions
         ongoing.is_writing = True
-        ongoing.has_victims = bool(plan.victims) or inherits_victims
+        ongoing.has_victims = has_victims
         self._start_first_try(ongoing)
         return ongoing
 
-    def _end_earlier_preemptions(self, preemptor: Item | ReadyTree, plan: Preemption) -> bool:
-        """End the preemptions that a new plan replaces. Return whether the plan continues one that had victims."""
-        inherits_victims = False
+    def _end_earlier_preemptions(self, preemptor: Item | ReadyTree) -> None:
+        """End the preemptions that a new plan replaces."""
         for earlier in self._find_earlier_preemptions(preemptor):
-            if earlier.uid != subject_of(preemptor).uid:
-                self.end(earlier, "its group has changed")
-                continue
-            if not plan.victims:
-                # The new plan only continues the earlier one, so the metric counts the two once.
-                inherits_victims = earlier.has_victims
-                earlier.has_victims = False
-            self.end(earlier, DID_NOT_FIT)
-        return inherits_victims
+            is_of_same_key = earlier.uid == subject_of(preemptor).uid
+            self.end(earlier, DID_NOT_FIT if is_of_same_key else "its group has changed")
 
     def _find_earlier_preemptions(self, preemptor: Item | ReadyTree) -> list[Ongoing]:
         """Return the preemptions of the preemptor's key and of its pending members, each once."""
@@ -161,11 +165,11 @@ class Actuator:
     def _drop_place_kept_for_caller(self, item: Item) -> None:
         """Drop the hold that kept an item's place between two calls of its caller. The new plan replaces that hold.
 
-        Suppose the hold stayed, and the plan were called off. The hold would then call off the other plans that count
-        on the same victims too, and all would start again for ever.
+        If the hold stayed, it would outlive a plan that is called off, and take the place from the other plans that
+        count on the same victims. Those would be called off too, and all would start again for ever.
         """
-        hold_key = Hold("").related(item).key  # the key depends only on the item, not on the candidate
-        self._reader.state.remove_related(hold_key)
+        retry_hold = Hold(candidate="", cause=HoldCause.RETRY)  # the candidate is no part of a hold's key
+        self._reader.state.remove_related(retry_hold.related(item).key)
 
     def _add_record(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str) -> Ongoing:
         waiting = {member.item.uid for member in plan.placed}
@@ -217,33 +221,46 @@ class Actuator:
         self._tasks.start(run(), f"preempt for {ongoing.uid}")
 
     def _handle_result(self, ongoing: Ongoing, result: TryResult) -> None:
-        """Decide after a try of the writes: retry them, call the preemption off, or wait for the victims to go."""
-        # Read this first, because `_conclude_evictions` empties the list that it comes from.
+        """Decide what follows a try of the writes. The preemption may have ended during the try."""
         has_evicted = ongoing.has_committed_eviction
         if has_evicted or ongoing.has_refused_eviction:
             self._count_repeat(ongoing)
 
-        if result.is_incomplete and self._may_retry(ongoing):
+        has_unsent_writes = result.is_incomplete
+        if result.is_success:
+            self._finish_writing(ongoing, has_evicted=has_evicted)
+        elif has_unsent_writes and self._may_retry(ongoing):
             self._set_timer(ongoing, RETRY_SECONDS[ongoing.failures])
             ongoing.failures += 1
-            return
+        elif has_evicted:
+            self._call_off_remaining_evictions(ongoing, result)
+        else:
+            self._call_off_whole_preemption(ongoing, result)
 
-        # If this key would plan again before a higher priority that needs the same victims, it lets that one go first.
-        spares_all_victims = bool(result.objection) and not has_evicted
-        if spares_all_victims and self._is_ahead_of_higher_priority(ongoing):
+    def _finish_writing(self, ongoing: Ongoing, *, has_evicted: bool) -> None:
+        self._conclude_evictions(ongoing)
+        if self.table.is_current(ongoing):
+            self._begin_to_wait(ongoing, has_evicted=has_evicted)
+
+    def _call_off_remaining_evictions(self, ongoing: Ongoing, result: TryResult) -> None:
+        """Stop a preemption that has evicted already. It does not end, so that it keeps what it has freed."""
+        self._conclude_evictions(ongoing)
+        if self.table.is_current(ongoing):
+            self._record_call_off(ongoing, result)
+            self._begin_to_wait(ongoing, has_evicted=True)
+
+    def _call_off_whole_preemption(self, ongoing: Ongoing, result: TryResult) -> None:
+        """End a preemption that has evicted nobody, and let its preemptor plan again."""
+        if result.objection and self._is_ahead_of_higher_priority(ongoing):
             self.keys_giving_way.set(ongoing.uid, self._reader.clock.monotonic() + GIVE_WAY_SECONDS)
         self._conclude_evictions(ongoing)
-        if not self.table.is_current(ongoing):
-            return
-
-        if not result.is_success:
+        if self.table.is_current(ongoing):
             why = self._record_call_off(ongoing, result)
-            # A preemption that has evicted already does not end, so that it keeps what it has freed.
-            if not has_evicted:
-                self.end(ongoing, f"called off: {why}")
-                self.wake(ongoing.uid)
-                return
+            self.end(ongoing, f"called off: {why}")
+            self.wake(ongoing.uid)
 
+    def _begin_to_wait(self, ongoing: Ongoing, *, has_evicted: bool) -> None:
+        """Go on from the writes to waiting for the victims to go."""
         if has_evicted:
             self._telemetry.metrics.preemption_budget_violations.inc(ongoing.plan.cost.violations)
         self._displace_lower_nominees(ongoing.plan)
@@ -385,7 +402,9 @@ class Actuator:
 
     def _give_up_lost_place(self, ongoing: Ongoing, why: str) -> None:
         self.end(ongoing, why)
-        self.wake(ongoing.uid, skip_backoff=bool(ongoing.awaited))
+        # A preemptor that awaits victims has a long backoff, which only its last victim would have cut short.
+        has_long_backoff = bool(ongoing.awaited)
+        self.wake(ongoing.uid, skip_backoff=has_long_backoff)
 
     def end(self, ongoing: Ongoing, why: str, result: str = "") -> None:
         """Stop holding capacity for a preemption, and call off its remaining evictions.
@@ -399,8 +418,7 @@ class Actuator:
         if self._tainter is not None:
             self._tainter.release(ongoing.tainted)
 
-        # During a try there is no timer, and the try's task concludes the evictions when it ends. A preemption with a
-        # timer is between two tries, or has written, so it has no such task.
+        # Between two tries, no task is left to conclude the evictions. During a try, `_handle_result` will do that.
         if ongoing.uid in self._retry_or_hold_timers:
             self._retry_or_hold_timers.cancel(ongoing.uid)
             self._conclude_evictions(ongoing)

@@ -4,6 +4,10 @@ A reservation makes progress in two ways:
 
 - Less of its capacity is in use than ever before. For example, 6 of the 8 GPUs that it keeps are free, up from 5.
 - The earliest start that was ever expected for it is still ahead. Until then it waits according to plan.
+
+The time without progress is counted in two ways. A *hard* reservation blocks other items, so its time is charged to the
+candidates that it keeps, in `Patience`. Those counts outlive the reservation: the next one of the same priority goes on
+from them. A *soft* reservation blocks nobody. It is timed by itself, and only to give the next gang a turn.
 """
 
 from math import inf
@@ -27,11 +31,7 @@ class StandingProgress(Mutable):
     is_soft: bool
     review_at: float
     counted_until: float
-    """From when the next check counts the time without progress.
-
-    For a hard reservation that is the last check, which has added the earlier time to `Patience`. For a soft one it is
-    the last progress.
-    """
+    """The time up to here is accounted for: it has led to progress, or has been charged to the candidates."""
     lowest_share_in_use: float
     """The lowest share of the kept capacity that was in use so far."""
     earliest_start: float
@@ -43,30 +43,32 @@ class StandingProgress(Mutable):
         self.counted_until = now
 
     def record_check(self, standing: Standing, outlook: Outlook, patience: Patience, now: float) -> float:
-        """Record the latest outlook, and return for how many seconds the reservation has made no progress.
+        """Record the latest outlook, and return for how many seconds the reservation has made no progress."""
+        is_new_low = outlook.share_in_use < self.lowest_share_in_use
+        self.lowest_share_in_use = min(self.lowest_share_in_use, outlook.share_in_use)
+        self.earliest_start = min(self.earliest_start, now + outlook.wait)
+        if is_new_low or self._has_waited_according_to_plan():
+            self._record_progress(standing, patience, now)
 
-        For the hard form, that is the longest time for which one of its candidates was kept in vain, by any owner of
-        that priority.
-        """
-        has_advanced = self._record_outlook(outlook, now)
-        if has_advanced:
-            self.counted_until = now
         if standing.is_soft:
-            # The soft form blocks nobody, so no candidate is charged. It is timed only to give the next gang a turn.
             return now - self.counted_until
+        return self._charge_candidates(standing, patience, now)
 
-        if has_advanced:
+    def _has_waited_according_to_plan(self) -> bool:
+        """Whether some of the time that is not yet accounted for lies before the earliest expected start.
+
+        For example, after a check at 60 s and with a start expected at 70 s, the check at 90 s still finds progress.
+        """
+        return self.counted_until < self.earliest_start < inf
+
+    def _record_progress(self, standing: Standing, patience: Patience, now: float) -> None:
+        """Set the time without progress back to zero."""
+        self.counted_until = now
+        if not standing.is_soft:
             patience.renew(standing.kept, standing.priority)
+
+    def _charge_candidates(self, standing: Standing, patience: Patience, now: float) -> float:
+        """Add the time since `counted_until` to the count of each kept candidate, and return the highest count."""
         seconds_in_vain = patience.spend(standing.kept, standing.priority, since=self.counted_until, now=now)
         self.counted_until = now
         return seconds_in_vain
-
-    def _record_outlook(self, outlook: Outlook, now: float) -> bool:
-        """Update the best values so far, and return whether the reservation has made progress."""
-        self.earliest_start = min(self.earliest_start, now + outlook.wait)
-        # This is true once more in the first check after the expected start, because the time up to it went to plan.
-        is_start_ahead = self.counted_until < self.earliest_start < inf
-
-        is_new_low = outlook.share_in_use < self.lowest_share_in_use
-        self.lowest_share_in_use = min(self.lowest_share_in_use, outlook.share_in_use)
-        return is_new_low or is_start_ahead

@@ -6,6 +6,8 @@ may be *blockers*, which keep the member away by something else, such as a host 
 1. Find the blockers that must go.
 2. Subtract what the blockers free from what the row lacks, and list the covers of the rest.
 3. Check the smallest of these covers with all filters.
+
+That is costly, so the search for a single item first asks `is_hopeless`, and skips the rows that no eviction opens.
 """
 
 from collections.abc import Collection, Hashable, Sequence
@@ -83,14 +85,32 @@ class CoverFinder:
             return self._cover_deficit(request.row, deficit, [])
         return self._cover_deficit(request.row, deficit, request.admitted(self._scenario.units.on(candidate)))
 
+    async def is_hopeless(self, member: Placed, row: int) -> bool:
+        """Whether no eviction can lift what keeps the only member off a row. It takes one cycle at most."""
+        scenario = self._scenario
+        if await scenario.blockers.find(member.item, member.candidate):
+            return False  # evicting a blocker may help
+        if self._rejecting_filters(member.item, row) & scenario.units.rules.blocking_filters:
+            return True  # only the eviction of a blocker ends such a rejection, and there is none to evict
+
+        local_units = scenario.units.on(member.candidate)
+        if not local_units:
+            return True
+        if any(map(_may_reach_other_rows, local_units)):
+            return False  # removing all units would prove nothing, because the member may fit with fewer removed
+        capacity_codes = self._shapes[member.item.uid].capacity_codes
+        rejection_without_units = await scenario.find_rejection(local_units, (), member, capacity_codes)
+        return self._is_something_still_in_the_way(member, rejection_without_units)
+
     def _cover_deficit(self, row: int, deficit: Deficit, units: list[Unit]) -> RowCovers:
-        """Return the sets among `units` that free a row's deficit. A cached result counts as a work of 1."""
+        """Return the sets among `units` that free a row's deficit."""
         key = (row, deficit, *units)
         if key in self._cached_covers:
             return self._cached_covers[key]
-        offers = [(unit, self._capacity.freed_by(unit)[row]) for unit in reversed(units)]
+        least_important_first = reversed(units)
+        offers = [(unit, self._capacity.freed_by(unit)[row]) for unit in least_important_first]
         covers = Covers(deficit, offers)
-        self._cached_covers[key] = RowCovers(covers.minimal, covers.complete, work=1)
+        self._cached_covers[key] = RowCovers(covers.minimal, covers.complete, work=1)  # a repeat is only a lookup
         return RowCovers(covers.minimal, covers.complete, work=1 + len(units) + covers.steps)
 
     async def _find_with_filters(self, request: CoverRequest, member: Placed, deficit: Deficit) -> RowCovers:
@@ -155,20 +175,19 @@ class CoverFinder:
         everything = {*local_units, *by_topology}
 
         # Removing everything can also remove what the member has affinity to, so try the likely blockers alone too.
-        rejection = None
+        last_rejection = None
         for removed in (everything, likely_blockers):
             if removed:
-                rejection = await self._rejection_without(removed, request, member)
-                if rejection is None:
+                last_rejection = await self._rejection_without(removed, request, member)
+                if last_rejection is None:
                     return removed
 
-        # Last, try keeping one of the likely blockers at a time.
-        needs_more_removed = self._could_more_removals_help(member, rejection)
-        for kept in local_units:
-            if kept not in likely_blockers:
-                continue
-            if needs_more_removed and len(kept.items) == 1:
-                continue  # if still more must go, such as a hold, it cannot help to keep a unit that runs only here
+        # The member may even need one of the likely blockers, so try keeping one at a time.
+        worth_keeping = [unit for unit in local_units if unit in likely_blockers]
+        if self._is_something_still_in_the_way(member, last_rejection):
+            # Too little is gone from this row, so keeping a unit can help only through its items on other rows.
+            worth_keeping = [unit for unit in worth_keeping if _may_reach_other_rows(unit)]
+        for kept in worth_keeping:
             removed = likely_blockers - {kept}
             if removed and await self._rejection_without(removed, request, member) is None:
                 return removed
@@ -181,24 +200,6 @@ class CoverFinder:
         capacity_codes = self._shapes[member.item.uid].capacity_codes
         return await self._scenario.find_rejection([*request.victims, *removed], request.placed, member, capacity_codes)
 
-    async def is_hopeless(self, member: Placed, row: int) -> bool:
-        """Whether no eviction can lift what keeps the only member off a row. It takes one cycle at most."""
-        scenario = self._scenario
-        if await scenario.blockers.find(member.item, member.candidate):
-            return False  # evicting a blocker may help
-        if self._rejecting_filters(member.item, row) & scenario.units.rules.blocking_filters:
-            return True  # only the eviction of a blocker ends such a rejection, and there is none to evict
-
-        local_units = scenario.units.on(member.candidate)
-        if not local_units:
-            return True
-        if any(len(unit.items) > 1 for unit in local_units):
-            return False  # without the group's members elsewhere, a spread constraint may be harder to meet here
-        capacity_codes = self._shapes[member.item.uid].capacity_codes
-        rejection = await scenario.find_rejection(local_units, (), member, capacity_codes)
-        # All evictable units of the row are gone, so it is hopeless if the filters want still more to go.
-        return self._could_more_removals_help(member, rejection)
-
     def _rejecting_filters(self, item: Item, row: int) -> set[str]:
         """Return the names of the filters that reject a member on a row before any eviction."""
         reasons = self._scenario.context.profile_of(item).reasons
@@ -209,11 +210,22 @@ class CoverFinder:
                 names.add(plugin_name)
         return names
 
-    def _could_more_removals_help(self, member: Placed, rejection: CandidateGone | Rejected | None) -> bool:
-        """Whether removing further items could end a rejection."""
+    def _is_something_still_in_the_way(self, member: Placed, rejection: CandidateGone | Rejected | None) -> bool:
+        """Whether a rejection is caused by an item or a hold that remains, as a taken host port is.
+
+        That is not so if something is missing, such as a Pod to which the member has affinity.
+        """
         if not isinstance(rejection, Rejected):
             return False
         return rejection.code in self._scenario.context.profile_of(member.item).resolvable
+
+
+def _may_reach_other_rows(unit: Unit) -> bool:
+    """Whether the unit has several items, so that its eviction may remove some from other rows too.
+
+    That can hurt: with fewer matching Pods in other zones, a spread constraint allows fewer in this zone.
+    """
+    return len(unit.items) > 1
 
 
 def _has_terms(unit: Unit) -> bool:
