@@ -175,9 +175,25 @@ class Election:
 
     def _duration_to_propose(self, now: float, extra: float) -> int:
         """Return a lease duration that is long enough for future writes, and outlasts the writes in flight."""
-        for_future_writes = self._wanted_duration() + extra
+        for_future_writes = self._duration_for_usual_writes() + extra
         for_writes_in_flight = self._writes_end_at + self.timing.margin - now
         return ceil(max(for_future_writes, for_writes_in_flight))
+
+    def _duration_for_usual_writes(self) -> float:
+        """Return the configured duration, or a longer one if binds would fail between two slow renewals."""
+        timing = self.timing
+        if self._are_renewals_fast_enough():
+            return timing.lease
+        # `lease_for` adds the time of a write and the margin. So writes can start until the renew deadline.
+        return max(timing.lease, timing.lease_for(window=timing.renew))
+
+    def _are_renewals_fast_enough(self) -> bool:
+        """Whether the configured duration lets writes start from one renewal's sending until the next is confirmed."""
+        timing = self.timing
+        # The next renewal is sent after the retry period or once the first is confirmed, and probably takes as long.
+        next_sent_after = max(timing.retry, self._renewal_seconds)
+        next_confirmed_after = next_sent_after + self._renewal_seconds
+        return timing.lease_for(window=next_confirmed_after) <= timing.lease
 
     def admit_write(self, now: float, extra: float = 0.0) -> bool:
         """Admit a write with `extra` seconds if it will end before another replica can lead. Else return False.
@@ -195,10 +211,11 @@ class Election:
 
     def covered_extra_seconds(self) -> float:
         """Return the extra seconds for a write that the Lease covers, even if an unanswered renewal is applied."""
-        confirmed = 0.0 if self.record is None else self.record.duration
-        unanswered = [sent.duration for sent in self._sent_by_renew_time.values() if sent.sent_at >= self._renewed_at]
+        last_seen = 0.0 if self.record is None else self.record.duration
+        proposals = self._sent_by_renew_time.values()
+        last_confirmed_and_later = [sent.duration for sent in proposals if sent.sent_at >= self._renewed_at]
         # The Lease may end up with any of these durations, so only the shortest is certain.
-        shortest = min([confirmed, *unanswered])
+        shortest = min([last_seen, *last_confirmed_and_later])
         return max(0.0, shortest - self.timing.lease)
 
     def leader(self, now: float) -> LeaseRecord | None:
@@ -230,22 +247,6 @@ class Election:
     @property
     def _gives_up_at(self) -> float:
         return self._renewed_at + self.timing.renew
-
-    def _wanted_duration(self) -> float:
-        """Return the lease duration to state: the configured duration, or a longer one while renewals are slow."""
-        timing = self.timing
-
-        # Writes must be able to start from the sending of one renewal until the next renewal is confirmed. The next
-        # renewal is sent after the retry period or once the first is confirmed, and probably takes as long again.
-        next_sent_after = max(timing.retry, self._renewal_seconds)
-        next_confirmed_after = next_sent_after + self._renewal_seconds
-        needed_duration = timing.lease_for(window=next_confirmed_after)
-        if needed_duration <= timing.lease:
-            return timing.lease
-
-        # With the configured duration, binds would fail between two slow renewals. So state a duration that lets
-        # writes start until the renew deadline.
-        return max(timing.lease, timing.lease_for(window=timing.renew))
 
     def _is_free(self, known: LeaseRecord, now: float) -> bool:
         """Whether this replica may write the Lease: it has no holder, is this replica's own, or has expired."""

@@ -4,7 +4,11 @@ For example, a caller has reserved 6 of the 8 cpu of a Node. kube-scheduler sees
 Pod of 4 cpu. The guard rejects it. A hold is a reservation, or one of the records of `state.holds`.
 
 The other scheduler has run its own filters, and remains the authority on them. It only lacks Berth's holds. So the
-guard runs the filters through which a hold can reject, and keeps only the rejections that a hold explains.
+guard runs the filters through which a hold can reject, and keeps only the rejections that a hold explains:
+
+- `_rejected_only_by_holds` proves that, by running the filters again without the holds.
+- On a row with a hold, a shortage needs no proof. A preemption may have evicted a *victim* there for the hold. Berth
+  may still count the victim's use, while the other scheduler has seen it go and would take what it has freed.
 
 A row is the index of a candidate in the pool. A code is the number of a rejection reason, or 0 for none.
 """
@@ -65,15 +69,16 @@ class HoldGuard:
     def rejections(
         self, item: Item, view: View, rows: Rows, holds: list[HeldRow], gone: Collection[str]
     ) -> Iterator[tuple[str, Rows]]:
-        """Yield each reason with the rows that it applies to. `view` lacks the items with the UIDs `gone`."""
+        """Yield each reason with the rows that it applies to.
+
+        `gone` has the UIDs of the items that the other scheduler plans to evict. `view` already lacks them.
+        """
         if not holds:
             return
         filters = self._filters
         held_rows = _rows_with_hold(view, rows, holds)
 
         yield CONFLICTS, self._rejected_only_by_holds(filters.conflicts, item, view, rows, holds, gone)
-        # The other scheduler may see a victim go before Berth does. So on a held row, a shortage counts even if Berth
-        # still blames the victim for it.
         yield CLAIMED, self._short_of_devices_or_volumes(item, view, held_rows)
         # A held device or volume can also be missing on other rows, if several candidates reach it.
         yield CLAIMED, self._rejected_only_by_holds(filters.claims, item, view, rows, holds, gone)
@@ -96,14 +101,18 @@ class HoldGuard:
                 holds.append((row_of_uid[candidate_uid], reservation.item))
         return holds
 
-    def _short_of_devices_or_volumes(self, item: Item, view: View, rows: Rows) -> Rows:
+    def _short_of_devices_or_volumes(self, item: Item, view: View, held_rows: Rows) -> Rows:
+        """Return the rows on which others use the devices or volumes that the item needs.
+
+        Those are the rejections that an eviction could end. No hold explains any other, such as a missing claim.
+        """
         claim_filters = self._filters.claims
-        codes = self._run_filters(claim_filters, item, view, rows)
-        codes_that_evictions_lift = list(claim_filters.resolvable)
-        short_rows: Rows = rows[np.isin(codes, codes_that_evictions_lift)]
+        codes = self._run_filters(claim_filters, item, view, held_rows)
+        shortage_codes = list(claim_filters.resolvable)
+        short_rows: Rows = held_rows[np.isin(codes, shortage_codes)]
         return short_rows
 
-    def _short_of_held_resources(self, item: Item, view: View, rows: Rows, holds: list[HeldRow]) -> Rows:
+    def _short_of_held_resources(self, item: Item, view: View, held_rows: Rows, holds: list[HeldRow]) -> Rows:
         """Return the rows that have too little of a resource that a hold needs too.
 
         No other resource is compared, because the other scheduler may be configured to ignore it.
@@ -114,8 +123,8 @@ class HoldGuard:
             held_resources.update(resource for resource, _amount in requests)
 
         competing = tuple((resource, amount) for resource, amount in item.requests if resource in held_resources)
-        codes = self._run_filters(self._filters.capacity, replace(item, requests=competing), view, rows)
-        short_rows: Rows = rows[codes != FEASIBLE]
+        codes = self._run_filters(self._filters.capacity, replace(item, requests=competing), view, held_rows)
+        short_rows: Rows = held_rows[codes != FEASIBLE]
         return short_rows
 
     def _rejected_only_by_holds(

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from berth_server.groups.model.absent import has_non_job_controller
-from berth_server.groups.model.assembly import IncompleteReason, InvalidTree, members_below, root_of
+from berth_server.groups.model.assembly import IncompleteReason, IncompleteTree, members_below, root_of
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import next_wave
 from berth_server.groups.model.readiness import Count, UpperBound, describe_missing_members
@@ -84,7 +84,7 @@ class TreeCompleteness:
     def why_incomplete(self, top: Group) -> WhyIncomplete | None:
         """Return why the tree is incomplete, or None if it is worth an attempt."""
         root = root_of(self._state, top)
-        if not isinstance(root, (Group, InvalidTree)):  # a parent is missing
+        if isinstance(root, IncompleteTree):  # a parent is missing, or Berth cannot honour a declared gang
             return WhyIncomplete(root.why.value, root.message)
 
         if top.uid in self._gate_waits:
@@ -94,9 +94,10 @@ class TreeCompleteness:
                 return WhyIncomplete(IncompleteReason.GATED.value, message)
             self.cancel_gate_wait(top.uid)
 
-        if root is not top or fault_of(self._state, top):
+        is_too_deep_or_cyclic = root is not top  # in any other tree, the topmost group is the root
+        if is_too_deep_or_cyclic or fault_of(self._state, top):
             return None  # the tree is invalid, which its attempt reports
-        lack_of_members = describe_missing_members(self._state, top, self._most_members)
+        lack_of_members = describe_missing_members(self._state, top, self._count_members)
         if not lack_of_members:
             lack_of_members = self._why_more_may_arrive(top)
         if lack_of_members:
@@ -110,19 +111,20 @@ class TreeCompleteness:
                 return member
         return None
 
-    def _most_members(self, leaf: Group) -> Count:
-        """Return an upper bound on the members that count toward a PodGroup's minimum (`Wave.size`).
+    def _count_members(self, leaf: Group) -> Count:
+        """Count what a PodGroup has toward its minimum. The count may be too high, but is never too low."""
+        # This needs no pass over the members. Those that have succeeded may count even after their deletion.
+        existing_or_done = self._state.groups.size(leaf) + most_done(self._state, leaf)
+        if existing_or_done < leaf.minimum and self._may_have_absent_members(leaf):
+            return next_wave(self._state, leaf)  # the slow, exact count, which includes the absent members
+        return UpperBound(existing_or_done)
 
-        Most groups need no pass over their members for it.
+    def _may_have_absent_members(self, leaf: Group) -> bool:
+        """Whether the gang may have started, and then been scaled down by an operator.
+
+        The members that nobody will create are then *absent*, and count toward the minimum. For example, a gang of 4
+        that was scaled down to 2 loses a Pod. Its replacement must not wait for two more.
         """
-        # Members that have succeeded may count toward the minimum even after their deletion.
-        most = self._state.groups.size(leaf) + most_done(self._state, leaf)
-        if most < leaf.minimum and self._may_be_started_run_of_operator(leaf):
-            return next_wave(self._state, leaf)  # count exactly, because a run that has started may do without some
-        return UpperBound(most)
-
-    def _may_be_started_run_of_operator(self, leaf: Group) -> bool:
-        """Whether some of a PodGroup's members wait, but not all, and those that wait belong to an operator."""
         waiting_uids = self._waiting.uids_in(leaf)
         waits_in_part = 0 < len(waiting_uids) < self._state.groups.size(leaf)
         return waits_in_part and all(has_non_job_controller(self._state.items[uid]) for uid in waiting_uids)

@@ -77,7 +77,9 @@ class Requeuer:
             wait = Wait(WaitReason.ERROR, repr(error))
         finally:
             self._count_failure(attempt.result.code, wait)
-            if wait is not None:
+            if wait is not None and is_left_to_caller(wait):
+                self._withdraw_nominations(attempt.uid, wait)  # the status already has the result of the caller's Plan
+            elif wait is not None:
                 self._report(attempt, wait)
             self._queue.done(attempt.number, wait, self._reader.clock.monotonic())
             self._reporter.schedule_messages()
@@ -106,34 +108,37 @@ class Requeuer:
                 return None
             case Done.INVALID | Done.CANCELLED:
                 return await self._write_terminal_status(attempt.uid, result.cause, result.detail)
-            case Done.RESERVED | Done.NOTHING:
-                return self._abort_unfinished(attempt)
+            case Done.NOTHING:  # Done without Plan
+                return Wait(WaitReason.ERROR)
+            case Done.RESERVED:  # Done without Bind
+                return self._abort_unbound(attempt)
 
     def _finish_tree(self, attempt: Attempt) -> Wait | None:
-        """Finish the attempt of a tree, and update its key. Return why the key waits, or None if it leaves the queue.
-
-        Each reserved member has a child attempt with the result of its bind. The tree gets the worst of those results.
-        """
+        """Finish a tree's attempt and update its key. Return why the key waits, or None if it leaves the queue."""
         key = self._groups.key(attempt.uid)  # None if no member is left to place now
         if key is not None:
             # The tree's rank depends on which members are bound.
             self._queue.rekey(key, self._reader.clock.monotonic())
-        outcome = attempt.result.outcome
-        members = attempt.parts.values()
-        if isinstance(outcome, Wait):
-            has_nothing_left = key is None and outcome.reason is WaitReason.RESERVED_FOR_OTHER
-            return None if has_nothing_left else outcome
-        has_unbound_member = any(member.result.outcome is Done.RESERVED for member in members)
-        if outcome is not Done.RESERVED or has_unbound_member:
-            return self._abort_unfinished(attempt)
-        if key is None:
-            return None
-        return self._wait_after_binds(attempt)
+        has_members_to_place = key is not None
+
+        match attempt.result.outcome:
+            case Wait(reason=WaitReason.RESERVED_FOR_OTHER) as wait:
+                # A caller has reserved members. The key waits only for the sake of the others.
+                return wait if has_members_to_place else None
+            case Wait() as wait:
+                return wait
+            case Done.NOTHING:  # Done without Plan
+                return Wait(WaitReason.ERROR)
+            case Done.RESERVED if _has_bind_result_for_each_member(attempt):
+                return self._wait_after_binds(attempt) if has_members_to_place else None
+            case _:  # Done without Bind
+                return self._abort_unbound(attempt)
 
     def _wait_after_binds(self, attempt: Attempt) -> Wait:
-        """Return the wait of a tree that still has members to place after the binds of this attempt."""
+        """Return the wait of a tree that still has members to place after its binds: that of the worst bind."""
         members = attempt.parts.values()
         for reason in FAILED_BINDS:  # the worst first
+            # If the outcome is a Wait, `code` is its reason.
             failed = [member for member in members if member.result.code is reason]
             if failed:
                 return self._wait_of_failed_binds(failed, len(members))
@@ -149,10 +154,8 @@ class Requeuer:
             longest = wait_after_refused_bind(failed[0].result.cause, f"to assign {len(failed)} of {size} members")
         return replace(longest, size=size)
 
-    def _abort_unfinished(self, attempt: Attempt) -> Wait:
-        """Release what a driver has reserved if it has called Done without Plan or Bind. Return the key's wait."""
-        if attempt.result.outcome is Done.NOTHING:
-            return Wait(WaitReason.ERROR)
+    def _abort_unbound(self, attempt: Attempt) -> Wait:
+        """Release what a driver has reserved and not bound. Return the key's wait."""
         self._release_unsent(attempt)
         return Wait(WaitReason.ERROR, "reserved, but not bound before the attempt was done", size=len(attempt.parts))
 
@@ -216,10 +219,6 @@ class Requeuer:
 
     def _report(self, attempt: Attempt, wait: Wait) -> None:
         """Report in the items' status why they are pending."""
-        if is_left_to_caller(wait):
-            # The status already has the result of the caller's Plan.
-            self._withdraw_nominations(attempt.uid, wait)
-            return
         reason = _status_reason(wait, is_group=attempt.is_group)
         if reason is None:
             return
@@ -250,8 +249,16 @@ class Requeuer:
                 self._reporter.member_waits(uid, member_wait.message, member_reason)
 
 
+def _has_bind_result_for_each_member(tree_attempt: Attempt) -> bool:
+    """Whether the bind of each reserved member has ended, with or without success.
+
+    The tree's own outcome stays RESERVED. Each member has a child attempt, whose outcome is RESERVED until then.
+    """
+    return all(member.result.outcome is not Done.RESERVED for member in tree_attempt.parts.values())
+
+
 def _status_reason(wait: Wait, *, is_group: bool) -> str | None:
-    """Return the reason for the status of the waiting items, or None if nothing is to be written now.
+    """Return the reason for the items' status, which may be the empty _REJECTED_BY_FILTERS, or None to write nothing.
 
     A brief wait is not written. Nor is the reason why a tree was not evaluated: `GroupKeys` reports that after a delay,
     because most trees are complete by then.

@@ -5,6 +5,9 @@ A reservation has two parts. The state has its `Standing`, which the filters rea
 a member is placed or deleted, and `forget_ended` then drops the other part.
 
 The *hard* form of a reservation blocks other items, and the *soft* form only steers them. The metric counts hard ones.
+
+A reservation that makes no progress for too long is given up. The next check counts that time from `counted_until`.
+For the hard form, `patience` sums the time for each candidate, over all owners of a priority.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -43,7 +46,7 @@ class StandingRecords:
 
     def begin(self, owner: Owner, plan: Plan, gathered: Sequence[Placed], outlook: Outlook, *, is_soft: bool) -> None:
         """Store a new reservation, and end those that it pushes beyond `maxReservations`."""
-        self.forget_ended()  # the progress of this owner's last reservation is about to be replaced
+        self.forget_ended()  # first, or an ended reservation of this owner would be overwritten and never counted
         now = self._clock.monotonic()
         self._progress_by_owner[owner.key.uid] = StandingProgress(
             plan,
@@ -93,7 +96,8 @@ class StandingRecords:
             self.store(replace(standing, expected_start=expected_start, window=backfill_window))
 
         # The free capacity would otherwise stay idle until the owner's backoff ends.
-        if outlook.share_in_use == 0 and self._queue.is_backing_off(standing.uid):
+        is_kept_capacity_free = outlook.share_in_use == 0
+        if is_kept_capacity_free and self._queue.is_backing_off(standing.uid):
             self._queue.activate(standing.uid, self._clock.monotonic(), reset=True)
 
     def update_gathered(self, standing: Standing, gathered: Sequence[Placed]) -> None:
@@ -101,7 +105,7 @@ class StandingRecords:
         progress = self.progress_of(standing.uid)
         has_more_places = len(gathered) > len(standing.gathered)
         if progress is not None and progress.is_soft and has_more_places:
-            progress.counted_until = self._clock.monotonic()
+            progress.counted_until = self._clock.monotonic()  # the time without progress starts again
         self.store(replace(standing, gathered=_uid_pairs(gathered)))
 
     # --- ending -----------------------------------------------------------------------------------------------------
@@ -120,7 +124,8 @@ class StandingRecords:
             progress = self._progress_by_owner.pop(uid)
             if progress.is_soft:
                 continue
-            # Only a start is progress, and only where it happens. A deleted owner leaves its time to the next one.
+            # A candidate on which a member was placed was not kept in vain, so its time without progress returns to 0.
+            # The others keep theirs. Otherwise owners that are deleted and created again could keep a Node for ever.
             started_on = self._candidates_of_placed_members(progress.plan)
             self._rules.patience.renew(started_on, progress.priority)
             self.note_capacity_released("ended")

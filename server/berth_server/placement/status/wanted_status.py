@@ -1,8 +1,8 @@
 """Compares the status that a pending item should show with the one that it has, and decides how soon to write it.
 
-Autoscalers and other components act on the condition's reason and generation, and on the nomination. So an item's first
-message, and a change of those three, are *urgent*. Any other message is written only if more than its numbers has
-changed. For example, "0/3 nodes: 3 InsufficientCPU" is not replaced by "0/4 nodes: 4 InsufficientCPU".
+A change that other components act on is *urgent*, such as a new reason, which autoscalers read. `is_urgent` lists these
+changes. Any other message is written only if more than its numbers has changed. For example, "0/3 nodes: 3
+InsufficientCPU" is not replaced by "0/4 nodes: 4 InsufficientCPU".
 """
 
 from typing import Final
@@ -36,7 +36,10 @@ class WantedStatus(Frozen):
     tree_awaits_termination: bool = False
     """For a group member: whether items are terminating on a candidate to which a member of its tree is nominated."""
     owes_nomination: bool = False
-    """Whether the nomination has changed, and must be written. The view cannot show whether the status has it."""
+    """Whether Berth has changed the nomination in its table of holds, and has yet to write that to the status.
+
+    This is a flag, because the view cannot show whether the status has the change.
+    """
 
     @property
     def waits_for_group(self) -> bool:
@@ -64,7 +67,11 @@ class StatusComparer:
     def is_urgent(self, item: Item, wanted: WantedStatus) -> bool:
         """Whether the change matters to other components, so that it must not wait as a mere change of text does."""
         is_first_message = bool(wanted.message) and not item.message
-        if is_first_message or not shows_reason(item, wanted.reason):
+        if is_first_message:
+            return True
+
+        has_new_reason_or_generation = not shows_reason(item, wanted.reason)
+        if has_new_reason_or_generation:
             return True
 
         ends_nomination = bool(item.nominated) and wanted.rules_out_nomination
@@ -81,30 +88,34 @@ class StatusComparer:
         return shows_no_caller != will_show_no_caller
 
     def full_message(self, item: Item, wanted: WantedStatus) -> str:
-        """Return the message for the item's status.
-
-        The rejection of an item that is left to a caller gets an ending, which a new leader reads. That is NO_CALLER if
-        no caller waits in line, and otherwise the note about its victims, if there is one: see `victim_note`.
-        """
+        """Return the message for the item's status. A rejection may get an ending, which a new leader reads."""
         if not _will_show_rejection(item, wanted):
             return wanted.message
         if self.lacks_caller(item):
             return without_note(wanted.message) + NO_CALLER
-        if item.uid not in self._reader.waiters:
-            return wanted.message
-
-        victim_note = note_in(wanted.message) or note_in(item.message)
-        if victim_note is None:
-            return wanted.message
-        return without_note(wanted.message) + str(victim_note)
+        has_own_turn = item.uid in self._reader.waiters  # a caller waits in line for this very item, not for its tree
+        if has_own_turn:
+            return _keeping_victim_note(wanted.message, shown=item.message)
+        return wanted.message
 
     def lacks_caller(self, item: Item) -> bool:
-        """Whether a label leaves the item to a caller, and no caller has a turn in line for it."""
+        """Whether the label `berth.dev/placed-by` leaves the item to a caller, and none has a turn in line for it."""
         if not self._trees.is_labelled(item):
             return False
         root = self._trees.root_of_member(item) if item.group else None
         key_uid = item.uid if root is None else root.uid
         return key_uid not in self._reader.waiters
+
+
+def _keeping_victim_note(message: str, shown: str) -> str:
+    """Return `message`, with the note of the `shown` message if it has none of its own.
+
+    The note ends a message, and says how high a priority was evicted for a caller's item. See `victim_note`.
+    """
+    victim_note = note_in(message) or note_in(shown)
+    if victim_note is None:
+        return message
+    return without_note(message) + str(victim_note)
 
 
 def _will_show_rejection(item: Item, wanted: WantedStatus) -> bool:
