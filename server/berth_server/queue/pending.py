@@ -12,11 +12,13 @@ flight cannot be moved, so such an event is logged, and a change of the item is 
 both, and activates the key at once if its result is outdated.
 
 To *activate* or *wake* a key is to end its wait for an event, but not its backoff. Otherwise a stream of events would
-retry every key at full speed. `Precedence` keeps a backoff from letting later keys take the capacity.
+retry every key at full speed. But a later key could take the freed capacity during that backoff. So a woken key is
+listed in `precedence` until it is planned or waits again, and its backoff is *cut* short when a later key is due.
 
 Keys with the same signature (all the fields that filters read) wait together as a class. A matching event *clears* the
 class, and its members then take turns: one is activated, and the next follows as soon as that one is reserved, until
-the filters reject a member. A member that cannot be tried now is skipped.
+the filters reject a member. A member that cannot be tried now is skipped. A key whose wait says nothing about equal
+keys, such as a gated Pod, is `in_own_class`.
 
 `now` is always monotonic seconds from the caller, so a jump of the wall clock neither delays nor releases a key.
 """
@@ -169,30 +171,31 @@ class PendingQueue:
                 activated_keys += 1
         return activated_keys
 
-    def _activate(self, entry: Entry, now: float, *, reset: bool, by_event: bool = False) -> None:
-        """Move a waiting key to ACTIVE, or to BACKOFF if its backoff has not ended.
-
-        `by_event` is true if the cause is a cluster event, and false if this very key was activated.
-        """
+    def _activate(self, entry: Entry, now: float, *, reset: bool) -> None:
+        """Activate this very key, as after a change of its item. For a key in flight, leave that to `done`."""
         if entry.state is KeyState.IN_FLIGHT:
             entry.was_activated_in_flight = True
             entry.must_reset_at_done |= reset
             return
 
-        # Any victim that goes is an event, so events leave a preemptor's long backoff alone. When the key itself is
-        # activated, as after its own last victim, it gets the ordinary backoff instead.
-        ends_preemptor_backoff = entry.is_preempting and not by_event
-        if ends_preemptor_backoff:
+        # A preemptor has a long backoff, because every victim that goes is an event that wakes all preemptors. Once the
+        # key itself is activated, as after its own last victim, it gets the ordinary backoff instead.
+        was_preempting = entry.is_preempting
+        if was_preempting:
             entry.end_preemptor_backoff(self._jitter)
         if reset:
             entry.reset_failures()
-        entry.must_be_tried = True
+        self._end_wait(entry, now, has_new_backoff=was_preempting)
+
+    def _end_wait(self, entry: Entry, now: float, *, has_new_backoff: bool) -> None:
+        """Move a waiting key to ACTIVE, or to BACKOFF if its backoff has not ended."""
+        entry.must_be_tried = True  # `pop` starts an attempt even if the key's class waits
         if entry.state is KeyState.ACTIVE:
             return
 
         must_back_off = entry.backoff_until > now and entry.state is not KeyState.RETRY_DELAY
         state = KeyState.BACKOFF if must_back_off else KeyState.ACTIVE
-        if state is not entry.state or ends_preemptor_backoff:  # a new backoff needs a new timer
+        if state is not entry.state or has_new_backoff:  # a new backoff needs a new timer
             self._queues.leave(entry)
             self._queues.enter(entry, state)
 
@@ -214,8 +217,10 @@ class PendingQueue:
     ) -> list[Popped]:
         """Start attempts on the next keys, at most `limit`.
 
-        If no key is active, the key whose backoff ends first is taken early, unless it is a group or a preemptor, or
-        backs off after an error. A woken key in backoff is also taken early in place of a later key of its pool.
+        A backoff can end early in two ways:
+
+        - If no key is active, the backoff that is due first ends. Groups, preemptors and keys with an error are exempt.
+        - A woken key in backoff is taken in place of a later key of its pool.
 
         A key is passed over, and waits without an attempt, if it joins a waiting class or `brake` returns a wait.
 
@@ -318,9 +323,13 @@ class PendingQueue:
         if wait.reason in (WaitReason.PREEMPTING, WaitReason.NOMINATED):
             self._classes.record_success(entry, now)  # the next key of its class may be able to preempt too
 
-        # A matching event or a change of the item during the attempt makes the attempt's result outdated.
-        if has_missed_event or entry.was_activated_in_flight:
-            self._requeue_and_activate(entry, wait, now)
+        # A change of the item or a matching event during the attempt makes the result outdated. The key is tried again.
+        if entry.was_activated_in_flight:
+            self._requeue_alone(entry, wait, now)
+            self._activate(entry, now, reset=entry.must_reset_at_done)
+        elif has_missed_event:
+            self._requeue_alone(entry, wait, now)
+            self._end_wait(entry, now, has_new_backoff=False)
         else:
             self._requeue_to_wait(entry, wait, hints, now)
         entry.was_activated_in_flight = False
@@ -336,27 +345,31 @@ class PendingQueue:
         if wait.reason is WaitReason.POSTPONED or has_cut_backoff_in_vain:
             self._queues.precedence.allowance.charge(entry.started_at, now)
 
-    def _requeue_and_activate(self, entry: Entry, wait: Wait, now: float) -> None:
-        """Requeue a key whose result is outdated. It is tried again, and its result says nothing about its class."""
-        self._requeue(entry, wait, now, rejects_whole_class=False)
-        self._activate(entry, now, reset=entry.must_reset_at_done, by_event=not entry.was_activated_in_flight)
-
     def _requeue_to_wait(self, entry: Entry, wait: Wait, hints: frozenset[QueueingHint], now: float) -> None:
-        """Requeue a key whose result still holds. If equal keys share the rejection, none of them is tried."""
-        state = self._requeue(entry, wait, now, rejects_whole_class=wait.shared)
-        if state is KeyState.UNSCHEDULABLE:
+        """Requeue a key whose result still holds. If it waits for an event, one that matches `hints` will wake it."""
+        if wait.shared:
+            self._requeue_with_class(entry, wait, now)
+        else:
+            self._requeue_alone(entry, wait, now)
+        if entry.state is KeyState.UNSCHEDULABLE:
             self._classes.block_class(entry, hints)
 
-    def _requeue(self, entry: Entry, wait: Wait, now: float, *, rejects_whole_class: bool) -> KeyState:
-        """Put a key into the sub-queue that its wait calls for, and return that state."""
+    def _requeue_with_class(self, entry: Entry, wait: Wait, now: float) -> None:
+        """Requeue a key whose rejection holds for all equal keys, so that none of them is tried."""
         state = entry.begin_wait(wait, now, self._jitter)
         if state is not KeyState.ACTIVE:
-            self._classes.pass_turn_on(entry, now, rejects_whole_class=rejects_whole_class)
-        if rejects_whole_class:
-            self._classes.ensure_signature(entry)
-        entry.in_own_class = state is KeyState.UNSCHEDULABLE and not rejects_whole_class
+            self._classes.pass_turn_on(entry, now, rejects_whole_class=True)
+        self._classes.ensure_signature(entry)
+        entry.in_own_class = False
         self._queues.enter(entry, state)
-        return state
+
+    def _requeue_alone(self, entry: Entry, wait: Wait, now: float) -> None:
+        """Requeue a key whose result says nothing about equal keys. If it must wait, the next of them gets its turn."""
+        state = entry.begin_wait(wait, now, self._jitter)
+        if state is not KeyState.ACTIVE:
+            self._classes.pass_turn_on(entry, now)
+        entry.in_own_class = state is KeyState.UNSCHEDULABLE
+        self._queues.enter(entry, state)
 
     # --- reads and timers -----------------------------------------------------------------------------------------
 
@@ -414,8 +427,9 @@ class PendingQueue:
         """Yield the keys that wait for capacity, from which the owners of standing reservations are chosen.
 
         These are the first key of each class that the end of an item would wake, and the keys that are already woken.
-        If the UID of a class's first key is in `whole_class_if_first`, all keys of that class are yielded. So a gang
-        that has a soft reservation already does not hide the equal gangs behind it.
+
+        A class whose first key has its UID in `whole_class_if_first` yields all its keys. For example, of three equal
+        gangs the first has a standing reservation that only steers. It stays first, and would hide the other two.
         """
         for key_class in self._queues.waiting.classes():
             for uid in _members_short_of_capacity(key_class, whole_class_if_first):
@@ -450,6 +464,7 @@ class PendingQueue:
     def take_unreported(self) -> tuple[str, str] | None:
         """Return the UID of a key that needs a status update, and the message of its class's latest rejection.
 
+        A member that waits with its class has no attempt of its own that would write its status.
         Return None if the next queued key needs no update now. Call this again while `has_unreported` is true.
         """
         return self._classes.take_unreported()

@@ -4,7 +4,8 @@ Each manifest is decoded and passes a simulated admission. The manifest of a mem
 template of a Job does. The objects do not exist in the cluster, so they get synthetic UIDs.
 
 `given` is one entry of the request: `given.what` has its manifest, and `given.field` is its place, which errors name.
-If the manifest belongs to a Job that exists already, `job_pods` are the Pods of that Job.
+If the manifest belongs to a Job that exists already, `job_pods` are the Pods of that Job. The manifest then stands for
+that Job's real group or Pods, and takes over their generated names.
 
 A manifest is one of three things:
 
@@ -19,7 +20,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from berth_server.api.errors import invalid_field, not_watched
-from berth_server.api.requests import InlineObject, check_created
+from berth_server.api.requests import HypotheticalItem, InlineObject, check_created
 from berth_server.groups.model.draft_run import drafted_group
 from berth_server.groups.model.objects import GroupResource, group_of
 from berth_server.objects.admission import SMALLEST_OBJECT, Admitted
@@ -37,6 +38,30 @@ KindAndName = tuple[str, str]
 T = TypeVar("T", Group, Item)
 
 
+class _DraftSize:
+    """The estimated memory of a draft. It is limited, because copies and defaults make it far larger than the request.
+
+    The methods raise PlacementError, which names `field`, if the total is too large.
+    """
+
+    def __init__(self) -> None:
+        self._bytes = 0
+
+    def add_admitted(self, admissions: Sequence[Admitted | None], field: str) -> None:
+        """Count objects with the size that they have after admission."""
+        self._bytes += sum(admitted.size for admitted in admissions if admitted is not None)
+        check_created(self._bytes, field)
+
+    def add_copies(self, member: Item, copies: int, field: str) -> None:
+        """Count the copies of a member. They share one manifest, which counts once.
+
+        But a placed copy has an index entry for each affinity term, host port and claim, and all entries are removed in
+        a single step of the event loop. So each entry counts as an object.
+        """
+        self._bytes += copies * len(member.terms) * SMALLEST_OBJECT
+        self.add_admitted([member.admitted], field)
+
+
 class DraftObjects:
     """The groups and members that the manifests of one request define, collected one manifest at a time."""
 
@@ -44,8 +69,7 @@ class DraftObjects:
         self._reader = reader
         self._pause = pause
         self._now = reader.clock.wall()
-        self._created_bytes = 0
-        """The estimated memory of the objects so far. It is limited, because a short request can ask for many."""
+        self._size = _DraftSize()
         self._foreign_groups: dict[str, Declaration] = {}
         """The PodGroups of other projects, such as Volcano, by name."""
         self._group_name_of_job: dict[str, str] = {}
@@ -80,11 +104,11 @@ class DraftObjects:
     def _add_group(self, given: InlineObject, job_pods: Sequence[Item]) -> None:
         group, admissions = _decode_group(self._reader, given)
         self.group_admissions += admissions
-        self._count_bytes(admissions, given.field)
+        self._size.add_admitted(admissions, given.field)
 
         name = group.name
         if job_pods:
-            # The Job exists, so the manifest stands for its real PodGroup. The Job's later members get that name too.
+            # The Job exists, so the manifest stands for its real PodGroup.
             name = job_pods[0].group or ""
             self._group_name_of_job[given.job] = name
         self._put(self.groups, group, name, given.field)
@@ -92,13 +116,9 @@ class DraftObjects:
 
     async def _add_members(self, given: InlineObject, job_pods: Sequence[Item]) -> None:
         decoded = _decode_member(self._reader, given)
-        # Copies share their manifest, so it counts once. But the terms, ports and claims of each copy are indexed, and
-        # undone in one step, so those count for each copy, each with the least size that an object can have.
-        self._created_bytes += (given.copies or 1) * len(decoded.terms) * SMALLEST_OBJECT
-        self._count_bytes([decoded.admitted], given.field)
+        self._size.add_copies(decoded, given.copies or 1, given.field)
 
-        group_name = self._group_name_of_job.get(given.job, decoded.group)
-        template = _join_existing_job(replace(decoded, group=group_name), job_pods)
+        template = _join_existing_job(self._with_real_podgroup(decoded, given.job), job_pods)
         self.field_by_group.setdefault((POD_GROUP, template.group or ""), given.field)
 
         names = [template.name] if given.copies is None else _name_copies(template, given.copies, job_pods)
@@ -106,12 +126,16 @@ class DraftObjects:
             await self._pause()
             self._put(self.members, self._build_copy(template, given, index), name, given.field)
 
+    def _with_real_podgroup(self, member: Item, job: str) -> Item:
+        """If `_add_group` has renamed the PodGroup of the member's Job, return the member with that name too."""
+        return replace(member, group=self._group_name_of_job.get(job, member.group))
+
     def _build_copy(self, template: Item, given: InlineObject, index: int) -> Item:
         """Return copy number `index`. That is the template itself, unless the copy has claims that exist already."""
         replica = _find_replica_with_retained_claims(self._reader, given, index)
         if replica is None:
             return template
-        self._count_bytes([replica.admitted], given.field)
+        self._size.add_admitted([replica.admitted], given.field)
         return replace(replica, group=template.group)
 
     async def derive_groups(self, namespace: str) -> None:
@@ -127,8 +151,8 @@ class DraftObjects:
         """Return the group that the new and the stored members declare together, as the cluster would have it."""
         state = self._reader.state
         existing = state.groups.named(POD_GROUP, namespace, name)
-        if existing is not None and not existing.source:
-            return None  # a PodGroup of the Workload API has that name
+        if existing is not None and _is_of_workload_api(existing):
+            return None  # the members join that PodGroup, so there is nothing to derive
 
         new_members = [item for item in self.members.values() if item.group == name]
         stored_members = [state.items[uid] for uid in state.groups.linked(existing)] if existing else []
@@ -141,13 +165,10 @@ class DraftObjects:
         uid = f"{SYNTHETIC_UID_PREFIX}{new.kind}/{new.namespace}/{name}"
         table[new.kind, name] = replace(new, name=name, uid=uid, arrival=self._now)
 
-    def _count_bytes(self, admissions: Sequence[Admitted | None], field: str) -> None:
-        """Add the size of admitted objects to the total. Raises PlacementError if the total is too large.
 
-        The objects of a draft can be far larger than the request, because of copies and defaults.
-        """
-        self._created_bytes += sum(admitted.size for admitted in admissions if admitted is not None)
-        check_created(self._created_bytes, field)
+def _is_of_workload_api(group: Group) -> bool:
+    """Whether a group is an object of the Workload API. Only a derived group has a `source`, such as Berth's label."""
+    return not group.source
 
 
 def _decode_group(reader: Reader, given: InlineObject) -> tuple[Group, list[Admitted]]:
@@ -190,11 +211,15 @@ def _decode_member(reader: Reader, given: InlineObject) -> Item:
 
 
 def _join_existing_job(template: Item, job_pods: Sequence[Item]) -> Item:
-    """Give the Pod template of an existing Job the group and owners of that Job's Pods, so it joins their run."""
+    """Give the Pod template of an existing Job the group and owners of that Job's Pods, so it joins their run.
+
+    A template that names another gang than those Pods do is returned unchanged.
+    """
     if not job_pods:
         return template
     pod = job_pods[0]
-    # A template has the name that declares its gang. The real Pod's group may have the name of one run of that gang.
+    # A gang that a label declares keeps that name in the template, but the real Pod's group may be named after one run
+    # of the gang. With the Workload API, both have the name of the real PodGroup by now.
     declared_name = pod.declaration.name if pod.declaration else pod.group
     if template.group != declared_name:
         return template
@@ -225,13 +250,17 @@ def _find_replica_with_retained_claims(reader: Reader, given: InlineObject, inde
 
     state = reader.state
     (pod, *claims) = given.what.numbered(index)
-    for claim in claims:
-        claim_name = reader.decode(claim, given.field).metadata.name
-        if (pod.kind, claim.kind, claim.namespace, claim_name) not in state.related:
-            return None
+    if not all(_claim_exists(reader, claim, pod.kind, given.field) for claim in claims):
+        return None
 
     replica = reader.hypothetical(pod, given.field)
     stored_uid = state.item_uids.get((replica.kind, replica.namespace, replica.name), "")
     stored = state.items.get(stored_uid)
     is_running = stored is not None and stored.holds_capacity
     return None if is_running else replica
+
+
+def _claim_exists(reader: Reader, claim: HypotheticalItem, item_kind: str, field: str) -> bool:
+    """Whether the cluster has the claim of a manifest. The state files a claim under the kind of item that uses it."""
+    name = reader.decode(claim, field).metadata.name
+    return (item_kind, claim.kind, claim.namespace, name) in reader.state.related

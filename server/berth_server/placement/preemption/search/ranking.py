@@ -6,6 +6,8 @@ only Pods of 1 cpu has a need of 8, and a rack with one Pod of 8 cpu has a need 
 
 A *scope* is the whole pool, or a group with a topology key, with the members to place in it. A *region* selects rows by
 the labels of nested domains, such as (("zone", "b"), ("rack", "b1")). The empty region is the whole pool.
+
+Each *step* of a search makes one choice: a `SearchScope` chooses its group's domain, and a `MemberStep` a member's row.
 """
 
 from collections.abc import Sequence
@@ -17,7 +19,7 @@ import numpy as np
 
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Region
-from berth_server.placement.preemption.search.capacity import FreeCapacity, round_up_items
+from berth_server.placement.preemption.search.capacity import FreeCapacity, UnitLevels, round_up_items
 from berth_server.placement.preemption.search.fullness import ONE_DOMAIN, Fullness
 from berth_server.placement.preemption.search.shapes import MemberShape
 from berth_server.placement.preemption.search.slots import Floats
@@ -40,8 +42,11 @@ class _Domains(NamedTuple):
 class NeedRanking:
     """Computes needs at the current point of a search.
 
-    A need depends on the victims that were last admitted (`switch_admitted_to`), on what the search has placed in the
-    shared `FreeCapacity`, and on the `region` that the search has chosen for each scope.
+    A need depends on which items may be victims (the *admitted* ones), on what the search has placed in the shared
+    `FreeCapacity`, and on the `region` that the search has chosen for each scope.
+
+    `FreeCapacity` does the arithmetic. Its *prospects* say for each row how many members fit now, how many fit once all
+    admitted items are gone, and how many victims each further member costs at least.
     """
 
     def __init__(
@@ -54,7 +59,8 @@ class NeedRanking:
         fullness: Fullness,
     ) -> None:
         self._context = context
-        self._first_step = steps[0]
+        self._first_group = steps[0] if isinstance(steps[0], SearchScope) else None
+        """The group whose domain the search chooses first. None if the search begins with a member."""
         self._members = [step for step in steps if isinstance(step, MemberStep)]
         self._shapes = shapes
         self._view = view
@@ -78,14 +84,14 @@ class NeedRanking:
         """Return the need of all members together. Call this before any of them is placed."""
         *_, whole_pool = self._members[0].scope.outwards()
         need_in_pool = self._need_in_region(whole_pool, start=0)
-        if not isinstance(self._first_step, SearchScope):
+        if self._first_group is None:
             return need_in_pool
 
-        # The first step chooses a domain, so the cheapest domain gives a second bound.
-        domains = self._domains_within(self._first_step, outer=())
+        # That group must go to one domain, so its cheapest domain gives a second bound.
+        domains = self._domains_within(self._first_group, outer=())
         if domains is None:
             return inf
-        need_in_cheapest_domain: float = self._needs_in_domains(self._first_step, domains).min().item()
+        need_in_cheapest_domain: float = self._needs_in_domains(self._first_group, domains).min().item()
         return max(need_in_pool, need_in_cheapest_domain)
 
     def remaining_need(self, member: MemberStep) -> float:
@@ -95,16 +101,16 @@ class NeedRanking:
         # Each scope around the member gives a bound, such as its rack, its zone and the whole pool.
         needs = []
         seen_counts = set()
-        for scope, position in zip(member.scope.outwards(), member.positions, strict=True):
-            members_left = len(scope.members) - position
+        for scope, index_in_scope in zip(member.scope.outwards(), member.positions, strict=True):
+            members_left = len(scope.members) - index_in_scope
             # A scope that has no more members left than the one inside it gives no better bound.
             if members_left not in seen_counts:
                 seen_counts.add(members_left)
-                needs.append(self._need_in_region(scope, position))
+                needs.append(self._need_in_region(scope, start=index_in_scope))
         return max(needs)
 
     def rank_domains(self, scope: SearchScope) -> list[tuple[float, Region]]:
-        """Return (need, region) for each domain that could hold a group, the lowest need first."""
+        """Return (need, region) for each domain that could hold a group, the best first. Ties go to the fullest."""
         assert scope.parent is not None
         domains = self._domains_within(scope, scope.parent.region)
         if domains is None:
@@ -113,9 +119,7 @@ class NeedRanking:
         needs = self._needs_in_domains(scope, domains)
         unit_levels = self._capacity.unit_levels_of_domains(requests, domains.rows, domains.starts, len(scope.members))
 
-        # `lexsort` sorts by its last key first: by need, then single items before whole groups, then the fullest. Only
-        # a few ties are compared, so the domains that would win one come first.
-        order = np.lexsort((-domains.fullness, unit_levels, needs))
+        order = _best_first(needs, unit_levels, domains.fullness)
         ranked = []
         for position in order.tolist():
             need = needs.item(position)
@@ -124,13 +128,10 @@ class NeedRanking:
         return ranked
 
     def rank_rows(self, member: MemberStep) -> tuple[Rows, Floats]:
-        """Return the rows that could take a member, and the need of each, the lowest first.
-
-        Among equal rows, those on which single items free enough go before those that must lose a whole group.
-        """
+        """Return the rows that could take a member, and the need of each, the best first."""
         rows, needs = self.unrounded_needs(member)
         unit_levels = self._capacity.unit_levels_of_rows(self._capacity.request_array(member.item), rows)
-        order = np.lexsort((unit_levels, needs))
+        order = _best_first(needs, unit_levels)
         return rows[order], round_up_items(needs[order])
 
     def unrounded_needs(self, member: MemberStep) -> tuple[Rows, Floats]:
@@ -151,7 +152,8 @@ class NeedRanking:
             return inf
         members_left = len(scope.members) - start
         prospects = self._capacity.prospects(self._smallest_requests(scope, start), rows, members_left)
-        return float(prospects.least_victims(members_left, ONE_DOMAIN)[0])
+        need_by_domain = prospects.least_victims(members_left, starts=ONE_DOMAIN)  # the region is the only domain
+        return float(need_by_domain[0])
 
     def _needs_in_domains(self, scope: SearchScope, domains: _Domains) -> Floats:
         """Return the need of all members of a group in each of its domains."""
@@ -194,6 +196,19 @@ class NeedRanking:
             rows = self._context.rows(self._view, region)
             self._cached_rows[region] = rows[self._is_possible[rows]]
         return self._cached_rows[region]
+
+
+def _best_first(needs: Floats, unit_levels: UnitLevels, fullness: Floats | None = None) -> Rows:
+    """Return the order in which to try rows or domains: by need, then by unit level, then the fullest if that is given.
+
+    The *unit level* estimates what must be evicted there: 0 if single items free enough, 1 for a whole PodGroup, and 2
+    for a CompositePodGroup. Of two solutions that cost the same, the lower level wins. The search compares only a few
+    such solutions before it stops, so the likely winners must come first.
+    """
+    # `lexsort` sorts by its last key first.
+    if fullness is None:
+        return np.lexsort((unit_levels, needs))
+    return np.lexsort((-fullness, unit_levels, needs))
 
 
 def _concatenate(rows_by_domain: Sequence[Rows]) -> tuple[Rows, Rows]:
