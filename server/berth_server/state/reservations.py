@@ -76,7 +76,7 @@ class Reservations:
         self._by_id: dict[str, Reservation] = {}
         self._by_item: dict[str, Reservation] = {}
         self._by_group: dict[str, dict[str, Reservation]] = {}
-        """Root UID -> the members' reservations by ID. Until `commit` removes them here, they all end together."""
+        """The uncommitted trees: root UID -> the members' reservations by ID. Those of a tree end together."""
 
     # --- reads ----------------------------------------------------------------------------------------------------
 
@@ -93,23 +93,23 @@ class Reservations:
         return list(self._by_group.get(root, {}).values())
 
     def of_key(self, key: str) -> list[Reservation]:
-        """Return the reservations that have this `key`, and end together."""
+        """Return the reservations that end together. `key` is the ID of a single one, or the UID of a tree's root."""
         single = self._by_id.get(key)
         return [single] if single else self.of_group(root=key)
 
     def pre_binding(self) -> frozenset[str]:
         """Return the UIDs of the drivers' items that wait for their claims."""
-        return frozenset(held.item.uid for held in self if held.state is State.PRE_BINDING and not held.is_callers)
+        return frozenset(each.item.uid for each in self if each.state is State.PRE_BINDING and not each.is_callers)
 
     def of_callers(self) -> dict[str, Reservation]:
         """Return the callers' reservations for which `is_revocable` is true, by the UID of the item."""
-        return {held.item.uid: held for held in self if held.is_callers and self.is_revocable(held)}
+        return {each.item.uid: each for each in self if each.is_callers and self.is_revocable(each)}
 
-    def is_revocable(self, held: Reservation) -> bool:
+    def is_revocable(self, reservation: Reservation) -> bool:
         """Whether no bind has been sent for the item or its tree, so that ending it leaves no tree partly bound."""
-        if not held.state.is_unsent:
+        if not reservation.state.is_unsent:
             return False
-        return not held.group or self._ends_with_tree(held)
+        return not reservation.group or self._ends_with_tree(reservation)
 
     def _ends_with_tree(self, reservation: Reservation) -> bool:
         """Whether the reservation is part of a tree that `commit` has not started to bind."""
@@ -166,13 +166,13 @@ class Reservations:
         taken = [assignment for assignment in assignments if assignment.item.uid in self._by_item]
         assert not taken, f"{taken[0].item.uid} is reserved already"
 
-        held = []
+        reservations = []
         for assignment in assignments:
             reservation = self._new_member_reservation(assignment, tree)
             self._begin(reservation, assignment.assumed)
-            held.append(reservation)
+            reservations.append(reservation)
         self._flush_events()
-        return held
+        return reservations
 
     def hold_all(
         self, assignments: Sequence[MemberAssignment], tree: TreeFields, earlier: Sequence[Reservation] = ()
@@ -181,28 +181,28 @@ class Reservations:
 
         `earlier` has what `hold_some` returned. Until `commit`, ending one of the reservations ends all of them.
         """
-        held = [*earlier, *self.hold_some(assignments, tree)]
+        reservations = [*earlier, *self.hold_some(assignments, tree)]
 
-        if self._has_only_own_changes(held):
+        if self._has_only_own_changes(reservations):
             # The filter results are still valid, so the bind need not run the filters again.
-            for reservation in held:
+            for reservation in reservations:
                 reservation.checked_generation = self._state.generation
 
         members = self._by_group.setdefault(tree.group, {})
-        for reservation in held:
+        for reservation in reservations:
             members[reservation.id] = reservation
-        return held
+        return reservations
 
-    def _has_only_own_changes(self, held: Sequence[Reservation]) -> bool:
+    def _has_only_own_changes(self, reservations: Sequence[Reservation]) -> bool:
         """Whether nothing but the reserving of these members has changed the state since the first was reserved."""
         # Each reservation after the first has advanced the state's generation by one.
-        own_changes = len(held) - 1
-        changes_since_first = self._state.generation - held[0].checked_generation
+        own_changes = len(reservations) - 1
+        changes_since_first = self._state.generation - reservations[0].checked_generation
         return changes_since_first <= own_changes
 
-    def inherit(self, held: Sequence[Reservation]) -> None:
+    def inherit(self, reservations: Sequence[Reservation]) -> None:
         """Add the reservations that an earlier leader made for one item or one tree. No filter has checked them yet."""
-        for reservation in held:
+        for reservation in reservations:
             self._begin(reservation, assumed=())
             reservation.checked_generation = UNCHECKED
             self._tie_to_tree(reservation)
@@ -256,12 +256,16 @@ class Reservations:
     def exclude(self, reservation: Reservation, end: End) -> None:
         """End the reservation of one member of an uncommitted tree, and keep the others."""
         members = self._by_group.get(reservation.group, {})
-        if len(members) > 1:  # the last member stays in `_by_group`, so that `drop` removes the tree's entry
-            members.pop(reservation.id, None)
+        has_other_members = len(members) > 1  # the last member stays tied, so that `drop` removes the tree's entry
+        if has_other_members:
+            members.pop(reservation.id, None)  # untie it, so that it ends alone
         self.drop(reservation, end)
 
     def renew(self, reservation: Reservation, held_until: float) -> None:
-        """Extend a HELD reservation to `held_until`, and never shorten it. One in PRE_BINDING keeps its time-out."""
+        """Extend a HELD reservation on Berth's own behalf, such as while its bind waits to be sent.
+
+        This never shortens it, and leaves its `term` alone. One in PRE_BINDING keeps its time-out.
+        """
         assert reservation.state.is_unsent
         if reservation.state is State.HELD:
             self._hold_until(reservation, max(reservation.held_until, held_until))
@@ -308,7 +312,8 @@ class Reservations:
 
     def drop_group(self, root: str, end: End) -> None:
         """Drop the reservations of a tree, unless they are committed."""
-        self.drop_all(self._by_group.pop(root, {}).values(), end)
+        untied_members = self._by_group.pop(root, {})  # first, so that each ends alone and does not come back here
+        self.drop_all(untied_members.values(), end)
 
     def pass_time(self, now: float) -> None:
         """Expire the HELD reservations that are due at or before `now`."""
@@ -342,11 +347,16 @@ class Reservations:
         """Start binding a tree, and return its reservations. From now on, each ends independently of the others."""
         members = list(self._by_group.pop(root).values())
         for reservation in members:
-            if reservation.state is State.PRE_BINDING:  # its `held_until` was the time-out of PreBind
-                reservation.state = State.HELD
-                reservation.held_until = held_until
-            self.renew(reservation, held_until)
+            if reservation.state is State.PRE_BINDING:
+                self._finish_pre_bind(reservation, held_until)
+            else:
+                self.renew(reservation, held_until)
         return members
+
+    def _finish_pre_bind(self, reservation: Reservation, held_until: float) -> None:
+        """Let the reservation expire again. The new time replaces the time-out of PreBind, even if that was later."""
+        reservation.state = State.HELD
+        self._hold_until(reservation, held_until)
 
     def send(self, reservation: Reservation, version: int) -> None:
         """Record that the bind is being sent, conditional on the resourceVersion `version`."""
@@ -377,8 +387,8 @@ class Reservations:
     def not_written(self, reservation: Reservation, end: End) -> None:
         """Record that the write has failed, and could succeed later.
 
-        A reservation that `outlasts_bind` returns to HELD, if its item and candidate still allow that. Any other ends
-        with `end`.
+        A caller's reservation with a term outlasts the bind: it returns to HELD, if its item and candidate still allow
+        that. Any other was made for a single bind, and ends with `end`.
         """
         if self._has_ended(reservation):
             return
@@ -454,7 +464,7 @@ class Reservations:
 
     def candidate_gone(self, uid: str) -> None:
         """Drop the reservations on a candidate that was removed or replaced, unless their bind was sent."""
-        lost = [held for held in self._by_id.values() if held.candidate.uid == uid and held.state.is_unsent]
+        lost = [each for each in self._by_id.values() if each.candidate.uid == uid and each.state.is_unsent]
         self.drop_all(lost, End.CANDIDATE_GONE)
 
     def _end_if_outcome_is_seen(self, reservation: Reservation) -> None:

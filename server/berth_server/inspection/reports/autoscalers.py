@@ -43,11 +43,31 @@ _RELEVANCE_OF_NO_DECISION: Final = 0
 
 
 class _ReportTopic(NamedTuple):
-    """What a report is about. Only the last report about each is kept."""
-
     autoscaler: str
-    is_failure: bool
-    """A failure is kept beside the decision that follows it, because only the failure has the cloud's reason."""
+    is_setback: bool
+
+
+class _LastReports:
+    """Keeps at most two reports of each autoscaler: its last decision, and a *setback* that came before it.
+
+    A setback is a failure, which alone has the cloud's reason, or else a request that was overdue and then repeated.
+    """
+
+    def __init__(self) -> None:
+        self._by_topic: dict[_ReportTopic, Report] = {}
+
+    def add(self, event: Event, report: Report) -> None:
+        """Add the report of the next Event. Any Event, even a failure, ends the autoscaler's earlier decision."""
+        earlier_decision = _ReportTopic(event.program, is_setback=False)
+        self._by_topic.pop(earlier_decision, None)
+        self._by_topic[_ReportTopic(event.program, is_setback=event.reason == _FAILED)] = report
+
+    def keep_overdue_request(self, autoscaler: str, request: Report) -> None:
+        """Keep the request as the autoscaler's setback, unless it has one already."""
+        self._by_topic.setdefault(_ReportTopic(autoscaler, is_setback=True), request)
+
+    def in_order(self) -> list[Report]:
+        return list(self._by_topic.values())
 
 
 class NodeArrivals:
@@ -117,32 +137,34 @@ def is_of_autoscaler(event: Event) -> bool:
 
 
 def last_decisions(events: Sequence[Event], now: int, nodes: NodeArrivals) -> list[Report]:
-    """Return each autoscaler's last decision about one Pod, and its last failure. `events` has the oldest first."""
-    last_reports: dict[_ReportTopic, Report] = {}
+    """Return each autoscaler's last decision about one Pod, and its setback. `events` has the oldest first."""
+    last_reports = _LastReports()
     first_overdue: dict[str, Report] = {}  # by autoscaler
     for event in events:
         if not (is_of_autoscaler(event) and is_recent(event, now)):
             continue
         autoscaler = event.program
-        decision = _ReportTopic(autoscaler, is_failure=False)
-        failure = _ReportTopic(autoscaler, is_failure=True)
-
         report = report_of(event, now, _meaning_of(event, now, nodes))
-        promises_node = report.meaning is ReportMeaning.NODE_COMING
         if report.meaning is ReportMeaning.NODE_OVERDUE:
             first_overdue.setdefault(autoscaler, report)
-        elif promises_node and autoscaler in first_overdue:
-            # An autoscaler retries for ever, so a new request promises no more than the one that has not helped.
-            last_reports.setdefault(failure, first_overdue[autoscaler])
-            report = replace(report, meaning=ReportMeaning.PROGRESS)
-        elif promises_node and not _NAMED_NODE.search(event.text) and nodes.have_come(event):
-            # The Event names no Node, so only the new Nodes show that the request was met.
-            report = replace(report, meaning=ReportMeaning.NODE_ARRIVED)
+        elif report.meaning is ReportMeaning.NODE_COMING:
+            is_retry = autoscaler in first_overdue
+            if is_retry:
+                last_reports.keep_overdue_request(autoscaler, first_overdue[autoscaler])
+            report = replace(report, meaning=_meaning_of_promise(event, nodes, is_retry=is_retry))
+        last_reports.add(event, report)
+    return last_reports.in_order()
 
-        last_reports.pop(decision, None)  # any later Event ends the earlier decision
-        topic = failure if event.reason == _FAILED else decision
-        last_reports[topic] = report
-    return list(last_reports.values())
+
+def _meaning_of_promise(event: Event, nodes: NodeArrivals, *, is_retry: bool) -> ReportMeaning:
+    """Return what is left of an Event that says that a Node is coming. A retry follows an overdue request."""
+    if is_retry:
+        # An autoscaler retries for ever, so a new request promises no more than the one that has not helped.
+        return ReportMeaning.PROGRESS
+    # If the Event names no Node, only the new Nodes show that the request was met.
+    if not _NAMED_NODE.search(event.text) and nodes.have_come(event):
+        return ReportMeaning.NODE_ARRIVED
+    return ReportMeaning.NODE_COMING
 
 
 def _meaning_of(event: Event, now: int, nodes: NodeArrivals) -> ReportMeaning:
@@ -166,15 +188,12 @@ def decisions_for_group(decisions_of_members: Sequence[Sequence[Report]]) -> Seq
 
 
 def _relevance(decisions: Sequence[Report]) -> int:
-    """Return how much the decisions about one member say about its group.
-
-    A member with a problem, such as a refusal, says most. Next is a member whose Node is coming. A member with both
-    counts as the latter, because one autoscaler may add the Node that another has refused.
-    """
+    """Return how much the decisions about one member say about its group. A member with a problem says most."""
     meanings = {report.meaning for report in decisions}
+    if not meanings:
+        return _RELEVANCE_OF_NO_DECISION
+    if meanings <= {ReportMeaning.NODE_EXISTS, ReportMeaning.NODE_ARRIVED}:
+        return _RELEVANCE_OF_EXISTING_NODE
     if ReportMeaning.NODE_COMING in meanings:
-        return _RELEVANCE_OF_COMING_NODE
-    problems = meanings - {ReportMeaning.NODE_EXISTS, ReportMeaning.NODE_ARRIVED}
-    if problems:
-        return _RELEVANCE_OF_PROBLEM
-    return _RELEVANCE_OF_EXISTING_NODE if meanings else _RELEVANCE_OF_NO_DECISION
+        return _RELEVANCE_OF_COMING_NODE  # even beside a refusal, because another autoscaler adds the Node
+    return _RELEVANCE_OF_PROBLEM  # a refusal, a failure, or an overdue request and its retry

@@ -32,7 +32,7 @@ from berth_server.kube.informer.health import ResourceHealth
 from berth_server.kube.informer.pages import listings_of, newest_in, pages_of
 from berth_server.objects.clock import Clock
 from berth_server.objects.decode import Decoder
-from berth_server.objects.followed import Absence, Followed
+from berth_server.objects.followed import Absence, Followed, OlderApi
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
@@ -87,31 +87,38 @@ class Informer:
 
         For an absent resource, yield one empty page that says why it is absent.
         """
-        while True:
+        empty_page: Listing | None = None
+        while empty_page is None:
             await self._wait_out(self._backoff)
-            absent: Absence | None = None
             try:
                 await self._endpoint.discover()
                 if self._endpoint.is_unreadable:
-                    absent = Absence.OTHER_VERSION
-                    self._record_absence(absent)
-                    yield Listing(self._kind, _NO_VERSION, resources=(), absent=absent, older=self._endpoint.older)
+                    empty_page = self._empty_page(Absence.OTHER_VERSION, older=self._endpoint.older)
                 else:
                     async with aclosing(self._list_once()) as listings:
                         async for listing in listings:
                             yield listing
+                    self._record_complete_list()
+                    self._record_absence(None)
+                    return
             except KubeError as error:
                 absent = await self._confirmed_absence(error)
                 if absent is None:
                     self._record_failure(error)
-                    continue
-                self._record_absence(absent)  # before the page takes effect, because the caller may pause after it
-                yield Listing(self._kind, _NO_VERSION, resources=(), absent=absent)
+                else:
+                    empty_page = self._empty_page(absent)
 
-            self._backoff.record_list()
-            self._health.record_success()
-            self._record_absence(absent)
-            return
+        # The resource is absent. Record that first, because the caller may pause after the page.
+        self._record_absence(empty_page.absent)
+        yield empty_page
+        self._record_complete_list()
+
+    def _empty_page(self, absent: Absence, *, older: OlderApi | None = None) -> Listing:
+        return Listing(self._kind, _NO_VERSION, resources=(), absent=absent, older=older)
+
+    def _record_complete_list(self) -> None:
+        self._backoff.record_list()
+        self._health.record_success()
 
     async def _list_once(self) -> AsyncGenerator[Listing, None]:
         async with aclosing(pages_of(self._endpoint.fetch_page)) as pages:
@@ -147,19 +154,13 @@ class Informer:
         while True:
             await self._wait_out(self._backoff)
             opened_at = self._monotonic()
+            version_at_open = version
             try:
                 if must_check_for_restore:
                     await self._check_can_resume(version)
-                must_check_for_restore = True  # a restore may be what ends the next watch
-
-                version_at_open = version
                 async for event in self._endpoint.stream(version, _jittered_watch_seconds()):
                     version = max(version, event.version)
                     yield event
-
-                # A watch that has advanced and has run until its timeout proves that etcd was not restored.
-                if version > version_at_open and self._monotonic() - opened_at >= _FULL_WATCH_SECONDS:
-                    must_check_for_restore = False
             except NotFoundError as error:
                 # The list that follows logs why the resource is missing.
                 self._record_watch_end("gone", None, opened_at)
@@ -168,8 +169,12 @@ class Informer:
                 self._record_watch_end("gone", error, opened_at)
                 raise
             except KubeError as error:
+                must_check_for_restore = True
                 self._record_watch_end("error", error, opened_at)
             else:
+                # Only a watch that has advanced and has run until its timeout proves that etcd was not restored.
+                ran_normally = version > version_at_open and self._monotonic() - opened_at >= _FULL_WATCH_SECONDS
+                must_check_for_restore = not ran_normally
                 self._record_watch_end("closed", None, opened_at)
 
     async def _poll_while_absent(self) -> None:
@@ -240,18 +245,21 @@ class Informer:
 
         With a `namespace`, the watch need only show the objects that exist there.
         """
-        if namespace:
-            # One page of metadata usually has the whole namespace, and saves the second that a bookmark takes.
-            page = await self._endpoint.fetch_namespace_metadata(namespace)
-            if not page.metadata.continue_:
-                return newest_in(page)
-            newest = page.metadata.version
-        else:
-            newest = await self.newest()
+        if not namespace:
+            return await self._version_with_all_changes(since, list_version=await self.newest())
 
-        if newest <= since:
-            return newest
-        return await self.last_change(since, newest)
+        # One page of metadata usually has the whole namespace, and saves the second that a bookmark takes.
+        page = await self._endpoint.fetch_namespace_metadata(namespace)
+        has_whole_namespace = not page.metadata.continue_
+        if has_whole_namespace:
+            return newest_in(page)
+        return await self._version_with_all_changes(since, list_version=page.metadata.version)
+
+    async def _version_with_all_changes(self, since: int, list_version: int) -> int:
+        """Return the version that a watch at `since` must reach to show all that a list at `list_version` has."""
+        if list_version <= since:
+            return list_version
+        return await self.last_change(since, list_version)
 
     async def last_change(self, since: int, until: int) -> int:
         """Return the version of the last change after `since` and up to `until`, or `since` if there is none.

@@ -28,6 +28,10 @@ class _ItemDraft(NamedTuple):
     item: Item
     admitted: Admitted
 
+    def finished(self) -> Item:
+        # The manifest's resourceVersion did not come from this view, so ignore it.
+        return replace(self.item, version=0, admitted=self.admitted)
+
 
 @dataclass(eq=False)
 class ManifestItemBuilder:
@@ -45,7 +49,7 @@ class ManifestItemBuilder:
 
         A manifest with the UID of an item of the cluster stands for that item, unless it `is_copy`.
         """
-        self.decode()  # admission relies on the shape that decoding checks
+        self._check_shape()
         kind = self._kinds[self._ref.kind]
         draft = self._admit_and_translate(kind, extra_caveats)
 
@@ -53,57 +57,63 @@ class ManifestItemBuilder:
         # Access was checked only for the manifest's namespace, so drop a UID that belongs to an item elsewhere.
         is_in_other_namespace = existing is not None and existing.namespace != draft.item.namespace
         if is_copy or is_in_other_namespace:
-            draft = draft._replace(item=replace(draft.item, uid=""))
-            existing = None
+            without_uid = draft._replace(item=replace(draft.item, uid=""))
+            return self._build_new(kind, without_uid)
+        if existing is None:
+            return self._build_new(kind, draft)
+        return self._build_existing(kind, draft, existing)
 
-        draft = self._route(kind, draft, is_new=existing is None)
+    def _build_new(self, kind: Kind, draft: _ItemDraft) -> Item:
+        routed = self._route(kind, draft)
+        return self._pin_if_candidate_is_named(kind, routed).finished()
 
-        names_candidate = isinstance(kind.eligibility.settled(draft.item), AlreadyAssigned)
-        is_really_assigned = existing is not None and existing.assigned
-        if names_candidate and not is_really_assigned:
-            draft = self._pin_to_named_candidate(kind, draft)
+    def _build_existing(self, kind: Kind, draft: _ItemDraft, existing: Item) -> Item:
+        """The item was routed and admitted when it was created, and its quotas count it already."""
+        if not existing.assigned:
+            draft = self._pin_if_candidate_is_named(kind, draft)
+        admitted = replace(draft.admitted, refusal="", charges=())
+        return _ItemDraft(draft.item, admitted).finished()
 
-        admitted = draft.admitted
-        if existing is not None:
-            # The existing item was admitted when it was created, and its quotas count it already.
-            admitted = replace(admitted, refusal="", charges=())
-        # The manifest's resourceVersion did not come from this view, so ignore it.
-        return replace(draft.item, version=0, admitted=admitted)
+    def _check_shape(self) -> None:
+        """Raise unless the manifest can be decoded, because admission relies on its shape."""
+        self.decode()
 
     def _admit_and_translate(self, kind: Kind, extra_caveats: tuple[str, ...]) -> _ItemDraft:
         # The claims that a simulation has created for this manifest count against quotas too.
         admitted = self.admit(kind).with_parts(self._ref.created)
         if extra_caveats:
             admitted = replace(admitted, caveats=(*admitted.caveats, *extra_caveats))
-        return _ItemDraft(self._translate_variant(admitted.manifest), admitted)
+        return _ItemDraft(self._translate(admitted.manifest), admitted)
 
-    def _route(self, kind: Kind, draft: _ItemDraft, *, is_new: bool) -> _ItemDraft:
+    def _route(self, kind: Kind, draft: _ItemDraft) -> _ItemDraft:
         """Give a new Pod to the scheduler that routing would choose, which its manifest may not name."""
         scheduler = kind.eligibility.next_scheduler(draft.item)
-        if scheduler == draft.item.scheduler or not is_new or draft.item.assigned:
+        if scheduler == draft.item.scheduler or draft.item.assigned:
             return draft
 
         manifest = routed_manifest(draft.admitted.manifest, scheduler)
-        item = replace(self._translate_variant(manifest), uid=draft.item.uid)
-        return _ItemDraft(item, replace(draft.admitted, manifest=manifest))
+        return _ItemDraft(self._translate_again(draft, manifest), replace(draft.admitted, manifest=manifest))
 
-    def _pin_to_named_candidate(self, kind: Kind, draft: _ItemDraft) -> _ItemDraft:
+    def _pin_if_candidate_is_named(self, kind: Kind, draft: _ItemDraft) -> _ItemDraft:
         """Turn a manifest with a `nodeName`, which does not run yet, into a waiting item that may only go there."""
+        names_candidate = isinstance(kind.eligibility.settled(draft.item), AlreadyAssigned)
+        if not names_candidate:
+            return draft
+
         manifest = draft.admitted.manifest
         if draft.item.kind == POD:
             manifest = pinned_manifest(manifest)
         admitted = replace(draft.admitted, pinned_to=draft.item.assigned_name)
 
         if draft.item.fault is not None:
-            # The spec is invalid, so only make the item a waiting one.
+            # Keep the item with its fault, and only make it a waiting one. Pinning rewrites fields such as the
+            # affinity, so a new translation could lose the fault.
             return _ItemDraft(kind.simulation.recreated(draft.item), admitted)
-        item = replace(self._translate_variant(manifest), uid=draft.item.uid)
-        return _ItemDraft(item, admitted)
+        return _ItemDraft(self._translate_again(draft, manifest), admitted)
 
-    def _translate_variant(self, manifest: bytes) -> Item:
-        """Translate a changed version of the manifest."""
-        changed_ref = replace(self._ref, manifest=manifest)
-        return ManifestItemBuilder(self._state, self._kinds, self._clock, changed_ref, self._field).translate()
+    def _translate_again(self, draft: _ItemDraft, changed_manifest: bytes) -> Item:
+        """Keep the draft's UID, because the manifest still has the UID that `build` may have dropped."""
+        return replace(self._translate(changed_manifest), uid=draft.item.uid)
 
     def admit(self, kind: Kind) -> Admitted:
         """Predict the admission of the manifest, as far as it concerns `kind`."""
@@ -114,14 +124,20 @@ class ManifestItemBuilder:
 
     def translate(self) -> Item:
         """Return the item of the manifest as it is, without admission."""
-        decoding = self._kinds[self._ref.kind].decoding
-        item = decoding.translate(self.decode(), monotonic=self._clock.monotonic(), before=None)
-        assert isinstance(item, Item)
-        return item
+        return self._translate(self._ref.manifest)
 
     def decode(self) -> Resource:
         """Decode the manifest, which must be of a watched kind."""
+        return self._decode(self._ref.manifest)
+
+    def _translate(self, manifest: bytes) -> Item:
+        decoding = self._kinds[self._ref.kind].decoding
+        item = decoding.translate(self._decode(manifest), monotonic=self._clock.monotonic(), before=None)
+        assert isinstance(item, Item)
+        return item
+
+    def _decode(self, manifest: bytes) -> Resource:
         try:
-            return self._kinds.decoder.decode(self._ref.kind, self._ref.manifest)
+            return self._kinds.decoder.decode(self._ref.kind, manifest)
         except DecodeError as error:
             raise invalid_field(self._field, str(error)) from None

@@ -7,12 +7,12 @@ the highest ordinal down to the partition. A later sync creates them again from 
 There are two special cases:
 
 - With the strategy Recreate, all old Pods are deleted first, and nothing is created until they are gone.
-- Without `rollingUpdate` in the spec, a missing Pod may get the old template although the update replaces its ordinal.
-  With Parallel, the real controller deletes that Pod at once and creates it again, without end. The model does not
-  create such a Pod, and `is_looping` reports the case.
+- A missing Pod may get the old template although the update replaces its ordinal (`_count_of_old_ordinals`). With
+  Parallel, the real controller deletes that Pod at once and creates it again, without end. The model does not create
+  such a Pod, and `is_looping` reports the case.
 
 A slot is *unsettled* if its Pod is missing, unavailable or surplus. It is *outdated* if its Pod is available, but is to
-be replaced. `SlottedModel` keeps both sets up to date.
+be replaced. `SlottedModel._classify` sorts slots into these two sets.
 
 "Follows" names the function of Kubernetes that a rule follows.
 """
@@ -88,12 +88,6 @@ class StatefulSetModel(SlottedModel):
             return self._scale_in_order()
         return self._delete_outdated()
 
-    @property
-    def is_looping(self) -> bool:
-        """Whether the controller creates a Pod from the old template and deletes it as outdated, without end."""
-        empty_slots = [slot for slot in self._unsettled_slots if not self._pods_by_slot[slot]]
-        return any(self._is_deleted_at_once(self._new_pod(slot)) for slot in empty_slots)
-
     def _sync_in_parallel(self) -> NextStep:
         """Delete all surplus Pods, or else create all missing ones, or else go on with the update."""
         slots = sorted(self._unsettled_slots)
@@ -107,13 +101,6 @@ class StatefulSetModel(SlottedModel):
         if lasting_pods:
             return NextStep(create=lasting_pods)
         return self._delete_outdated()
-
-    def _is_deleted_at_once(self, new: NewPod) -> bool:
-        """Whether a new Pod would get the old template in a slot that the update replaces.
-
-        With the policy Parallel, the controller does not wait for such a Pod to be ready before it deletes the Pod.
-        """
-        return self.policy.is_parallel and new.revision != self.target and new.slot in self._ordinals_to_update
 
     def _scale_in_order(self) -> NextStep:
         """Create the lowest missing Pod, or delete the highest surplus one. Any unavailable Pod before it blocks.
@@ -162,25 +149,6 @@ class StatefulSetModel(SlottedModel):
             pods += [pod for pod in self._pods_by_slot[slot] if not pod.is_terminating]
         return pods
 
-    def _new_pod(self, slot: int) -> NewPod:
-        """Return the Pod to create for an ordinal. Below the partition it gets the old revision.
-
-        Follows `newVersionedStatefulSetPod`.
-        """
-        old_ordinals = self._ordinals[: self._partition_for_new_pods()]
-        if self._last_complete_revision and slot in old_ordinals:
-            return NewPod(self._last_complete_revision, slot)
-        return NewPod(self.target, slot)
-
-    def _partition_for_new_pods(self) -> int:
-        if self.policy.partition is not None:
-            return self.policy.partition
-        is_updating = self._last_complete_revision and self._last_complete_revision != self.target
-        if not is_updating:
-            return 0
-        # Without `rollingUpdate` in the spec, the controller takes the number of Pods that it has not updated.
-        return sum(1 for pod in self.active if pod.revision == self._last_complete_revision)
-
     @override
     def _is_wanted(self, slot: int) -> bool:
         """Follows `podInOrdinalRange`."""
@@ -192,5 +160,44 @@ class StatefulSetModel(SlottedModel):
 
     @property
     def _ordinals_to_update(self) -> range:
-        """The ordinals that a rolling update replaces: those from the partition up."""
-        return self._ordinals[self.policy.partition :]
+        """The ordinals that a rolling update replaces: those from the partition up, or all if there is none."""
+        partition = self.policy.partition or 0
+        return self._ordinals[partition:]
+
+    # --- the template of a new Pod --------------------------------------------------------------------------------
+
+    def _new_pod(self, slot: int) -> NewPod:
+        """Return the Pod to create for an ordinal. Follows `newVersionedStatefulSetPod`."""
+        old_ordinals = self._ordinals[: self._count_of_old_ordinals()]
+        if self._last_complete_revision and slot in old_ordinals:
+            return NewPod(self._last_complete_revision, slot)
+        return NewPod(self.target, slot)
+
+    def _count_of_old_ordinals(self) -> int:
+        """Return how many of the lowest ordinals get the old template when their Pod is created.
+
+        Usually they are those below the partition. A spec without `rollingUpdate` has no partition, so the update
+        replaces all ordinals. Yet with three Pods not updated, a missing `web-1` gets the old template.
+        """
+        if self.policy.partition is not None:
+            return self.policy.partition
+        return self._count_pods_not_updated()
+
+    def _count_pods_not_updated(self) -> int:
+        is_updating = self._last_complete_revision and self._last_complete_revision != self.target
+        if not is_updating:
+            return 0
+        return sum(1 for pod in self.active if pod.revision == self._last_complete_revision)
+
+    def _is_deleted_at_once(self, new: NewPod) -> bool:
+        """Whether a new Pod would get the old template in a slot that the update replaces.
+
+        With the policy Parallel, the controller does not wait for such a Pod to be ready before it deletes the Pod.
+        """
+        return self.policy.is_parallel and new.revision != self.target and new.slot in self._ordinals_to_update
+
+    @property
+    def is_looping(self) -> bool:
+        """Whether the controller creates a Pod from the old template and deletes it as outdated, without end."""
+        empty_slots = [slot for slot in self._unsettled_slots if not self._pods_by_slot[slot]]
+        return any(self._is_deleted_at_once(self._new_pod(slot)) for slot in empty_slots)

@@ -5,15 +5,19 @@ bounds that come from the index of the pool, so no real victim is read.
 
 Among equal bounds, a row that can lose single items goes before one that must lose a whole group. Then the lower *need*
 goes first, which is the estimated number of victims before it is rounded up.
+
+`problem.capacity` estimates with the *admitted* items as possible victims: those up to a priority, which
+`switch_admitted_to` sets for all later estimates.
 """
 
 from typing import Final
 
 import numpy as np
 
+from berth_server.placement.preemption.search.capacity import FreeCapacity
 from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost
 from berth_server.placement.preemption.search.problem import Problem
-from berth_server.placement.preemption.search.shapes import FILTER_PASSED
+from berth_server.placement.preemption.search.shapes import FILTER_PASSED, Mask, MemberShape
 from berth_server.placement.preemption.search.slots import Floats
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
@@ -31,35 +35,44 @@ async def rank_by_least_cost(problem: Problem) -> tuple[Rows, Int64s]:
     highest_victim_priority = problem.priorities[-1]
     capacity.switch_admitted_to(highest_victim_priority)
     rows, needs = problem.ranking.unrounded_needs(member)
-    verdicts = problem.shapes[member.item.uid].verdicts[:, rows]  # indexed by [filter, position in the rows]
-    is_rejected = np.logical_or.reduce(verdicts != FILTER_PASSED)
+    is_rejected = _rejected_by_any_filter(problem.shapes[member.item.uid], rows)
     requests = capacity.request_array(member.item)
 
-    violations, priorities, items = await _bounds_by_capacity(problem, requests, rows)
+    least_violations, least_priority, least_victims = await _bounds_by_capacity(problem, requests, rows)
     # A row that lacks no capacity needs no victim at all, or at least one if a filter rejects it all the same.
-    has_capacity = items == 0
-    priorities[has_capacity & ~is_rejected] = NO_PRIORITY
-    items[has_capacity & is_rejected] = 1
-    bounds = np.array([violations, priorities, items])
+    has_capacity = least_victims == 0
+    least_priority[has_capacity & ~is_rejected] = NO_PRIORITY
+    least_victims[has_capacity & is_rejected] = 1
+    bounds = np.array([least_violations, least_priority, least_victims])
 
     if capacity.has_whole_groups and len(rows):
-        # For the order of ties, admit on each row only the priority of its bound. A single item of a higher priority
-        # is no alternative to evicting a group there.
-        priority_by_row = np.full(len(capacity.columns), NO_PRIORITY)
-        priority_by_row[rows] = priorities
-        capacity.switch_admitted_to(priority_by_row)
+        # A single item of a higher priority than a row's bound is no alternative to evicting a group there.
+        capacity.switch_admitted_to(_priority_of_every_row(capacity, rows, least_priority))
     unit_levels = capacity.unit_levels_of_rows(requests, rows)
 
     # `lexsort` sorts by its last key first: by cost, then single items before whole groups, then by need.
-    order = np.lexsort((needs, unit_levels, items, priorities, violations))
+    order = np.lexsort((needs, unit_levels, least_victims, least_priority, least_violations))
     return rows[order], bounds[:, order]
+
+
+def _rejected_by_any_filter(shape: MemberShape, rows: Rows) -> Mask:
+    """Return for each of `rows` whether it rejects the member before any eviction, for capacity or anything else."""
+    codes = shape.verdicts[:, rows]  # indexed by [filter, position in the rows]
+    is_rejected: Mask = np.logical_or.reduce(codes != FILTER_PASSED)
+    return is_rejected
+
+
+def _priority_of_every_row(capacity: FreeCapacity, rows: Rows, priorities: Int64s) -> Int64s:
+    """Spread the `priorities` of `rows` over the whole pool. All other rows get NO_PRIORITY."""
+    priority_by_row = np.full(len(capacity.columns), NO_PRIORITY)
+    priority_by_row[rows] = priorities
+    return priority_by_row
 
 
 async def _bounds_by_capacity(problem: Problem, requests: Floats, rows: Rows) -> Int64s:
     """Return the least cost of freeing the requests on each row."""
-    victim_priorities = problem.priorities
-    if len(victim_priorities) > 1:
-        victim_priorities = victim_priorities[1:]  # the first is NO_PRIORITY, which no victim has
+    # `problem.priorities` starts with NO_PRIORITY, which no victim has. But `least_costs` needs at least one priority.
+    victim_priorities = problem.priorities[1:] or [NO_PRIORITY]
 
     bounds = np.zeros((len(Cost._fields), len(rows)), np.int64)
     for start in range(0, len(rows), _ROWS_PER_PAUSE):
