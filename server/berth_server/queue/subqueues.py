@@ -117,10 +117,7 @@ class SubQueues:
     def _enter_unschedulable(self, entry: Entry) -> None:
         entry.was_ever_unschedulable = True
         self.precedence.discard(entry.key.uid)
-        # The first member of a class may swap its backoff for another member's that ends sooner. Groups cost more to
-        # try, so they offer no backoff for a swap, and the first group of a class waits for its own.
-        offered_backoff = inf if entry.key.is_group else entry.backoff_until
-        self.waiting.add(entry.key, entry.class_id, offered_backoff)
+        self.waiting.add(entry.key, entry.class_id, _backoff_end_for_swaps(entry))
 
     def _enter_in_flight(self, entry: Entry) -> None:
         self._last_attempt += 1
@@ -151,30 +148,37 @@ class SubQueues:
                 self.log.end(entry.attempt)
 
     def take_next(self, now: float) -> Entry | None:
-        """Remove and return the next active entry or, if there is none, the entry whose backoff ends first.
-
-        Groups, preemptors and keys that back off after an error are not taken early just because no key is
-        active. But a woken key in backoff is taken in place of a later key of its pool, which could use up the capacity
-        that was freed for it. The entry's `has_cut_backoff` is set to whether that has happened.
+        """Remove and return the entry to try next: the first in line, unless a woken key must go before it.
 
         The entry is then in no container, so the caller must `enter` it again. It stays in `precedence`.
         """
-        uid = self._active.pop() if self._active else self._backoff.pop()
-        if uid is None:
+        first = self._take_first_in_line()
+        if first is None:
             return None
-        entry = self.entries[uid]
-        entry.has_cut_backoff = False
+        first.has_cut_backoff = False
 
-        predecessor = self._predecessor_in_backoff(entry, now)
+        predecessor = self._predecessor_in_backoff(first, now)
         if predecessor is None:
-            return entry
-        self.enter(entry, entry.state)  # puts the entry back
-        self._remove_from_container(predecessor)  # unlike `leave`, this keeps the key's precedence
-        predecessor.has_cut_backoff = True
+            return first
+        self.enter(first, first.state)  # puts it back
+        self._cut_backoff(predecessor)
         return predecessor
 
+    def _take_first_in_line(self) -> Entry | None:
+        """Remove the first active entry or, if there is none, the entry whose backoff ends first and may end early."""
+        uid = self._active.pop() if self._active else self._backoff.pop()
+        return None if uid is None else self.entries[uid]
+
+    def _cut_backoff(self, entry: Entry) -> None:
+        """Take a woken entry out of its backoff, even a full one. Unlike `leave`, this keeps the key's precedence."""
+        self._remove_from_container(entry)
+        entry.has_cut_backoff = True
+
     def _predecessor_in_backoff(self, entry: Entry, now: float) -> Entry | None:
-        """Return the woken entry whose backoff must end early so that it is tried before `entry`, if there is one."""
+        """Return the woken entry in backoff that must be tried before `entry`, if there is one.
+
+        It is of the same pool and earlier in queue order, and `entry` could use up the capacity that was freed for it.
+        """
         uid = self.precedence.ahead_of(entry.key, now)
         if uid is None:
             return None
@@ -209,8 +213,7 @@ class SubQueues:
             return None
         key_class = self.waiting.class_of(entry.key.uid)
         wait = entry.wait if key_class is None else key_class.wait
-        # These reasons, such as a conflict, make no key wait. A key that was never tried has one as a placeholder.
-        return None if wait.reason in IMMEDIATE else wait
+        return None if _is_placeholder(wait) else wait
 
     def waiting_by_reason(self) -> Counter[WaitReason]:
         """Count the waiting entries. A class costs the same whatever its size."""
@@ -233,6 +236,23 @@ class SubQueues:
             KeyState.IN_FLIGHT: len(self.in_flight),
             KeyState.RETRY_DELAY: len(self._retry_delay),
         }
+
+
+def _backoff_end_for_swaps(entry: Entry) -> float:
+    """Return the end of the backoff that an unschedulable key offers to its class, or infinity if it offers none.
+
+    Say the first member of a class has 8 s of backoff left, and another has 1 s. When the first is to be tried,
+    `class_probe` swaps the two backoffs. Groups cost more to try, so the first group of a class waits for its own.
+    """
+    return inf if entry.key.is_group else entry.backoff_until
+
+
+def _is_placeholder(wait: Wait) -> bool:
+    """Whether a wait only stands for a missing one, as `NOT_TRIED` does for a key that was never tried.
+
+    An IMMEDIATE reason, such as a conflict, makes no key wait. So it cannot be the real reason of a key that does.
+    """
+    return wait.reason in IMMEDIATE
 
 
 def _first_timer_end(timers: _Timers) -> float:

@@ -47,7 +47,7 @@ class _DrainedWorkload:
     fails_job: bool
     """Whether the workload is a Job that the evictions make fail."""
     forecast: StepForecast | None = None
-    """None until the drain has been played to its end."""
+    """How the drain ends, before any Pod is deleted by force. None if `play` has not got that far."""
 
 
 class DrainRehearsal:
@@ -92,11 +92,21 @@ class DrainRehearsal:
         owner.is_asked_about = True  # as opposed to a workload that only competes for capacity
         owner.evicted = [pod.item for pod in leaving_pods]
 
-        bound_pods = [pod for pod in owner.model.active if pod.node]
-        bound_before = {pod for pod in bound_pods if pod.node not in self._rehearsal.dead_nodes or pod in leaving_pods}
+        bound_before = self._bound_pods_to_preserve(owner, leaving_pods)
         available_before = _count_available(bound_before)
         fails_job = self._fails_job(example, evictions=len(leaving_pods))
         return _DrainedWorkload(owner, leaving_pods, bound_before, available_before, fails_job)
+
+    def _bound_pods_to_preserve(self, owner: Participant, leaving_pods: Sequence[OwnedPod]) -> set[OwnedPod]:
+        """Return the bound Pods that the drain must keep or replace: all but those on dead, undrained Nodes."""
+        preserved = set()
+        for pod in owner.model.active:
+            if not pod.node:
+                continue
+            is_node_alive = pod.node not in self._rehearsal.dead_nodes
+            if is_node_alive or pod in leaving_pods:
+                preserved.add(pod)
+        return preserved
 
     def _fails_job(self, item: Item, evictions: int) -> bool:
         """Whether the item belongs to a Job that has too few retries left for this many evictions."""
@@ -179,7 +189,8 @@ class DrainRehearsal:
         if workload.fails_job:
             return blockers.of_failing_job(owner.census.key.name)
         for pod in owner.model.active:
-            if pod.node in self._nodes:
+            is_back_on_drained_node = pod.node in self._nodes  # a replacement that tolerates or bypasses the cordon
+            if is_back_on_drained_node:
                 return blockers.of_return(pod)
 
         must_be_available = min(workload.available_before, owner.model.wanted)
@@ -216,12 +227,18 @@ class DrainRehearsal:
         # A result's `last` is the verdict on the last Pod that was tried, and so says why Pods are left without a Node.
         if failure is not None:
             return replace(result, last=failure)
-        if workload.forecast is None or result.placed == result.items:
+        if result.placed == result.items:
             return replace(result, last=self._survey.placer.verdict_if_placed(replacement))
+        return self._with_why_unplaced(result, workload)
+
+    def _with_why_unplaced(self, result: StepResult, workload: _DrainedWorkload) -> StepResult:
+        """Add to the result why Pods have no new place, even after the old ones were deleted by force."""
         pending_pods = [pod for pod in workload.owner.model.active if not pod.node]
         if pending_pods:
             return blockers.with_why_pending(self._rehearsal, result, [pending_pods[-1]])
-        return replace(result, last=self._forecast(workload).verdict)
+        # `workload.forecast` may name a budget, which the forced deletion has since overcome.
+        remaining_blocker = self._forecast(workload)
+        return replace(result, last=remaining_blocker.verdict)
 
     async def _count_placements(self, workload: _DrainedWorkload, replacement: Item) -> StepResult:
         """Return a result with the counts and caveats. `replacement` is a pending copy of an evicted Pod."""

@@ -5,7 +5,7 @@ take into account (its caveats).
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
@@ -47,14 +47,14 @@ async def build_workload_result(
     lacks_pods = len(placements) < workload.wanted
 
     # `last` is the verdict on the last Pod that was tried, and so says why Pods are left without a Node.
-    is_unfinished = workload.forecast is None or lacks_pods
-    if failure is not None and is_unfinished:
+    progress = workload.progress
+    if failure is not None and _is_unfinished(workload, lacks_pods=lacks_pods):
         result = replace(result, last=failure)
-        workload.progress = workload.progress or workload.current_progress(failure)
+        progress = progress or workload.current_progress(failure)
     elif pending_pods:
         result = blockers.with_why_pending(rehearsal, result, pending_pods)
-    elif lacks_pods and workload.forecast is not None:
-        result = replace(result, last=owner.refusal or workload.forecast.verdict)
+    elif lacks_pods:
+        result = _with_why_not_created(result, workload)
 
     return replace(
         result,
@@ -63,9 +63,21 @@ async def build_workload_result(
         placements=Counter(placements),
         caveats=[*result.caveats, *_rehearsal_caveats(rehearsal, workload)],
         existing=workload.bound_before,
-        rollout=workload.progress if workload.bound_before else None,
+        rollout=progress if workload.bound_before else None,
         forecast=workload.forecast,
     )
+
+
+def _is_unfinished(workload: ReleaseWorkload, *, lacks_pods: bool) -> bool:
+    """Whether more play could have changed the result: the workload has no forecast yet, or too few placed Pods."""
+    return workload.forecast is None or lacks_pods
+
+
+def _with_why_not_created(result: StepResult, workload: ReleaseWorkload) -> StepResult:
+    """Add why Pods are missing although none is pending: admission has refused them, or the controller is stuck."""
+    if workload.forecast is None:
+        return result  # the rehearsal has not played the workload to its end
+    return replace(result, last=workload.owner.refusal or workload.forecast.verdict)
 
 
 async def _with_scheduling_caveats(rehearsal: Rehearsal, workload: ReleaseWorkload, result: StepResult) -> StepResult:
@@ -77,18 +89,25 @@ async def _with_scheduling_caveats(rehearsal: Rehearsal, workload: ReleaseWorklo
 
 
 async def _choose_pod_for_caveats(rehearsal: Rehearsal, workload: ReleaseWorkload) -> Item:
-    """Return a new Pod of the workload. If the Pods differ in their claims, prefer the first that has caveats."""
-    survey = rehearsal.survey
-    # The Pods that the rehearsal has created have no UID. Equal ones share a single item, which is looked at once.
-    created_items = [pod.item for pod in workload.owner.model.pods if not pod.item.uid]
-    distinct_items = {id(item): item for item in created_items}
+    """Return the new Pod whose caveats stand for the workload.
 
-    last_item = workload.new_pod  # stays if the rehearsal has created no Pod
-    async for item in survey.limits.pause.each(distinct_items.values()):
-        if not workload.manifest.has_claims or survey.placer.evaluation(item).caveats():
-            return item
-        last_item = item
-    return last_item
+    Pods without claims are alike, so the first will do. Of Pods with claims, take the first that has caveats, or else
+    the last. If the rehearsal has created no Pod, take the one that was admitted in advance.
+    """
+    survey = rehearsal.survey
+    are_pods_alike = not workload.manifest.has_claims
+    chosen = workload.new_pod
+    async for item in survey.limits.pause.each(_distinct_created_items(workload)):
+        chosen = item
+        if are_pods_alike or survey.placer.evaluation(item).caveats():
+            break
+    return chosen
+
+
+def _distinct_created_items(workload: ReleaseWorkload) -> Iterable[Item]:
+    """Return the items of the Pods that the rehearsal has created, which have no UID. Equal Pods share one item."""
+    created_items = [pod.item for pod in workload.owner.model.pods if not pod.item.uid]
+    return {id(item): item for item in created_items}.values()
 
 
 def _rehearsal_caveats(rehearsal: Rehearsal, workload: ReleaseWorkload) -> Iterator[str]:
@@ -96,9 +115,7 @@ def _rehearsal_caveats(rehearsal: Rehearsal, workload: ReleaseWorkload) -> Itera
     owner = workload.owner
     yield from owner.factory.caveats
 
-    # For these two kinds, some rehearsals play the deletion of the old Pods.
-    is_stateful_set_or_daemon_set = isinstance(owner.model, SlottedModel)
-    if workload.awaits_pod_deletion() and not is_stateful_set_or_daemon_set:
+    if workload.awaits_pod_deletion() and not _is_pod_deletion_rehearsed(workload):
         yield _ON_DELETE
 
     if owner.created and workload.new_pod.kind == POD:
@@ -106,19 +123,36 @@ def _rehearsal_caveats(rehearsal: Rehearsal, workload: ReleaseWorkload) -> Itera
         yield from _caveats_of_pod_scheduling(rehearsal, workload.new_pod)
 
 
+def _is_pod_deletion_rehearsed(workload: ReleaseWorkload) -> bool:
+    """Whether some rehearsals delete the old Pods under OnDelete, as they do for a StatefulSet or a DaemonSet."""
+    return isinstance(workload.owner.model, SlottedModel)
+
+
 def _caveats_of_pod_creation(rehearsal: Rehearsal, workload: ReleaseWorkload) -> Iterator[str]:
     """Yield the doubts about whether, and in what form, the new Pods are created."""
-    owner = workload.owner
     if rehearsal.survey.creator.admission.is_in_doubt:  # an estimate of what the old Pods free has mattered for a quota
         yield OLD_LIMITS
 
-    has_asked_webhooks = bool(workload.policy.admitted)
-    if owner.model.target == NEW and not has_asked_webhooks and owner.factory.has_injected_containers():
+    if _may_lack_injected_containers(workload):
         yield _INJECTED
-
-    is_replaced = owner.census.items and owner.model.policy.strategy is Strategy.RECREATE
-    if workload.is_job and is_replaced and not workload.policy.is_hook:
+    if _replaces_existing_job(workload):
         yield "whether the old Job is deleted first; its template cannot be changed"
+
+
+def _may_lack_injected_containers(workload: ReleaseWorkload) -> bool:
+    """Whether a webhook has added containers, such as a sidecar, to the running Pods, and the new Pods lack them."""
+    owner = workload.owner
+    is_template_new_to_cluster = owner.model.target == NEW
+    has_had_dry_run = bool(workload.policy.admitted)  # then the API server's webhooks have added their containers
+    return is_template_new_to_cluster and not has_had_dry_run and owner.factory.has_injected_containers()
+
+
+def _replaces_existing_job(workload: ReleaseWorkload) -> bool:
+    """Whether the workload is a Job, other than a hook, whose Pods in the cluster give way to new ones."""
+    owner = workload.owner
+    has_pods_in_cluster = bool(owner.census.items)
+    is_replaced = has_pods_in_cluster and owner.model.policy.strategy is Strategy.RECREATE
+    return workload.is_job and is_replaced and not workload.policy.is_hook
 
 
 def _caveats_of_pod_scheduling(rehearsal: Rehearsal, pod: Item) -> Iterator[str]:
