@@ -12,8 +12,9 @@ Two things pause a workload:
 
 Otherwise all keys are tried, because a partial limit would let lower priorities take the capacity.
 
-Refusals are added up in three *scopes*: the item's workload, its *tenant* (the items of one kind in one namespace), and
-its kind, such as "Pod". Each scope has its own part in the brake:
+Troubled binds are added up in three *scopes*: the item's workload, its *tenant* (the items of one kind in one
+namespace), and its kind, such as "Pod". A stall counts in all three, and each has a limit on stalls. For refusals, each
+scope has its own part in the brake:
 
 - The tenant has the brake. That engages at MOST_FAILURES failures of at least DIFFERENT_ITEMS items, and is released
   when something that was failing is bound, or no refused item is left.
@@ -94,15 +95,20 @@ class BindHealth:
     def record_failure(self, reservation: Reservation, *, in_pre_bind: bool = False) -> ItemFailures:
         """Count a failed bind of a pending item, once for each reservation."""
         uid = reservation.item.uid
-        failures = self._failures.setdefault(uid, ItemFailures())
-        if failures.reservation_id != reservation.id:
-            recent_count = self.failures(uid).count  # 0 if the last failure was long ago
-            failures.count = recent_count + 1
-            failures.in_pre_bind = in_pre_bind
-            failures.status = ""
-            failures.at = self._clock.monotonic()
-            failures.reservation_id = reservation.id
-        return failures
+        record = self._failures.setdefault(uid, ItemFailures())
+        if record.reservation_id == reservation.id:
+            return record  # this failure is counted already
+
+        record.count = 1 if self._has_expired(record) else record.count + 1
+        record.in_pre_bind = in_pre_bind
+        record.status = ""
+        record.at = self._clock.monotonic()
+        record.reservation_id = reservation.id
+        return record
+
+    def _has_expired(self, record: ItemFailures) -> bool:
+        """Whether an item's last failure was so long ago that its count starts again."""
+        return self._clock.monotonic() >= record.at + MEMORY_SECONDS
 
     def record_refusal(self, reservation: Reservation, cause: BindFailure) -> bool:
         """Record a failure that is likely to be repeated. Return whether it engages the brake of the tenant."""
@@ -150,7 +156,7 @@ class BindHealth:
         return failure_count >= MOST_FAILURES and len(record.refused) >= DIFFERENT_ITEMS
 
     def record_stall(self, item: Item) -> bool:
-        """Count a bind as stalled until `end_stall`. Return whether this pauses the item's workload."""
+        """Count a bind as stalled in all three scopes, until `end_stall`. Return whether this pauses its workload."""
         workload = workload_of(item)
         was_paused = self._records.has_too_many_stalls(workload)
         self._records.add_stall(workload, item.uid)
@@ -158,13 +164,17 @@ class BindHealth:
 
     def end_stall(self, item: Item) -> None:
         """Stop counting a bind as stalled, because its outcome is known."""
-        if self.has_no_troubled_binds or item.uid not in self._records.get(item.kind).stalled:
+        if self.has_no_troubled_binds or not self._is_stalled(item):
             return
         workload = workload_of(item)
         was_paused = self._records.has_too_many_stalls(workload)
         self._records.remove_stall(workload, item.uid)
         if was_paused and not self._records.has_too_many_stalls(workload):
             self._resume_keys()
+
+    def _is_stalled(self, item: Item) -> bool:
+        """Whether the item's bind counts as stalled. The widest scope, its kind, has every stall."""
+        return item.uid in self._records.get(item.kind).stalled
 
     def forget(self, uid: str) -> None:
         """Forget an item that is no longer pending."""
@@ -206,7 +216,7 @@ class BindHealth:
     def failures(self, uid: str) -> ItemFailures:
         """Return the recent failures of an item."""
         failures = self._failures.get(uid)
-        if failures is None or self._clock.monotonic() >= failures.at + MEMORY_SECONDS:
+        if failures is None or self._has_expired(failures):
             return ItemFailures()
         return failures
 
@@ -227,8 +237,9 @@ class BindHealth:
         if cause is not None:
             return describe_refusals(item.kind, describe_workload(workload), cause)
         if self._records.has_too_many_stalls(workload):
-            stall_count = len(self._records.get(workload.tenant).stalled)
-            return describe_stalls(stall_count, describe_workload(workload))
+            # The message has the tenant's number, whichever scope has reached its limit.
+            stalls_of_tenant = len(self._records.get(workload.tenant).stalled)
+            return describe_stalls(stalls_of_tenant, describe_workload(workload))
         return ""
 
     def reason(self) -> str:

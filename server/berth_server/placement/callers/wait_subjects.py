@@ -45,20 +45,30 @@ class WaitSubjects:
 
         Raises PlacementError if the request asks for a single item and names a member, or if the tree is invalid.
         """
-        if isinstance(request.what, ExistingItem) and request.scope is not WaitScope.GROUP:
-            item = await self._locate_item(request.what, request.read)
-            if not item.group:
-                return item
-            if request.scope is WaitScope.ITEM:
-                raise not_eligible(item, Member(item.group))
-        return await self._find_root(request)
+        if not isinstance(request.what, ExistingItem):
+            return await self._find_root(request)  # the request names a group
+        if request.scope is WaitScope.GROUP:
+            return await self._find_root(request)  # the request names an item, and asks for that item's tree
+
+        item = await self._locate_item(request.what, request.read)
+        if not item.group:
+            return item
+        if request.scope is WaitScope.ITEM:
+            raise not_eligible(item, Member(item.group))
+        return await self._find_root(request)  # the item is a member, and the caller accepts a tree too
 
     async def _locate_item(self, item_ref: ExistingItem, read: ReadOptions) -> Item:
         """Return the item, or the deleted member under whose name the caller still has a turn."""
-        member = self._trees.member(item_ref)
-        if member is not None and member.uid not in self._reader.state.items:
-            return member
+        deleted_member = self._find_deleted_member(item_ref)
+        if deleted_member is not None:
+            return deleted_member
         return await self._reader.locate(item_ref, read)
+
+    def _find_deleted_member(self, item_ref: ExistingItem) -> Item | None:
+        """Return the named item if it was deleted. `Trees` remembers it while a caller waits or holds in its name."""
+        member = self._trees.member(item_ref)
+        is_deleted = member is not None and member.uid not in self._reader.state.items
+        return member if is_deleted else None
 
     async def _find_root(self, request: WaitRequest) -> Group | IncompleteTree:
         await self._reader.wait_for_members(request.what.namespace, request.read)
@@ -120,12 +130,17 @@ class WaitSubjects:
         if error := find_foreign_member_error(self._reader, waiting):  # a member belongs to another scheduler
             raise error
 
-        has_open_call = root.uid in self._reader.waiters.present
-        if has_open_call and not self._reservations.of_group(root.uid):
-            # An attempt may have reserved only some of the members so far. `checked_hold` would take them for a bind
-            # in progress, and raise.
-            return ()
+        if self._is_hold_still_to_come(root):
+            return ()  # `checked_hold` would take the first reserved members for a bind in progress, and raise
         return self._holds.checked_hold(root, waiter.owner, waiter.member)
+
+    def _is_hold_still_to_come(self, root: Group) -> bool:
+        """Whether a call is open for the tree, and no attempt has finished reserving for it.
+
+        An attempt reserves a large tree in steps, and `of_group` lists the reservations only after the last step.
+        """
+        has_open_call = root.uid in self._reader.waiters.present
+        return has_open_call and not self._reservations.of_group(root.uid)
 
     def _is_placed(self, root: Group, named_member: Item | None) -> bool:
         """Whether a tree without waiting members has started, as opposed to lacking its members."""

@@ -28,7 +28,7 @@ class JobChange(NamedTuple):
         gangs = set()
         for job in (self.before, self.after):
             if job and job.target:
-                _namespace, _, gang = job.target.partition("/")
+                _namespace, _, gang = job.target.partition("/")  # `target` is the group's `namespace/name`
                 gangs.add(gang)
         return gangs
 
@@ -76,15 +76,21 @@ class GangControllers:
         return JobChange(before, after)
 
     def observe_controller(self, resource: str, name: Named, *, has_gangs: bool) -> bool:
-        """Read a ReplicaSet or a StatefulSet. Return whether it was created, deleted, adopted or scaled."""
+        """Read a ReplicaSet or a StatefulSet. Return whether it was created, deleted, adopted or scaled.
+
+        `has_gangs` says whether any of its Pods names a gang. Only such a controller is remembered and compared.
+        """
         key = _key_in_state(resource, name)
         last_summary = self._last_summaries.pop(key, None)
         controller = self._state.related.get(key)
         if controller is None:
-            return True
-        if has_gangs:
-            self._last_summaries[key] = controller.uid, controller.parent, controller.replicas
-        return self._last_summaries.get(key) != last_summary
+            return True  # it was deleted
+        if not has_gangs:
+            return False  # there is no gang that a change could affect
+
+        summary = controller.uid, controller.parent, controller.replicas
+        self._last_summaries[key] = summary
+        return summary != last_summary
 
 
 def _key_in_state(resource: str, name: Named) -> RelatedKey:

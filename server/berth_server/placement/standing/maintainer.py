@@ -16,7 +16,6 @@ from dataclasses import replace
 
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.standing.gathering import gather_places
-from berth_server.placement.standing.outlook import NO_OUTLOOK
 from berth_server.placement.standing.owners import Owner, Owners
 from berth_server.placement.standing.planner import Plan, StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS, StandingProgress
@@ -60,18 +59,27 @@ class StandingMaintainer:
             return None  # the owner was placed during a pause
 
         now = self._clock.monotonic()
-        keeps_autoscaled_node = await self._keeps_autoscaled_node(before, planner)
-        # A review can replace `progress.plan` and the stored reservation, so both are read again below.
-        may_stay = not keeps_autoscaled_node and await self._review_if_due(before, progress, planner, now)
-        outlook = await planner.outlook_of(progress.plan) if may_stay else NO_OUTLOOK
+        if await self._keeps_autoscaled_node(before, planner):
+            self._end_unless_replaced(uid, progress)
+            return None
 
-        standing = self._standing_unless_replaced(uid, progress)
+        has_passed_review = await self._review_if_due(before, progress, planner, now)
+        if not has_passed_review:
+            self._end_unless_replaced(uid, progress)
+            return None
+
+        return await self._update_or_give_up(uid, progress, planner)
+
+    async def _update_or_give_up(
+        self, uid: str, progress: StandingProgress, planner: StandingPlanner
+    ) -> Standing | None:
+        """Store how near the start is (the *outlook*), or else give the reservation up and return it."""
+        outlook = await planner.outlook_of(progress.plan)
+        standing = self._standing_unless_replaced(uid, progress)  # a review may have stored a new version
         if standing is None:
             return None
-        if not may_stay:
-            self._records.end(standing, "ended")
-            return None
 
+        # `patience` counts for each candidate how long hard reservations have kept it without progress.
         seconds_without_progress = progress.record_check(
             standing, outlook, self._rules.patience, self._clock.monotonic()
         )
@@ -83,7 +91,10 @@ class StandingMaintainer:
         return standing
 
     async def _keeps_autoscaled_node(self, standing: Standing, planner: StandingPlanner) -> bool:
-        """Whether a hard reservation must end, because an autoscaler has begun to count one of its Nodes."""
+        """Whether a hard reservation must end, because an autoscaler now manages one of its Nodes.
+
+        The autoscaler would see the kept capacity as free, and add no Node for the Pods that the reservation blocks.
+        """
         if standing.is_soft:
             return False
         autoscaled_nodes = await planner.autoscaled_nodes()
@@ -105,8 +116,9 @@ class StandingMaintainer:
         if owner is None:
             return False
 
-        closed = await self._rules.closed_candidates(owner, planner, is_soft=progress.is_soft)
-        alternative = await planner.soonest_plan(owner, closed)
+        # A hard reservation may not move to an autoscaler's Nodes, or to candidates that were kept too long in vain.
+        excluded_candidates = await self._rules.closed_candidates(owner, planner, is_soft=progress.is_soft)
+        alternative = await planner.soonest_plan(owner, excluded_candidates)
         current_plan = await planner.revalidate(progress.plan, owner)
         is_moving = await self._should_move(owner, current_plan, alternative, planner)
         plan = alternative if is_moving else current_plan
@@ -135,7 +147,9 @@ class StandingMaintainer:
         key = self._queue.key(uid)
         if key is None:
             return None
-        return await self._owners.of_key(self._rules.key_in_line(key, is_soft=is_soft), planner.pause)
+        # An owner whose earlier reservation was given up ranks as if it had arrived at that time.
+        ranked_key = self._rules.key_in_line(key, is_soft=is_soft)
+        return await self._owners.of_key(ranked_key, planner.pause)
 
     async def _should_move(
         self, owner: Owner, current_plan: Plan | None, alternative: Plan | None, planner: StandingPlanner
@@ -151,6 +165,11 @@ class StandingMaintainer:
         progress.note_move(self._clock.monotonic())
         if not progress.is_soft:
             self._records.note_capacity_released("moved")
+
+    def _end_unless_replaced(self, uid: str, progress: StandingProgress) -> None:
+        standing = self._standing_unless_replaced(uid, progress)
+        if standing is not None:
+            self._records.end(standing, "ended")
 
     def _standing_unless_replaced(self, uid: str, progress: StandingProgress) -> Standing | None:
         """Return the reservation that `progress` belongs to, or None if it has ended or was replaced during a pause."""
