@@ -7,15 +7,7 @@ reservation now fails its filters because of the other. Ending the one that happ
 higher priority. So, as in the search for victims, all such *contenders* are taken out of a trial, and put back one by
 one, the strongest first. Whichever then fails its filters ends. So checking one reservation can end others.
 
-A *lasting* reservation is one that is not bound at once: a caller's, or one that waits for its claims.
-
-The owner of a reservation that ends is told the cause. If other items can be to blame for the rejection, the cause is
-the first of these that applies:
-
-1. The item itself has changed, which its *fingerprint* shows.
-2. *Newcomers* have taken the place: items that have arrived since the last check, and without which it would fit.
-3. *Supply* was lost: a device or some capacity of the candidate has gone.
-4. The candidate is just crowded.
+The owner of a reservation that ends is told the cause, which `_cause_of_rejection` finds.
 """
 
 from collections.abc import Collection, Sequence
@@ -65,7 +57,16 @@ class Strength(NamedTuple):
     is_being_bound: bool
     priority: int
     seniority: int
-    """Greater for the older hold, but for the newer one of two that are inherited from the previous leader."""
+    """See `_seniority`."""
+
+
+class _Contender(NamedTuple):
+    """What stays or ends as a whole in a contest: a single reservation, or those of a tree."""
+
+    misfits: list[Reservation]
+    """The reservations that are invalid in the live state. Only these are checked again."""
+    item_uids: set[str]
+    """The items that leave the trial and come back together, including the members of the tree that still fit."""
 
 
 def revalidate(reader: Reader, reservations: Reservations, reservation: Reservation) -> Invalidity | None:
@@ -82,43 +83,46 @@ def revalidate(reader: Reader, reservations: Reservations, reservation: Reservat
 
 def _settle_contest(reader: Reader, reservations: Reservations, own: Reservation) -> Invalidity | None:
     """End the contenders that do not fit beside the stronger ones. If `own` is one of them, return why instead."""
-    # The reservations of a tree stay or end together, so they are one contender. They share their `Reservation.key`.
-    contenders = {own.key: [own], **_other_contenders(reader, reservations, own)}
-    uids_by_key = {key: _item_uids(reservations, key, members) for key, members in contenders.items()}
+    contenders = _find_contenders(reader, reservations, own)
 
     # Nominees are left out too. A preemptor's victims are still there, so its capacity would count twice.
     left_out = set(reader.state.holds.nominees())
-    for uids in uids_by_key.values():
-        left_out.update(uids)
+    for contender in contenders:
+        left_out.update(contender.item_uids)
     trial = Trial(reader.state, without=left_out)
 
-    strongest_first = sorted(contenders, key=lambda key: strength(reader, reservations, contenders[key]), reverse=True)
-    for key in strongest_first:
+    strongest_first = sorted(contenders, key=lambda each: strength(reader, reservations, each.misfits), reverse=True)
+    for contender in strongest_first:
         checkpoint = trial.mark()
-        for uid in uids_by_key[key]:
+        for uid in contender.item_uids:
             trial.restore(uid)
 
-        invalid = _first_misfit(reader, contenders[key], trial)
+        invalid = _first_misfit(reader, contender.misfits, trial)
         if invalid is None:
             continue
-        if key == own.key:
+        if own in contender.misfits:
             return invalid
         trial.undo(checkpoint)
-        reservations.drop_all(contenders[key], invalid.end)
+        reservations.drop_all(contender.misfits, invalid.end)
     return misfit(reader, own)  # the final word is that of the live state, which now lacks the losers
 
 
-def _other_contenders(reader: Reader, reservations: Reservations, own: Reservation) -> dict[str, list[Reservation]]:
-    """Return the lasting reservations that may be in the way of `own`, and are invalid too, by their keys."""
-    contenders: dict[str, list[Reservation]] = {}
+def _find_contenders(reader: Reader, reservations: Reservations, own: Reservation) -> list[_Contender]:
+    """Return the contender of `own`, and those that may be in its way and are invalid too."""
+    misfits_by_key = {own.key: [own]}  # the reservations of a tree share their key
     for other in reservations:
-        is_lasting = other.is_callers or other.state is State.PRE_BINDING
-        if other.key == own.key or not is_lasting:
+        is_bound_later = other.is_callers or other.state is State.PRE_BINDING  # any other is bound at once
+        if other.key == own.key or not is_bound_later:
             continue
         if not reservations.is_revocable(other):
             continue  # a bind has been sent for it or its tree
         if _may_be_in_the_way(reader, other, own) and _is_known_to_misfit(reader, other):
-            contenders.setdefault(other.key, []).append(other)
+            misfits_by_key.setdefault(other.key, []).append(other)
+
+    contenders = []
+    for key, misfits in misfits_by_key.items():
+        item_uids = {held.item.uid for held in (*misfits, *reservations.of_key(key))}
+        contenders.append(_Contender(misfits, item_uids))
     return contenders
 
 
@@ -134,11 +138,6 @@ def _is_known_to_misfit(reader: Reader, reservation: Reservation) -> bool:
         return misfit(reader, reservation) is not None
     except (PluginError, PlacementError):
         return False  # the reservation's own check reports the error
-
-
-def _item_uids(reservations: Reservations, key: str, members: Sequence[Reservation]) -> set[str]:
-    """Return the UIDs of all items of a contender, also of the members of its tree that still fit."""
-    return {held.item.uid for held in (*members, *reservations.of_key(key))}
 
 
 def _first_misfit(reader: Reader, members: Sequence[Reservation], trial: Trial) -> Invalidity | None:
@@ -168,9 +167,17 @@ def strength(reader: Reader, reservations: Reservations, members: Sequence[Reser
         is_unchanged=not any(has_changed(held, reader.state.items[held.item.uid]) for held in members),
         is_being_bound=not reservations.is_revocable(first),
         priority=reader.state.groups.priority_of(first.item),
-        # The older one was promised first. But if stored records overlap, the older one had already ended.
-        seniority=first.created_at if first.is_inherited else -first.created_at,
+        seniority=_seniority(first),
     )
+
+
+def _seniority(reservation: Reservation) -> int:
+    """Rank a reservation by its age. The older one wins, because it was promised first.
+
+    For those that a new leader has read from the status of Pods, the newer one wins. If two of them claim one place,
+    the previous leader had ended the older one before it gave the place away, and had not yet removed its record.
+    """
+    return reservation.created_at if reservation.is_inherited else -reservation.created_at
 
 
 def fingerprint_of(item: Item) -> int:
@@ -239,18 +246,32 @@ def _cause_of_rejection(reader: Reader, reservation: Reservation, cycle: Cycle, 
     plugin, _reason = plugin_and_reason(cycle, code)
     lost_supply = supply_loss(cycle.view, reservation, candidate, plugin)  # set if a device or capacity has gone
 
-    if not _can_eviction_lift(cycle, code):
-        is_about_supply = plugin == DYNAMIC_RESOURCES or bool(cycle.lacks(row, code))
-        if lost_supply and is_about_supply:
-            return lost_supply
-        return End.REJECTED
+    if _can_eviction_lift(cycle, code):
+        return _cause_of_crowding(reader, reservation, cycle.item, lost_supply)
 
-    if has_changed(reservation, cycle.item):
+    # No other item is to blame. A loss of supply is the cause only if the rejection is about that, unlike a taint.
+    is_short_of_supply = plugin == DYNAMIC_RESOURCES or _has_too_little_of_a_resource(cycle, row, code)
+    if lost_supply and is_short_of_supply:
+        return lost_supply
+    return End.REJECTED
+
+
+def _has_too_little_of_a_resource(cycle: Cycle, row: int, code: int) -> bool:
+    return bool(cycle.lacks(row, code))
+
+
+def _cause_of_crowding(reader: Reader, reservation: Reservation, item: Item, lost_supply: End | None) -> End:
+    """Return the cause of a rejection for which other items can be to blame. It is the first of these that applies.
+
+    1. The item itself has changed.
+    2. *Newcomers* have taken the place: items that have arrived since the last check, and without which it would fit.
+    3. Supply was lost: a device or some capacity of the candidate has gone.
+    4. The candidate is just crowded.
+    """
+    if has_changed(reservation, item):
         return End.ITEM_CHANGED
-
-    # The items that have arrived since the last check are blamed only if the reservation fits without them.
     newcomers = reader.newcomers.get(reservation.id, {})
-    lost_to_newcomers = newcomer_loss(newcomers, partial(_fits_without, reader, reservation, cycle.item))
+    lost_to_newcomers = newcomer_loss(newcomers, partial(_fits_without, reader, reservation, item))
     return lost_to_newcomers or lost_supply or End.CROWDED
 
 
@@ -265,16 +286,17 @@ def _fits_without(reader: Reader, reservation: Reservation, item: Item, uids: Co
 def cycle_of(reader: Reader, reservation: Reservation) -> Cycle:
     """Start a cycle for a reserved item.
 
-    A lasting reservation ignores nominees, as a running item does. If a preemptor needs its place, the preemption ends
-    the reservation. Any other preemptor would use capacity twice in this check: through its nomination, and through its
-    victims that are still there.
+    A reservation that is not bound at once ignores nominees, as a running item does. If a preemptor needs its place,
+    the preemption ends the reservation. Any other preemptor would use capacity twice in this check: through its
+    nomination, and through its victims that are still there.
     """
     state = reader.state
     cycle = reader.new_cycle(state.items[reservation.item.uid], reservation.profile)
     if not cycle.view.nominees:
         return cycle
-    is_lasting = reservation.is_callers or reservation.pre_bound  # `pre_bound` is set once it waits for its claims
-    if not is_lasting:
+    has_begun_pre_bind = bool(reservation.pre_bound)  # stays true once its claims are ready
+    is_bound_at_once = not (reservation.is_callers or has_begun_pre_bind)
+    if is_bound_at_once:
         return cycle
     view_without_nominees = state.view(cycle.item, state.holds.nominees())
     return Cycle(cycle.profile, cycle.item, view_without_nominees)

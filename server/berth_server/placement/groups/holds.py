@@ -9,7 +9,7 @@ one of them. A caller says which run it means by naming a member.
 A hold goes through these stages:
 
 1. ReserveGroup has made it. Its owner can renew, release or bind it.
-2. BindGroup waits for the claims of some members, whose state is then PRE_BINDING. Binding has begun.
+2. BindGroup waits for the claims of some members. The state of all is then PRE_BINDING. Binding has begun.
 3. BindGroup has *committed* it to be written. From then on `Reservations.of_group` does not list the reservations, but
    each still exists by itself. `GroupHolds.unbound` finds those that are still to be written.
 """
@@ -79,16 +79,25 @@ class GroupHolds:
         - BIND_IN_PROGRESS if binding has begun, and a member's write has not been sent yet.
         """
         hold = self._reservations.of_group(root.uid)
+        if hold:
+            self._check_caller(root, hold, owner, member)
+            if _waits_for_claims(hold):
+                raise _bind_in_progress(root)
+            return hold
+
         # A committed hold is not returned, but is still in the caller's way.
-        unbound = hold or self.unbound(root)
-        if unbound and owner is not None and owner != unbound[0].owner:
+        committed = self.unbound(root)
+        self._check_caller(root, committed, owner, member)
+        if any(reservation.state.is_unsent for reservation in committed):
+            raise _bind_in_progress(root)
+        return []
+
+    def _check_caller(self, root: Group, held: Sequence[Reservation], owner: str | None, member: Item | None) -> None:
+        """Raise PlacementError RESERVED_BY_OTHER if the reservations are those of another owner or run."""
+        if held and owner is not None and owner != held[0].owner:
             raise reserved_by_other(root)
-        if self.is_of_other_run(unbound, member):
+        if self.is_of_other_run(held, member):
             raise taken_by_other_run(root)
-        if _has_binding_begun(unbound, is_committed=not hold):
-            message = f"{root.title} is being bound: call BindGroup to wait for the result."
-            raise PlacementError(Reason.BIND_IN_PROGRESS, message, metadata=_error_metadata(root))
-        return hold
 
     def is_of_other_run(self, held: Sequence[Reservation], member: Item | None) -> bool:
         """Whether a hold is for another run than the one that `member` belongs to."""
@@ -102,7 +111,7 @@ class GroupHolds:
     def release(self, root: Group, owner: str | None, member: Item | None) -> int:
         """Release the reservations of a tree, unless they are another run's. Return how many were released."""
         if self.is_of_other_run(self.unbound(root), member):
-            return 0
+            return 0  # the caller's run has nothing to release, which is no error
         held = self.checked_hold(root, owner)
         self._reservations.drop_all(held, End.RELEASED)
         return len(held)
@@ -132,8 +141,9 @@ class GroupHolds:
 
     def _check_member(self, held: Reservation) -> None:
         """Raise _OutdatedError if a member can no longer be bound where it is reserved."""
-        if self._reservations.get(held.id) is None or not held.state.is_unsent:
-            return  # it has ended or is being bound. `_check_tree` finds out whether the whole hold has, too.
+        has_ended = self._reservations.get(held.id) is None
+        if has_ended or not held.state.is_unsent:
+            return  # `_check_tree` raises if the whole hold has ended or was committed
         invalid = revalidate(self._reader, self._reservations, held)
         if invalid is not None:
             raise _OutdatedError(_why_invalid(held, invalid.end, invalid.error), invalid.end)
@@ -179,20 +189,16 @@ class GroupHolds:
     def _still_exists(self, held: Sequence[Reservation]) -> bool:
         """Whether the hold still exists: it has not ended, and BindGroup has not committed it to be written.
 
-        One remaining reservation is enough, because a member that was bound late leaves the hold without ending it.
+        One remaining reservation is enough, because a member can leave the hold without ending it. For example, a bind
+        that the previous leader has sent for it may land only now.
         """
         return not set(held).isdisjoint(self._reservations.of_group(held[0].group))
 
 
-def _has_binding_begun(unbound: Sequence[Reservation], *, is_committed: bool) -> bool:
-    """Whether BindGroup is at work on a member whose write it has not sent yet.
-
-    That is so if it waits for the member's claims, or has committed the hold.
-    """
-    for reservation in unbound:
-        if reservation.state.is_unsent:
-            return is_committed or reservation.state is State.PRE_BINDING
-    return False
+def _waits_for_claims(hold: Sequence[Reservation]) -> bool:
+    """Whether a hold is in stage 2. All members enter it together, so the first without a sent bind stands for all."""
+    unsent_states = (reservation.state for reservation in hold if reservation.state.is_unsent)
+    return next(unsent_states, None) is State.PRE_BINDING
 
 
 def _may_be_sent_again(held: Reservation) -> bool:
@@ -214,6 +220,11 @@ def _why_invalid(held: Reservation, end: End, error: PlacementError) -> str:
 def _error_metadata(group: Group) -> dict[str, str]:
     """Return the metadata of an error about a group."""
     return {"kind": group.kind, "namespace": group.namespace, "name": group.name}
+
+
+def _bind_in_progress(root: Group) -> PlacementError:
+    message = f"{root.title} is being bound: call BindGroup to wait for the result."
+    return PlacementError(Reason.BIND_IN_PROGRESS, message, metadata=_error_metadata(root))
 
 
 def find_foreign_member_error(reader: Reader, members: Iterable[Item]) -> PlacementError | None:
