@@ -2,8 +2,11 @@
 
 A key is a queue entry: a Pod, a Run or a tree of groups. A *woken* key was rejected earlier, and an event may since
 have made it schedulable. For example, a Node is freed for a gang that has 8 s of backoff left. If a younger Pod of the
-same pool were tried meanwhile, it could take that Node. So the woken key's backoff ends early. An attempt of lower
-priority that was already popped is postponed.
+same pool were tried meanwhile, it could take that Node. Two things prevent that:
+
+- `ahead_of`: when a key is about to be popped, a woken key that is earlier in queue order ends its backoff early.
+- `above`: an attempt that was already popped is postponed, but only for a woken key of a higher *level*. The level is
+  the priority, with a boost for groups that are below their minimum. Queue order is by level, and then by turn.
 
 Early attempts that fail, and postponed attempts, cost time. `queue.allowance` limits that time.
 """
@@ -57,13 +60,13 @@ class Precedence:
     def ahead_of(self, key: QueueKey, now: float) -> str | None:
         """Return the UID of the woken key to try in place of `key`. None if there is none, or too little allowance."""
         first = self._first_woken_in_pools_of(key)
-        if first is None or first.order >= key.order:
+        if first is None or first.order >= key.order:  # a smaller `order` goes first
             return None
         needed_seconds = 0 if first.level > key.level else _KEPT_FOR_HIGHER_LEVELS
         return first.uid if self.allowance.seconds_left(now) > needed_seconds else None
 
     def above(self, key: QueueKey, now: float) -> str | None:
-        """Return the UID of the first woken key of a higher level than `key`. None without such a key or allowance."""
+        """Return the UID of the woken key that postpones the attempt of `key`. None without such a key or allowance."""
         first = self._first_woken_in_pools_of(key)
         if first is None or first.level <= key.level:
             return None

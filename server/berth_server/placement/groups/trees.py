@@ -11,7 +11,7 @@ lacks objects, or an `InvalidTree`. Two cases need more than a lookup:
   such tree, the member by which the caller has named it, and the lookup falls back on that record.
 """
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason, invalid_field, not_watched
@@ -47,6 +47,8 @@ class Trees:
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
+
+    # --- looking up what a request names ---------------------------------------------------------------------------
 
     async def find(self, what: GroupRef | ExistingItem, read: ReadOptions) -> Group | IncompleteTree:
         """Return the named group, or the PodGroup of the named member, after waiting for `min_version`.
@@ -84,26 +86,49 @@ class Trees:
         missing = f"{item.title} names PodGroup {item.namespace}/{item.group}, which does not exist"
         return IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, missing)
 
-    async def find_and_assemble(
-        self, what: GroupRef | ExistingItem | InlineGroup, read: ReadOptions, pause: Pause
-    ) -> tuple[ReadyTree | IncompleteTree | InvalidTree, Draft]:
-        """Assemble the tree that a request names or gives as manifests. Raises the same PlacementErrors as `find`.
+    def require_source_of_groups(self) -> None:
+        """Raise PlacementError INVALID_FIELD if this server has no source of groups."""
+        # The `followed` kinds are those that Berth watches.
+        watches_other_projects = not FOREIGN_KINDS.isdisjoint(self._reader.kinds.followed)
+        if not watches_other_projects:
+            self._require_workload_api()
 
-        Return the tree and its `Draft`. Without manifests, the draft is just the real state.
-        """
-        if not isinstance(what, InlineGroup):
-            root = await self.find(what, read)
-            tree = await self.assembled_in_steps(root, pause, self.member_uid(what))
-            return tree, Draft(self._reader.state, root)
+    def _require_workload_api(self) -> None:
+        if POD_GROUP not in self._reader.kinds.followed:
+            raise not_watched(
+                "group", POD_GROUP, "this server does not watch PodGroups: see `groups` in its configuration"
+            )
 
-        self.require_source_of_groups()
-        await self._reader.require_view(read)
-        draft = await draft_of(self._reader, what)
-        return self._assemble_in(draft.state, draft.root), draft
+    def _find_by_name(self, ref: GroupRef) -> Group:
+        """Return the group that `ref` names. Raises PlacementError UNKNOWN_ITEM, STALE_ITEM or INVALID_FIELD."""
+        # The runs of a declared gang do not share a PodGroup: Berth derives one for each. The gang's name passes to
+        # the latest, so an earlier one is found by its UID.
+        if ref.kind == POD_GROUP and ref.uid and (run := self._reader.gang_run(ref.namespace, ref.name, ref.uid)):
+            return run
+
+        group = self._reader.state.groups.named(ref.kind, ref.namespace, ref.name)
+        metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
+        if group is None:
+            has_existed = bool(ref.uid)
+            if not has_existed:
+                self._require_workload_api()  # the group may be missing only because Berth does not watch PodGroups
+            message = f"there is no {ref.kind} {ref.name} in namespace {ref.namespace}."
+            raise PlacementError(Reason.UNKNOWN_ITEM, message, metadata=metadata)
+        if ref.uid and ref.uid != group.uid:
+            raise PlacementError(
+                Reason.STALE_ITEM,
+                f"{group.title} was recreated: it has uid {group.uid} now, not {ref.uid}. Look it up again.",
+                metadata={**metadata, "uid": group.uid, "asked_uid": ref.uid},
+                retry_after=0.0,
+            )
+        return group
 
     def member_uid(self, what: GroupRef | ExistingItem) -> str:
-        """Return the UID of the member that a request names, or "" if it names a group."""
-        return self._reader.state.item_uids.get((what.kind, what.namespace, what.name), "")
+        """Return the UID of the member that a request names, or ANY_RUN if no item has that kind and name.
+
+        So a request that names a group selects no run.
+        """
+        return self._reader.state.item_uids.get((what.kind, what.namespace, what.name), ANY_RUN)
 
     def member(self, what: GroupRef | ExistingItem) -> Item | None:
         """Return the member that a request names, or None.
@@ -124,6 +149,8 @@ class Trees:
                 return state.groups.get(root_uid)
         return None
 
+    # --- runs that overlap in one PodGroup -------------------------------------------------------------------------
+
     def members_of_other_runs(self, member: Item | None) -> set[str]:
         """Return the UIDs of the members that share a PodGroup with `member`, but belong to another run.
 
@@ -133,14 +160,10 @@ class Trees:
         group = self._find_group_shared_by_runs(member)
         if member is None or group is None:
             return set()
-        state = self._reader.state
-        roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated)
-        roster.add(state.groups.linked(group))
-        # Each run has one wave, which lists the run's `live` members.
-        members_by_run = [wave.live for wave in roster.waves(group)]
-        # A member that still exists is in the only run. A deleted one may be from an earlier run.
-        is_only_run = len(members_by_run) == 1 and member.uid in state.items
-        if is_only_run:
+        members_by_run = self._live_members_by_run(group)
+        # If the PodGroup has a single run, a member that exists is in it. A deleted member proves no such thing: its
+        # Job may be over, and the single run may be the next Job's.
+        if len(members_by_run) == 1 and member.uid in self._reader.state.items:
             return set()
 
         other_uids: set[str] = set()
@@ -149,6 +172,13 @@ class Trees:
             if not is_own_run:
                 other_uids.update(item.uid for item in run_members)
         return other_uids
+
+    def _live_members_by_run(self, group: Group) -> list[Sequence[Item]]:
+        """Return, for each run in a PodGroup, the members that have not ended and are not being deleted."""
+        state = self._reader.state
+        roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated)
+        roster.add(state.groups.linked(group))
+        return [wave.live for wave in roster.waves(group)]  # each run has one wave
 
     def uid_selecting_run_of(self, member: Item | None) -> str:
         """Return the UID that selects the run of `member`, or ANY_RUN if runs cannot overlap in its PodGroup.
@@ -173,6 +203,25 @@ class Trees:
         # Only a declared gang has a `source`, such as Berth's gang label.
         is_of_workload_api = group is not None and not group.source
         return group if is_of_workload_api else None
+
+    # --- assembling ------------------------------------------------------------------------------------------------
+
+    async def find_and_assemble(
+        self, what: GroupRef | ExistingItem | InlineGroup, read: ReadOptions, pause: Pause
+    ) -> tuple[ReadyTree | IncompleteTree | InvalidTree, Draft]:
+        """Assemble the tree that a request names or gives as manifests. Raises the same PlacementErrors as `find`.
+
+        Return the tree and its `Draft`. Without manifests, the draft is just the real state.
+        """
+        if not isinstance(what, InlineGroup):
+            root = await self.find(what, read)
+            tree = await self.assembled_in_steps(root, pause, self.member_uid(what))
+            return tree, Draft(self._reader.state, root)
+
+        self.require_source_of_groups()
+        await self._reader.require_view(read)
+        draft = await draft_of(self._reader, what)
+        return self._assemble_in(draft.state, draft.root), draft
 
     def assembled(
         self, found: Group | IncompleteTree, member_uid: str = ANY_RUN
@@ -228,10 +277,23 @@ class Trees:
             return root
         return assemble(state, root, takes_part=self._takes_part, is_gated=self._is_gated, member=member_uid)
 
+    def _takes_part(self, item: Item) -> bool:
+        """Whether an unassigned member can be placed now. A Run in its retry delay cannot, for example."""
+        kind = self._reader.kind(item)
+        clock = self._reader.clock
+        if kind.eligibility.settled(item) is not None:
+            return False  # it cannot be scheduled until it changes
+        return not kind.eligibility.delayed(item, wall=clock.wall(), monotonic=clock.monotonic())
+
+    def _is_gated(self, item: Item) -> bool:
+        return bool(item.gates)
+
     def context(self, profile: str, pause: Pause = never) -> PlacementContext:
         """Return a context in which to evaluate a tree. Its tentative placements do not change the real state."""
         reader = self._reader
         return PlacementContext(reader.state, reader.engines_of(profile), reader.kinds, Trial(reader.state), pause)
+
+    # --- walking up and down a tree --------------------------------------------------------------------------------
 
     def root(self, found: Group | IncompleteTree) -> Group | None:
         """Return the current root of a group's tree, or None if the tree is incomplete or invalid."""
@@ -260,49 +322,3 @@ class Trees:
     def below(self, group: Group) -> Iterator[Group]:
         """Yield a group and its descendants, down to the maximum depth of a tree."""
         return groups_below(self._reader.state, group)
-
-    def require_source_of_groups(self) -> None:
-        """Raise PlacementError INVALID_FIELD if this server has no source of groups."""
-        # The `followed` kinds are those that Berth watches.
-        watches_other_projects = not FOREIGN_KINDS.isdisjoint(self._reader.kinds.followed)
-        if not watches_other_projects:
-            self._require_workload_api()
-
-    def _require_workload_api(self) -> None:
-        if POD_GROUP not in self._reader.kinds.followed:
-            raise not_watched(
-                "group", POD_GROUP, "this server does not watch PodGroups: see `groups` in its configuration"
-            )
-
-    def _find_by_name(self, ref: GroupRef) -> Group:
-        """Return the group that `ref` names. Raises PlacementError UNKNOWN_ITEM, STALE_ITEM or INVALID_FIELD."""
-        # The gang's name passes to its latest run, so an earlier run is found by its UID.
-        if ref.kind == POD_GROUP and ref.uid and (run := self._reader.gang_run(ref.namespace, ref.name, ref.uid)):
-            return run
-
-        group = self._reader.state.groups.named(ref.kind, ref.namespace, ref.name)
-        metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
-        if group is None:
-            if not ref.uid:  # otherwise the group has existed
-                self._require_workload_api()
-            message = f"there is no {ref.kind} {ref.name} in namespace {ref.namespace}."
-            raise PlacementError(Reason.UNKNOWN_ITEM, message, metadata=metadata)
-        if ref.uid and ref.uid != group.uid:
-            raise PlacementError(
-                Reason.STALE_ITEM,
-                f"{group.title} was recreated: it has uid {group.uid} now, not {ref.uid}. Look it up again.",
-                metadata={**metadata, "uid": group.uid, "asked_uid": ref.uid},
-                retry_after=0.0,
-            )
-        return group
-
-    def _takes_part(self, item: Item) -> bool:
-        """Whether an unassigned member can be placed now. A Run in its retry delay cannot, for example."""
-        kind = self._reader.kind(item)
-        clock = self._reader.clock
-        if kind.eligibility.settled(item) is not None:
-            return False  # it cannot be scheduled until it changes
-        return not kind.eligibility.delayed(item, wall=clock.wall(), monotonic=clock.monotonic())
-
-    def _is_gated(self, item: Item) -> bool:
-        return bool(item.gates)

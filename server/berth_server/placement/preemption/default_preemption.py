@@ -59,6 +59,9 @@ MAX_VIEW_AGE_SECONDS: Final = 60.0
 """Nothing is evicted on an older view of the cluster. An idle watch is renewed about every 30 s."""
 _OLD_VIEW: Final = "the view of the cluster is too old"
 _NEVER: Final = "not eligible due to preemptionPolicy=Never."
+"""kube-scheduler's words for POLICY_NEVER."""
+_NOTHING_FOR_THIS_KEY: Final = PostFilterResult(shared=False)
+"""Adds nothing to the rejection of this key, and leaves equal keys free to preempt."""
 
 
 class DefaultPreemption(PostFilter):
@@ -132,9 +135,9 @@ class DefaultPreemption(PostFilter):
     @override
     async def run(self, request: PostFilterRequest) -> PostFilterResult:
         async with self._lock:
-            self.resume()
+            self.resume()  # a new plan must allow for the evictions that the previous leader left
             if self._is_left_to_absent_caller(request.preemptor):
-                return PostFilterResult(shared=False)
+                return _NOTHING_FOR_THIS_KEY
             wait = await self._drain_check.find_wait(request)
             if wait is None:
                 wait = await self._replace_preemption(request)
@@ -161,9 +164,10 @@ class DefaultPreemption(PostFilter):
         if earlier is None:
             return await self._preempt(request)
 
+        # Where another scheduler has taken what the earlier plan freed, the new plan must not evict again.
         await self.actuator.reviewer.pause_lost_places(earlier, request.pause)
         wait = await self._preempt(request)
-        self.actuator.end(earlier, DID_NOT_FIT)
+        self.actuator.end(earlier, DID_NOT_FIT)  # does nothing if a new plan has started, and so has replaced it
         return wait
 
     async def _preempt(self, request: PostFilterRequest) -> PreemptionWait | None:
@@ -212,10 +216,8 @@ class DefaultPreemption(PostFilter):
 
     def _wait_without_plan(self, preemptor: Item | ReadyTree, failure: NoPreemption) -> PreemptionWait:
         """Return why there is no plan, and when it is worth planning again."""
-        if failure is POLICY_NEVER:
-            return PreemptionWait(_NEVER)
-        if failure.reason is Obstacle.NEVER:
-            return PreemptionWait(failure.message)
+        if failure.reason is Obstacle.NEVER:  # by its preemptionPolicy, or because its profile does not preempt
+            return PreemptionWait(_NEVER if failure is POLICY_NEVER else failure.message)
         if failure.reason is Obstacle.NAMESPACE_TERMINATING:
             return PreemptionWait(f"not eligible, because {failure.message}.", is_own=True)
         if failure.reason is Obstacle.CLUSTER_CHANGED:
@@ -277,12 +279,17 @@ class DefaultPreemption(PostFilter):
         """Whether a plan costs anybody a place, so that the limits on evictions apply to it."""
         if plan.victims:
             return True
-        # A plan that awaits the victims of another plan can make that plan call its evictions off. It must then evict
-        # those victims itself.
-        if any(item.uid in self._departures.evicting for item in plan.awaited):
+        if self._may_inherit_victims(plan):
             return True
         # A caller's reservation is protected like a victim.
         return bool(self._validator.revoked_reservations(plan))
+
+    def _may_inherit_victims(self, plan: Preemption) -> bool:
+        """Whether a plan counts on the victims of an earlier plan that are not terminating yet.
+
+        The new plan can make the earlier one call its evictions off, and the new preemptor must then evict them itself.
+        """
+        return any(item.uid in self._departures.evicting for item in plan.awaited)
 
     def _wait_for_limits(self, uid: str) -> PreemptionWait | None:
         """Return the wait if a limit keeps the preemptor from evicting now, or else None."""
@@ -291,14 +298,15 @@ class DefaultPreemption(PostFilter):
             text = "a higher priority has taken over its victims, and plans first"
             return PreemptionWait(text, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, is_own=True)
 
-        text = self._limits.objection(uid, now)
         repeat_allowed_at = self._limits.repeat_allowed_at(uid)
         if repeat_allowed_at > now:
             self._telemetry.metrics.preemptions_limited["repeats"].inc()
+            text = self._limits.objection(uid, now)
             return PreemptionWait(text, WaitReason.PREEMPTION_LIMITED, repeat_allowed_at - now, is_own=True)
         rate_allows_at = self._limits.rate_allows_at()
         if rate_allows_at > now:
             self._telemetry.metrics.preemptions_limited["rate"].inc()
+            text = self._limits.objection(uid, now)
             return PreemptionWait(text, WaitReason.PREEMPTION_LIMITED, rate_allows_at - now)
         return None
 
@@ -385,4 +393,5 @@ class DefaultPreemption(PostFilter):
         return self._find_missing_knowledge([kind])
 
     def _stop_awaiting(self, uid: str) -> None:
+        """Pass a departure on to the actuator, which does not exist yet when `Departures` is built."""
         self.actuator.stop_awaiting(uid)

@@ -62,22 +62,31 @@ class VolcanoPhases:
         now = self._reader.clock.monotonic()
         watched_names = self._ingest.views[followed.kind].known.keys()
         groups = self._stored_groups(watched_names)
-        pending = [group for group in groups if group.value.phase in ("", "Pending")]
-        self._pending_since = {group.uid: self._pending_since.get(group.uid, now) for group in pending}
-        self._left_alone &= {group.uid for group in groups}  # forget the deleted PodGroups
+        self._track(groups, now)
 
-        unhandled = [group for group in pending if group.uid not in self._left_alone]
+        unhandled = [group for group in groups if _is_pending(group) and group.uid not in self._left_alone]
         if unhandled and self._has_volcano_scheduler():
             self._pending_since = {}  # if that scheduler's Pod is deleted, UNCLAIMED_SECONDS start again
             self._due = {}
             return
 
         ours = [group for group in unhandled if self._is_ours(group)]
-        unclaimed = self._find_unclaimed(unhandled, groups, now)
-        self._left_alone |= self._uids_named_by_pods(unclaimed)  # those Pods are another scheduler's
-        without_pods = [group for group in unclaimed if group.uid not in self._left_alone]
+        overdue = self._find_overdue_of_others(unhandled, groups, now)
+        uids_of_other_schedulers = self._uids_named_by_pods(overdue)
+        self._left_alone |= uids_of_other_schedulers
+        without_pods = [group for group in overdue if group.uid not in uids_of_other_schedulers]
+        self._admit(ours + without_pods)
 
-        self._due = {group.uid: group for group in ours + without_pods}
+    def _track(self, groups: list[Related], now: float) -> None:
+        """Note since when each PodGroup is pending, and forget the deleted ones."""
+        self._pending_since = {
+            group.uid: self._pending_since.get(group.uid, now) for group in groups if _is_pending(group)
+        }
+        self._left_alone &= {group.uid for group in groups}
+
+    def _admit(self, groups: list[Related]) -> None:
+        """Have the phase written to these PodGroups, and no longer to those of an earlier check."""
+        self._due = {group.uid: group for group in groups}
         for uid in self._due:
             self._reconciler.reconcile(("the phase of a PodGroup", uid), partial(self._needed_write, uid), Lane.URGENT)
 
@@ -90,7 +99,7 @@ class VolcanoPhases:
                 groups.append(group)
         return groups
 
-    def _find_unclaimed(self, unhandled: list[Related], all_groups: list[Related], now: float) -> list[Related]:
+    def _find_overdue_of_others(self, unhandled: list[Related], all_groups: list[Related], now: float) -> list[Related]:
         """Return the PodGroups that are not Berth's, and that no Volcano has admitted within UNCLAIMED_SECONDS.
 
         Return none if any object shows a trace of Volcano's work.
@@ -116,7 +125,8 @@ class VolcanoPhases:
         """Whether a PodGroup has a status that only Volcano writes, or a Pod runs that Volcano has placed."""
         if any(group.value.has_conditions or group.value.phase == "Running" for group in groups):
             return True
-        # Look among the running Pods that declare a gang. One that has no `group` is not Berth's.
+        # Berth may serve the scheduler name `volcano` itself. It then gives a `group` to each Pod that declares a gang,
+        # so such a Pod without one was placed by Volcano.
         running = (item for item in self._reader.state.items.values() if item.declaration and item.holds_capacity)
         return any(item.scheduler == "volcano" and not item.group for item in running)
 
@@ -141,3 +151,7 @@ class VolcanoPhases:
         body = {"status": {"phase": "Inqueue"}}
         patch = PatchObject(group.kind, group.namespace, group.name, uid, group.version, body)
         return patch_custom_status(patch).then(lambda _: self._left_alone.add(uid))
+
+
+def _is_pending(group: Related) -> bool:
+    return group.value.phase in ("", "Pending")

@@ -28,29 +28,39 @@ from berth_server.objects.updates import ReleasePhase, Strategy, UpdatePolicy
 
 _IMMUTABLE_KINDS: Final = ("Job", POD)
 """The kinds whose Pod template cannot be changed."""
+# For a template that has no revision in the cluster, these stand in for the hash in the Pods' revision label.
+_HASH_AFTER_DRY_RUN: Final = "admitted"
+_HASH_WITH_KEPT_RULES: Final = "merged"
 
 
 def apply_manifest(rehearsal: Rehearsal, workload: ReleaseWorkload) -> None:
     """Give the controller its new spec. Its Pods change only when the rehearsal next settles."""
     _maybe_keep_omitted_rules(rehearsal, workload)
 
-    owner = workload.owner
-    policy = workload.policy
-    target_revision = NEW
-    if owner.census.key.kind not in _IMMUTABLE_KINDS:
-        target_revision = _find_target_revision(rehearsal, workload)
+    if workload.owner.census.key.kind not in _IMMUTABLE_KINDS:
+        _apply(rehearsal, workload, workload.policy, _find_target_revision(rehearsal, workload))
     elif _seems_unchanged(workload):
-        # An unchanged Job or Pod keeps the Pods that it has. A changed one can only be replaced as a whole.
-        policy = replace(policy, strategy=Strategy.ON_DELETE)
-        _prevent_rerun_after_success(workload)
+        _apply_unchanged_job_or_pod(rehearsal, workload)
+    else:  # a changed Job or Pod can only be replaced as a whole
+        _apply(rehearsal, workload, workload.policy, NEW)
 
+
+def _apply_unchanged_job_or_pod(rehearsal: Rehearsal, workload: ReleaseWorkload) -> None:
+    """Let a Job or Pod keep the Pods that it has. With ON_DELETE, a model replaces no Pod for its revision."""
+    keeping_pods = replace(workload.policy, strategy=Strategy.ON_DELETE)
+    _prevent_rerun_after_success(workload)
+    _apply(rehearsal, workload, keeping_pods, NEW)
+
+
+def _apply(rehearsal: Rehearsal, workload: ReleaseWorkload, policy: UpdatePolicy, target_revision: str) -> None:
+    """Update the controller, note whether the API server would refuse that, and queue the controller's sync."""
     _update_controller(rehearsal, workload, policy, target_revision)
 
     # The rehearsal goes on even if the API server would refuse the update, to tell whether the result would fit.
-    refusal = refusal_of_update(owner.census, policy, rehearsal.chance)
+    refusal = refusal_of_update(workload.owner.census, policy, rehearsal.chance)
     if refusal:
         workload.set_forecast(blockers.of_refusal(*refusal))
-    rehearsal.queue_sync(owner)
+    rehearsal.queue_sync(workload.owner)
 
 
 def manifest_after_dry_run(policy: UpdatePolicy, manifest: HypotheticalItem) -> HypotheticalItem | None:
@@ -61,7 +71,7 @@ def manifest_after_dry_run(policy: UpdatePolicy, manifest: HypotheticalItem) -> 
     metadata = {"name": original_metadata.get("name"), "namespace": manifest.namespace}
     # `policy.admitted` has the workload's kind and spec after the dry run, but no metadata.
     admitted_workload = msgspec.json.decode(policy.admitted)
-    return pod_manifest(admitted_workload | {"metadata": metadata}, revision="admitted")
+    return pod_manifest(admitted_workload | {"metadata": metadata}, _HASH_AFTER_DRY_RUN)
 
 
 def _maybe_keep_omitted_rules(rehearsal: Rehearsal, workload: ReleaseWorkload) -> None:
@@ -90,7 +100,9 @@ def _maybe_keep_omitted_rules(rehearsal: Rehearsal, workload: ReleaseWorkload) -
 
     metadata = {"name": census.key.name, "namespace": census.key.namespace}
     spec = msgspec.json.decode(policy.spec) | {"template": merged_template}
-    workload.manifest = pod_manifest({"kind": census.key.kind, "metadata": metadata, "spec": spec}, revision="merged")
+    workload.manifest = pod_manifest(
+        {"kind": census.key.kind, "metadata": metadata, "spec": spec}, _HASH_WITH_KEPT_RULES
+    )
     workload.policy = replace(policy, template=msgspec.json.encode(merged_template))
 
 
@@ -114,10 +126,9 @@ def _find_target_revision(rehearsal: Rehearsal, workload: ReleaseWorkload) -> st
 
 
 def _seems_unchanged(workload: ReleaseWorkload) -> bool:
-    """Whether an ordinary Job or Pod of the release has only Pods that look like those of its new manifest."""
-    if workload.policy.phase is not ReleasePhase.ROLLOUT:
-        return False
-    return all(resembles(pod, workload.new_pod) for pod in workload.owner.census.items)
+    """Whether a Job or Pod is applied with the rollouts, not before or after, and all its Pods look like new ones."""
+    is_applied_with_rollouts = workload.policy.phase is ReleasePhase.ROLLOUT
+    return is_applied_with_rollouts and all(resembles(pod, workload.new_pod) for pod in workload.owner.census.items)
 
 
 def _prevent_rerun_after_success(workload: ReleaseWorkload) -> None:

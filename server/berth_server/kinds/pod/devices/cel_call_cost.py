@@ -2,6 +2,14 @@
 
 `cel_cost` walks an expression and asks here about each call. Work is counted in steps of about 0.1 microseconds. The
 plain numbers in the formulas are rough factors for how much slower an operation is than copying its argument.
+
+The formulas read these upper bounds of a `ValueSize`:
+
+    text      the bytes of a string           weight    the steps to copy or compare the whole value
+    count     the entries of a list or map    values    the value itself, and its keys and items at all depths
+    number    the value of an integer         pattern   a string's instructions as a regular expression, beyond `text`
+
+A result of NO_SIZE has no content. `unknown_scalar` also covers any number, such as the index that a search returns.
 """
 
 from collections.abc import Iterator, Sequence
@@ -79,7 +87,8 @@ def _estimate_search(function: str, arguments: Sequence[ValueSize]) -> CallCost:
     """Estimate a function that may compare each part of one argument with each part of another."""
     container, wanted, _ = _first_three(arguments)
     weights = [size.weight for size in arguments]
-    steps = sum(weights[1:]) * max(weights)
+    weight_of_wanted = sum(weights[1:])  # all arguments after the container
+    steps = weight_of_wanted * max(weights)  # at worst, they are compared at each position of the largest argument
 
     # `includes`, and a search in a list, are implemented in Python. A search in a string is not.
     searches_list = function in ("indexOf", "lastIndexOf") and container.count
@@ -99,6 +108,7 @@ def _estimate_regex_call(function: str, arguments: Sequence[ValueSize]) -> CallC
     scans = 1 + string.text / 64  # every match may scan the rest of the text again
     steps = PYTHON_CALL_STEPS + steps_of_one_match * scans + 10 * string.text
     if function == "regex.replace":
+        # The second copy also covers references to groups, such as `\1`, which insert parts of the string.
         return CallCost(_size_after_replacing(string, replacement, copies_per_position=2), steps)
     return CallCost(_size_of_substrings(string), steps)
 

@@ -76,17 +76,18 @@ class FreeCapacity:
     def __init__(self, profile: Profile, view: View, slots: SlotArrays, resources: Sequence[str]) -> None:
         self.columns = view.columns
         self._slots = slots
+        """The placed items of each row, in order of priority, with the totals of their requests."""
         self._resources = resources
         self._top_level = slots.top_level()
         # What standing reservations keep for other items does not count as free.
         resource_indexes = [view.columns.resources[resource] for resource in resources]
         self._free: Floats = capacity_not_kept(profile, view)[resource_indexes].astype(np.float64)
 
-        # `switch_admitted_to` sets these.
+        # No item is admitted until `switch_admitted_to` sets these.
         self._max_priority: int | Int64s = NO_PRIORITY
         self._free_at_most = self._free
         """What would be free if all admitted items went."""
-        self._largest_victim = self._free
+        self._largest_victim: Floats = np.zeros(self._free.shape)
         """The largest request among the admitted items of each row."""
         self._used_above_level: list[Floats] = []
         """For each `Unit.level` below the top, what the admitted units of higher levels use. Filled on demand."""
@@ -197,12 +198,16 @@ class FreeCapacity:
         fit_now = _round_down_members(fit_now)
         fit_at_most = _round_down_members(fit_at_most)
 
-        # No victim frees more than the row's largest item, so this many at least must go for one more member.
+        # The next member costs the fewest victims, because it can use what the others leave over. No victim frees more
+        # than the row's largest item.
         victims = np.zeros(len(rows))
         for index, amount in requested.items():
-            lacking = np.minimum((fit_now + 1) * amount - free[index], amount)
+            lacking_for_next = (fit_now + 1) * amount - free[index]
+            # An overcommitted row lacks more than one member's request. That excess is freed only once, so it must not
+            # count for each member.
+            lacking_per_member = np.minimum(lacking_for_next, amount)
             largest = np.maximum(self._largest_victim[index].take(rows), 1.0)
-            victims = np.maximum(victims, lacking / largest)
+            victims = np.maximum(victims, lacking_per_member / largest)
         return Prospects(fit_now, fit_at_most, np.where(fit_at_most > fit_now, victims, inf))
 
     def unit_levels_of_rows(self, requests: Floats, rows: Rows) -> UnitLevels:
@@ -213,7 +218,8 @@ class FreeCapacity:
         """
         levels = np.zeros(len(rows), np.int8)
         for fitting in self._fitting_by_unit_level(requests, rows, members=1):
-            levels += fitting < 1  # where this level is not enough, the next one is needed
+            needs_next_level = fitting < 1
+            levels += needs_next_level
         return levels
 
     def unit_levels_of_domains(self, requests: Floats, rows: Rows, starts: Rows, members: int) -> UnitLevels:
@@ -221,11 +227,16 @@ class FreeCapacity:
         levels = np.zeros(len(starts), np.int8)
         for fitting in self._fitting_by_unit_level(requests, rows, members):
             fitting_by_domain = np.add.reduceat(_round_down_members(fitting), starts)
-            levels += fitting_by_domain < members
+            needs_next_level = fitting_by_domain < members
+            levels += needs_next_level
         return levels
 
     def _fitting_by_unit_level(self, requests: Floats, rows: Rows, members: int) -> Iterator[Floats]:
-        """For each `Unit.level` below the top, yield how many members fit each row if the units above it stay."""
+        """For each `Unit.level` below the top, yield how many members fit each row if the units above it stay.
+
+        For example, a row yields 0 for level 0 and 2 for level 1: evicting its single items makes room for no member,
+        and evicting its PodGroups too makes room for two. So the row must lose a unit of level 1.
+        """
         if not len(rows):
             return
         if not self._used_above_level:
@@ -235,7 +246,9 @@ class FreeCapacity:
         for staying in self._used_above_level:
             fitting = np.full(len(rows), float(members))
             for index in np.flatnonzero(requests).tolist():
-                available = np.maximum(self._free_at_most[index] - staying[index], self._free[index])
+                free_if_they_stay = self._free_at_most[index] - staying[index]
+                # More may be free already, if the current branch has evicted one of those units.
+                available = np.maximum(free_if_they_stay, self._free[index])
                 fitting = np.minimum(fitting, available.take(rows) / requests[index])
             yield fitting
 
