@@ -61,17 +61,14 @@ class Losses:
 
     def ended(self, reservation_id: str, root_uid: str, owner: str, end: End) -> None:
         """Remember the end of a reservation under its ID, and under the root of its tree if it has one."""
-        ending_of_tree = self._endings.get((root_uid, owner))
-        if ending_of_tree is not None and ending_of_tree.loss is not BOUND and end is End.ITEM_CHANGED:
-            # The earlier loss of another member has left the group below its minimum, so that is the real cause.
-            ending = ending_of_tree
+        earlier_of_tree = self._ending_of_tree(root_uid, owner)
+        if earlier_of_tree is not None and _follows_from_earlier_loss(end, earlier_of_tree):
+            ending = earlier_of_tree
         else:
             ending = _Ending(LOSSES[end], root_uid)
         self._endings[reservation_id, owner] = ending
 
-        # The bind of one member must not hide from the caller that another member was lost.
-        tree_keeps_its_ending = ending_of_tree is not None and end is End.HANDED_OVER
-        if root_uid and not tree_keeps_its_ending:
+        if root_uid and _becomes_cause_of_tree(end, earlier_of_tree):
             self._endings[root_uid, owner] = ending
 
         while len(self._endings) > _REMEMBERED:
@@ -110,7 +107,7 @@ class Losses:
 
         # The ID of a bound member stands for the rest of its tree, so the cause is then why the rest has ended.
         root_uid = self.root_of_bound_member(reservation_id, owner)
-        ending_of_tree = self._endings.get((root_uid, owner))
+        ending_of_tree = self._ending_of_tree(root_uid, owner)
         if ending_of_tree is not None:
             return _with_cause(error, ending_of_tree.loss)
         if self._is_partly_bound(root_uid):
@@ -124,6 +121,10 @@ class Losses:
             return error  # it has not ended
         ending = self._find_ending(key, owner)
         return error if ending is None else _with_cause(error, ending.loss)
+
+    def _ending_of_tree(self, root_uid: str, owner: str) -> _Ending | None:
+        """Return what is remembered under a tree's root. A reservation outside a tree has the root "", and nothing."""
+        return self._endings.get((root_uid, owner)) if root_uid else None
 
     def _is_partly_bound(self, root_uid: str) -> bool:
         """Whether a tree has scheduled members, but fewer than its minimum."""
@@ -170,6 +171,23 @@ class Losses:
         It is built once. Any item that an earlier leader has reserved exists by then, or is gone for good.
         """
         return {item_digits(uid): uid for uid in self._reader.state.items}
+
+
+def _follows_from_earlier_loss(end: End, earlier_of_tree: _Ending) -> bool:
+    """Whether a member's end is put down to the earlier loss of another member.
+
+    When a loss leaves a group below its minimum, the remaining members end as ITEM_CHANGED.
+    """
+    has_lost_a_member = earlier_of_tree.loss is not BOUND
+    return has_lost_a_member and end is End.ITEM_CHANGED
+
+
+def _becomes_cause_of_tree(end: End, earlier_of_tree: _Ending | None) -> bool:
+    """Whether a member's end is remembered for its tree. A bind must not hide that another member was lost."""
+    is_bind = end is End.HANDED_OVER
+    if is_bind:
+        return earlier_of_tree is None
+    return True
 
 
 def _with_cause(error: PlacementError, loss: Loss) -> PlacementError:

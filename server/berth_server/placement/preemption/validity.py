@@ -9,7 +9,10 @@ deleted, or another Pod takes its place. `Validator` has a check for each stage 
 3. `awaits_only_release` runs when they have gone, but the preemptor still does not fit. Their devices or volumes may
    not be released yet.
 
-The first two return a reason in words, or "" if all is well. The *members* are the items that the plan places.
+The first two return a reason in words, or "" if all is well.
+
+A plan has three sets of items. The *members* (`placed`) get a place. The victims are evicted: `victims` has them as
+units, and `items` one by one. The `awaited` items free capacity without an eviction.
 
 Besides victims, reservations can be in a plan's way. Those *yield*: they end, and nobody is evicted. To end the
 reservation of a caller is to *revoke* it, which needs the same checks as an eviction.
@@ -114,25 +117,34 @@ class Validator(Frozen):
         if isinstance(preemptor, ReadyTree) and not await self._has_same_needs(preemptor, plan, pause):
             return "the group has changed"
 
-        waiting = [member for member in plan.placed if not self._is_assigned_or_reserved(member.item)]
+        unseated = self._unseated_members(plan)
         gone = self.uids_assumed_gone(preemptor, plan)
         victims = {item.uid for item in plan.items}
         victims.update(reservation.item.uid for reservation in self.revoked_reservations(plan))
         if victims and not may_have_evicted:
-            fits_if_victims_stay = not await misfit(self.reader, profile, waiting, gone - victims, pause, plan.departed)
+            others_gone = gone - victims
+            fits_if_victims_stay = not await misfit(self.reader, profile, unseated, others_gone, pause, plan.departed)
             if fits_if_victims_stay:
                 return "the victims are no longer in the way"
-        misfit_without_victims = await misfit(self.reader, profile, waiting, gone, pause, plan.departed)
+        misfit_without_victims = await misfit(self.reader, profile, unseated, gone, pause, plan.departed)
         if misfit_without_victims:
             return misfit_without_victims
 
         # Nothing below pauses, so these results are still true when the caller acts.
         return self._member_objection(plan) or self.victim_objection(plan, may_have_evicted=may_have_evicted)
 
-    def _is_assigned_or_reserved(self, member: Item) -> bool:
+    def _unseated_members(self, plan: Preemption) -> list[Placed]:
+        """Return the members that are neither assigned nor reserved, in the versions that were planned.
+
+        Unlike `_still_waiting`, this keeps a member that is gone or terminating, which `_member_objection` reports.
+        """
         state = self.reader.state
-        current = state.items.get(member.uid, member)
-        return seat_of(state, current) is not None
+        unseated = []
+        for member in plan.placed:
+            current = state.items.get(member.item.uid, member.item)
+            if seat_of(state, current) is None:
+                unseated.append(member)
+        return unseated
 
     def victim_objection(self, plan: Preemption, *, may_have_evicted: bool = False) -> str:
         """Return why the plan's victims may no longer be evicted, or ""."""
@@ -148,8 +160,7 @@ class Validator(Frozen):
     ) -> str:
         """Return why the waiting members will not fit once their victims and the items `without` are gone, or ""."""
         waiting = self._still_waiting(plan)
-        # A stuck item has outlasted its grace period, so its capacity no longer counts as coming free.
-        gone = self.uids_assumed_gone(preemptor, plan) - self.departures.stuck
+        gone = self._uids_still_expected_to_go(preemptor, plan)
         gone.update(without)
         why = await misfit(self.reader, profile, waiting, gone, pause)
         if not why:
@@ -168,14 +179,20 @@ class Validator(Frozen):
         The members are checked together, because the first ones may fit while the last one still waits.
         """
         waiting = self._still_waiting(plan)
-        gone = self.uids_assumed_gone(preemptor, plan) - self.departures.stuck
+        gone = self._uids_still_expected_to_go(preemptor, plan)
         fits_without_release = not await misfit(self.reader, profile, waiting, gone, pause)
         if fits_without_release:
             return False
         return not await misfit(self.reader, profile, waiting, gone, pause, self._expected_releases(plan))
 
+    def _uids_still_expected_to_go(self, preemptor: Item | ReadyTree, plan: Preemption) -> set[str]:
+        """Return `uids_assumed_gone` without the stuck items, which have outlasted their grace period."""
+        return self.uids_assumed_gone(preemptor, plan) - self.departures.stuck
+
     def _expected_releases(self, plan: Preemption) -> Departed:
-        """Return what a plan may count on being released soon, now that some of its victims may have gone.
+        """Return the UIDs of the items whose devices and volumes are freed soon, or None if no member needs any.
+
+        `plan.departed` has them as of the planning. Some of the victims may have gone since.
 
         A controller frees a victim's devices a while after the victim has gone. Only those devices are worth waiting
         for: one that a higher priority has taken meanwhile does not come back.

@@ -31,7 +31,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Deadlines, Timers
 from berth_server.placement.context.updates import Update
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
-from berth_server.placement.queueing.completeness import TreeCompleteness
+from berth_server.placement.queueing.completeness import TreeCompleteness, WhyIncomplete
 from berth_server.placement.queueing.relevant_fields import relevant_fields_of_group, relevant_fields_of_member
 from berth_server.placement.queueing.retry_delays import MemberRetryDelays
 from berth_server.placement.queueing.tree_reports import DelayedTreeReports, WriteTreeReport
@@ -111,8 +111,12 @@ class GroupKeys:
         top = self._state.groups.get(uid)
         if top is None:
             return []
-        leaves = [leaf for leaf in leaves_below(self._state, top) if self._key_of_leaf.get(leaf.uid) == uid]
+        leaves = [leaf for leaf in leaves_below(self._state, top) if self._is_under_key(leaf, uid)]
         return [self._waiting.uids_in(leaf) for leaf in leaves]
+
+    def _is_under_key(self, leaf: Group, uid: str) -> bool:
+        """Whether a flush has put the PodGroup under this key. A new or moved one joins its tree's key only then."""
+        return self._key_of_leaf.get(leaf.uid) == uid
 
     def key(self, uid: str) -> QueueKey | None:
         """Return the current queue key of a tree, or None if it has no member to place now."""
@@ -184,8 +188,16 @@ class GroupKeys:
 
     def member_changed(self, before: Item | None, after: Item | None, reserved_on: str | None) -> None:
         """Handle an added, updated or deleted item. `reserved_on` is the UID of its reserved candidate, if any."""
-        was_delayed = before is not None and self._retry_delays.has_timer(before.uid)
+        # The update replaces the member's retry timer. If it also ends the delay, no timer would mark the tree.
+        had_retry_timer = before is not None and self._retry_delays.has_timer(before.uid)
+        self._replace_member(before, after)
+        if self._differs_for_placement(before, after, reserved_on) or had_retry_timer:
+            for item in (before, after):
+                if item is not None and item.group:
+                    self._mark_changed(leaf_of_member(self._state, item))
 
+    def _replace_member(self, before: Item | None, after: Item | None) -> None:
+        """Update the waiting members and the timers."""
         # The old version is removed first, because the new one may be in another PodGroup.
         if before is not None and before.group:
             self._stop_waiting(before)
@@ -196,13 +208,11 @@ class GroupKeys:
                 self._completeness.start_gate_wait(self.key_of(after))
         self._completeness.note_member_change(before, after)
 
+    def _differs_for_placement(self, before: Item | None, after: Item | None, reserved_on: str | None) -> bool:
         # The old version counts as placed on its reserved candidate, so the bind of a reserved member is no change.
         old_fields = relevant_fields_of_member(self._state, before, reserved_on)
         new_fields = relevant_fields_of_member(self._state, after, reserved_on=None)
-        if old_fields != new_fields or was_delayed:
-            for item in (before, after):
-                if item is not None and item.group:
-                    self._mark_changed(leaf_of_member(self._state, item))
+        return old_fields != new_fields
 
     def _update_waiting(self, member: Item) -> None:
         eligibility = self._reader.kind(member).eligibility
@@ -230,19 +240,23 @@ class GroupKeys:
         if after is None:
             # The group may still have a key, if an attempt was in flight when its PodGroups were deleted.
             self._update_key(uid, self._reader.clock.monotonic())
-            return [] if before is None else self._group_came_or_went(before)
+        else:
+            self._last_seen_groups[uid] = after
 
-        self._last_seen_groups[uid] = after
-        if before is None:
-            return self._group_came_or_went(after)
-        if by_controller or relevant_fields_of_group(before) != relevant_fields_of_group(after):
-            self._mark_group_changed(before)
-            self._mark_group_changed(after)
-        return []
+        if before is not None and after is not None:
+            if by_controller or relevant_fields_of_group(before) != relevant_fields_of_group(after):
+                self._mark_group_changed(before)
+                self._mark_group_changed(after)
+            return []
 
-    def _group_came_or_went(self, group: Group) -> list[Item]:
-        """Return the waiting members of an added or deleted group. They have keys of their own while it is missing."""
-        self._mark_group_changed(group)
+        added_or_deleted = before if after is None else after
+        if added_or_deleted is None:
+            return []
+        self._mark_group_changed(added_or_deleted)
+        # While their PodGroup is missing, members have keys of their own.
+        return self._waiting_members_of(added_or_deleted)
+
+    def _waiting_members_of(self, group: Group) -> list[Item]:
         if group.kind != POD_GROUP:
             return []
         return [self._state.items[uid] for uid in sorted(self._waiting.uids_in(group))]
@@ -323,9 +337,8 @@ class GroupKeys:
 
     def _update_key(self, uid: str, now: float) -> None:
         """Remove the key of a tree, activate it, or let it wait as incomplete."""
-        cached_key = self._incomplete_keys.pop(uid, None)
-        self._reports.cancel(uid)
-        self._last_leaving_members.pop(uid, None)
+        cached_key = self._incomplete_keys.get(uid)
+        self._forget_last_update(uid)
 
         top = self._state.groups.get(uid)
         if top is None:
@@ -335,24 +348,48 @@ class GroupKeys:
 
         incomplete = self._completeness.why_incomplete(top)
         has_waiting_members = any(self._waiting_uids_by_leaf(uid))
-        if has_waiting_members:
-            self._remember_leaving_members(top)
+        if not has_waiting_members:
+            self._remove_unless_in_flight(uid, now)
+            return
 
-        # Computing a key takes a pass over the members, so a tree that stays incomplete keeps the key that it has.
-        is_still_incomplete = cached_key is not None and incomplete is not None
-        key = cached_key if is_still_incomplete and has_waiting_members else self.key(uid)
-        if key is None:
-            # An attempt in flight may have reserved all members. In that case, Done removes or requeues the key.
-            if self._queue.state_of(uid) is not KeyState.IN_FLIGHT:
-                self._queue.remove(uid, now)
-        elif incomplete is None:
-            self._queue.add(key, now)
-            # Only an attempt sets a tree's conditions, so try this tree even if equivalent trees are already waiting.
-            self._queue.activate(uid, now)
+        self._remember_leaving_members(top)
+        if incomplete is None:
+            self._queue_complete_tree(uid, now)
         else:
-            self._incomplete_keys[uid] = key
-            self._queue.add_as_ineligible(key, incomplete.reason, incomplete.message, now)
-            self.report_later(uid, incomplete.reason, incomplete.message)
+            self._queue_incomplete_tree(uid, incomplete, cached_key, now)
+
+    def _forget_last_update(self, uid: str) -> None:
+        """Drop what the last `_update_key` has left, so that each update starts afresh."""
+        self._incomplete_keys.pop(uid, None)
+        self._reports.cancel(uid)
+        self._last_leaving_members.pop(uid, None)
+
+    def _queue_complete_tree(self, uid: str, now: float) -> None:
+        key = self.key(uid)
+        if key is None:
+            self._remove_unless_in_flight(uid, now)
+            return
+        self._queue.add(key, now)
+        # Only an attempt sets a tree's conditions, so try this tree even if equivalent trees are already waiting.
+        self._queue.activate(uid, now)
+
+    def _queue_incomplete_tree(
+        self, uid: str, incomplete: WhyIncomplete, cached_key: QueueKey | None, now: float
+    ) -> None:
+        # Computing a key takes a pass over the members, so a tree that stays incomplete keeps the key that it has.
+        key = self.key(uid) if cached_key is None else cached_key
+        if key is None:
+            self._remove_unless_in_flight(uid, now)
+            return
+        self._incomplete_keys[uid] = key
+        self._queue.add_as_ineligible(key, incomplete.reason, incomplete.message, now)
+        self.report_later(uid, incomplete.reason, incomplete.message)
+
+    def _remove_unless_in_flight(self, uid: str, now: float) -> None:
+        """Remove the key of a tree that has no member to place now."""
+        # An attempt in flight may have reserved all members. In that case, Done removes or requeues the key.
+        if self._queue.state_of(uid) is not KeyState.IN_FLIGHT:
+            self._queue.remove(uid, now)
 
     def _remember_leaving_members(self, top: Group) -> None:
         leaving = self._waiting.leaving_members(top)

@@ -50,6 +50,8 @@ _END_OF_NOMINATION: Final = "the end of a nomination"
 """With an item's UID, the key under which the reconciler times GROUP_WAIT_SECONDS."""
 _NEXT_OF_BACKLOG: Final = (STATUS_MESSAGE, "")
 """The reconciler's key for the next report from a backlog. It has no UID, because the item is not known yet."""
+_SLOW_BIND: Final = HoldCause.CLAIMS
+"""The cause of a reserved item's hold, whether the item waits for its claims or for its caller."""
 
 
 class Reporter:
@@ -109,6 +111,18 @@ class Reporter:
         else:
             self._writes.cancel(item.uid)
 
+    def forget(self, uid: str) -> None:
+        """Forget an item that is no longer pending."""
+        self._writes.forget(uid)
+        self._reconciler.forget((_END_OF_NOMINATION, uid))
+        self._backlog.pop(uid, None)
+
+    def _is_reserved_by_caller(self, uid: str) -> bool:
+        reservation = self._reservations.of_item(uid)
+        return reservation is not None and reservation.is_callers
+
+    # --- the ending NO_CALLER -------------------------------------------------------------------------------------
+
     def correct_no_caller_ending(self, item: Item) -> None:
         """Add or remove the ending NO_CALLER in the status of a rejected item, after its caller has left or come.
 
@@ -130,27 +144,20 @@ class Reporter:
         """Whether the item shows a rejection that this replica must correct by adding or removing NO_CALLER."""
         if not item.message:
             return False
-        if item.message.endswith(NO_CALLER) == self._comparer.lacks_caller(item):
+        has_ending = item.message.endswith(NO_CALLER)
+        needs_ending = self._comparer.lacks_caller(item)
+        if has_ending == needs_ending:
             return False
         is_ours = self._reader.replica.leader and self._reader.kind(item).eligibility.is_ours(item)
         return is_ours and shows_rejection(item)
-
-    def forget(self, uid: str) -> None:
-        """Forget an item that is no longer pending."""
-        self._writes.forget(uid)
-        self._reconciler.forget((_END_OF_NOMINATION, uid))
-        self._backlog.pop(uid, None)
-
-    def _is_reserved_by_caller(self, uid: str) -> bool:
-        reservation = self._reservations.of_item(uid)
-        return reservation is not None and reservation.is_callers
 
     # --- the backlog ----------------------------------------------------------------------------------------------
 
     def group_waits(self, uid: str, message: str, decision_id: str = "", reason: str = "") -> None:
         """Queue a message for the pending members of a tree."""
         members = list(self._members_of_tree(uid))
-        wanted = WantedStatus(message, reason, decision_id, awaits_termination(self._reader.state, members))
+        tree_awaits_termination = awaits_termination(self._reader.state, members)
+        wanted = WantedStatus(message, reason, decision_id, tree_awaits_termination=tree_awaits_termination)
         for item in members:
             self._backlog[item.uid] = wanted
         self.schedule_messages()
@@ -162,7 +169,10 @@ class Reporter:
             self._backlog[uid] = replace(queued, message=message, reason=reason, decision_id="")
 
     def paused(self, items: Iterable[Item], message: str) -> None:
-        """Queue a message for items that are not tried, because the binds of their workload are failing."""
+        """Queue a message for items that are not tried, because the binds of their workload are failing.
+
+        This is called in the middle of a pop from the queue. `WorkQueue.take` calls `schedule_messages` afterwards.
+        """
         wanted = WantedStatus(message, SCHEDULER_ERROR)
         for item in items:
             if self._comparer.needs_write(item, wanted):
@@ -221,7 +231,9 @@ class Reporter:
 
     def nominate(self, uid: str, candidate: str, message: str) -> None:
         """Hold a candidate for a preemptor at once. Nothing is written until `confirm` or `withdraw`."""
-        self._change_nomination(uid, Hold(candidate, HoldCause.PREEMPTION), message)
+        item = self._waiting_item(uid)
+        if item is not None:
+            self._change_nomination(item, Hold(candidate, HoldCause.PREEMPTION), message)
 
     async def confirm(self, uid: str) -> bool:
         """Write a preemptor's nomination, unless it is written already. Return False if that must be tried again.
@@ -244,11 +256,12 @@ class Reporter:
 
     def reserved(self, uid: str, candidate: str, message: str, reason: str) -> None:
         """Nominate a reserved item to its candidate, which autoscalers and the next leader respect."""
-        # Unless the item is preempting, the cause is CLAIMS, whether it waits for its claims or for its caller.
-        cause = HoldCause.PREEMPTION if self._reader.state.holds.is_preempting(uid) else HoldCause.CLAIMS
-        item = self._change_nomination(uid, Hold(candidate, cause), message, reason)
-        if item is not None:
-            self._writes.schedule(item)
+        item = self._waiting_item(uid)
+        if item is None:
+            return
+        cause = HoldCause.PREEMPTION if self._reader.state.holds.is_preempting(uid) else _SLOW_BIND
+        self._change_nomination(item, Hold(candidate, cause), message, reason)
+        self._writes.schedule(item)
 
     def withdraw(self, uid: str, message: str, reason: str = "") -> None:
         """End an item's nomination at once, if it has one, and write that in the background."""
@@ -259,31 +272,41 @@ class Reporter:
             return
         if self._is_reserved_by_caller(uid):
             # Its preemption is over, but its status goes on showing its reservation.
-            self._ingest.put_own(Hold(item.nominated, HoldCause.CLAIMS).related(item))
-        elif self._change_nomination(uid, WITHDRAWN_NOMINATION, message, reason):
+            self._put_in_table_of_holds(item, Hold(item.nominated, _SLOW_BIND))
+        elif is_waiting(item):
+            self._change_nomination(item, WITHDRAWN_NOMINATION, message, reason)
             self._writes.schedule_without_pause(uid)
 
-    def _change_nomination(self, uid: str, hold: Hold, message: str, reason: str = "") -> Item | None:
-        """Change an item's nomination in the table of holds, and return the item. Return None if it no longer waits."""
+    def _waiting_item(self, uid: str) -> Item | None:
+        """Return the item, or None if it no longer waits."""
         item = self._reader.state.items.get(uid)
-        if item is None or not is_waiting(item):
-            return None
-        self.forget(uid)
-        self._writes.wanted[uid] = WantedStatus(message, reason, owes_nomination=True)
-        self._ingest.put_own(hold.related(item))
+        return item if is_waiting(item) else None
+
+    def _change_nomination(self, item: Item, hold: Hold, message: str, reason: str = "") -> None:
+        """Change a waiting item's nomination at once, and owe the write. This does not schedule the write."""
+        self.forget(item.uid)
+        self._writes.wanted[item.uid] = WantedStatus(message, reason, owes_nomination=True)
+        self._put_in_table_of_holds(item, hold)
         self._ingest.flush_events()
-        return item
+
+    def _put_in_table_of_holds(self, item: Item, hold: Hold) -> None:
+        # The state stores a hold as a related object that comes from this process, and not from a watch.
+        self._ingest.put_own(hold.related(item))
 
     def _has_futile_nomination(self, item: Item, wanted: WantedStatus) -> bool:
         """Whether the item has a nomination that can no longer come true."""
         if not item.nominated:
             return False
-        if wanted.reason:
-            return wanted.rules_out_nomination
-        # After a rejection by the filters, a nomination stays only while terminating items are freeing its place.
-        if item.group:
-            return not wanted.tree_awaits_termination
-        return not fits_after_termination(self._reader, item)
+        is_rejected_by_filters = not wanted.reason
+        if is_rejected_by_filters:
+            return not self._is_place_being_freed(item, wanted)
+        return wanted.rules_out_nomination
+
+    def _is_place_being_freed(self, nominee: Item, wanted: WantedStatus) -> bool:
+        """Whether terminating items are freeing the nominated place, or for a member any place of its tree."""
+        if nominee.group:
+            return wanted.tree_awaits_termination
+        return fits_after_termination(self._reader, nominee)
 
     def _schedule_end_of_nomination(self, item: Item, wanted: WantedStatus) -> None:
         """Schedule the end of a nomination that waits for a group. A later message does not postpone that end."""
