@@ -165,14 +165,14 @@ class ClusterState:
         """Add or update a candidate. When loading a dump, pass `pulse` to set its heartbeat status permanently."""
         name = _name_of(candidate)
         known_uid = self.candidate_uids.get(name)
-        if known_uid == candidate.uid:
-            has_changed_pool = self.candidates[candidate.uid].pool != candidate.pool
-            if has_changed_pool:
-                self._withdraw_candidate(candidate.uid)  # it is added below, as a new candidate of the other pool
-        elif known_uid is not None:
-            # The candidate was recreated under the same name.
-            self._withdraw_candidate(known_uid)
-            self.heartbeats.forget(known_uid)
+        if known_uid is not None:
+            # A candidate that was recreated, or has moved to another pool, is withdrawn here and added as new below.
+            is_recreated = known_uid != candidate.uid
+            if is_recreated:
+                self._withdraw_candidate(known_uid)
+                self.heartbeats.forget(known_uid)
+            elif self.candidates[known_uid].pool != candidate.pool:
+                self._withdraw_candidate(known_uid)
 
         # `availability` reads the stored heartbeat, so the old value must be taken before the new heartbeat is stored.
         before = self.candidates.get(candidate.uid)
@@ -180,18 +180,17 @@ class ClusterState:
 
         self.candidates[candidate.uid] = candidate
         self.candidate_uids[name] = candidate.uid
+        sends_heartbeats = candidate.silent is not None
         if pulse is not None:
             self.heartbeats.pin(candidate.uid, pulse)
-        elif candidate.silent is not None:  # only a candidate that sends heartbeats has `silent`
+        elif sends_heartbeats:
             self.heartbeats.observe(candidate.uid, candidate.stamp, monotonic=monotonic, wall=wall)
         availability = self.availability(candidate)
 
         if before is None:
             self._add_candidate(candidate, availability)
         elif old_availability != availability or affects_decisions(before, candidate):
-            self._record_change(Table.CANDIDATES, candidate.uid, (before, old_availability))
-            self._write_to_pool(candidate, availability)
-            self._events += candidate_events(candidate, before, old_availability, availability)
+            self._update_candidate(before, old_availability, candidate, availability)
         else:
             self.generation += 1  # only the heartbeat has changed, as in nearly every update
 
@@ -200,6 +199,13 @@ class ClusterState:
         self._write_to_pool(candidate, availability)
         self._events += candidate_events(candidate, before=None, old_availability=None, availability=availability)
         self._relocate_items_on_name(_name_of(candidate))
+
+    def _update_candidate(
+        self, before: Candidate, old_availability: int | None, candidate: Candidate, availability: int
+    ) -> None:
+        self._record_change(Table.CANDIDATES, candidate.uid, (before, old_availability))
+        self._write_to_pool(candidate, availability)
+        self._events += candidate_events(candidate, before, old_availability, availability)
 
     def _write_to_pool(self, candidate: Candidate, availability: int) -> None:
         """Write the candidate's row, with the usage that the ledger has for it. Create the pool if it is new."""
@@ -220,7 +226,8 @@ class ClusterState:
     def put_related(self, related: Related) -> None:
         """Add or update a related object, and emit RELATED_CHANGED if the change may let a waiting item fit."""
         if related.kind == NOMINATION and is_waiting(self.items.get(related.uid)):
-            # The item changes first, so that a replay has undone the record when it restores the item.
+            # The item is journaled before the record, because a replay undoes the newest change first. If the record
+            # were still there when the replay restores the old item, `put_item` would nominate that item again.
             nominee = replace(self.items[related.uid], nominated=related.value.candidate)
             self._store_item(nominee)
 
@@ -265,11 +272,11 @@ class ClusterState:
 
     def put_group(self, group: Group) -> None:
         """Add or update a group."""
-        # `known` has the same name, but may be an earlier group with another UID.
-        known = self.groups.named(group.kind, group.namespace, group.name)
-        self._record_change(Table.GROUPS, group.uid, known or self.groups.get(group.uid))
+        namesake = self.groups.named(group.kind, group.namespace, group.name)  # may have another UID
+        replaced = namesake or self.groups.get(group.uid)  # a gang run's group keeps its UID when it is renamed
+        self._record_change(Table.GROUPS, group.uid, replaced)
         self.groups.put(group)
-        if known is None or known.priority != group.priority:
+        if namesake is None or namesake.priority != group.priority:
             self._on_group_priority_change(group)
 
     def remove_group(self, uid: str) -> None:
@@ -300,7 +307,7 @@ class ClusterState:
         """
         if assumed:
             self._store_assumptions(item.uid, assumed)
-        self._record_change(Table.HOLDS, item.uid, self._reservation_for_journal(item.uid))
+        self._record_reservation_change(item.uid)
         self.reserved[item.uid] = candidate_uid
         if by_name:
             self._reserved_names[item.uid] = (item.kind, item.pool.namespace, by_name)
@@ -312,7 +319,7 @@ class ClusterState:
         if item_uid not in self.reserved:
             return
         self._store_assumptions(item_uid, ())
-        self._record_change(Table.HOLDS, item_uid, self._reservation_for_journal(item_uid))
+        self._record_reservation_change(item_uid)
         del self.reserved[item_uid]
         self._reserved_names.pop(item_uid, None)
         item = self.items.get(item_uid)
@@ -336,12 +343,13 @@ class ClusterState:
 
     def availability(self, candidate: Candidate) -> int:
         """Return the code for why the candidate is unavailable, considering its heartbeat, or 0 if it is available."""
-        if candidate.silent is None:
+        codes_without_heartbeat = candidate.silent
+        if codes_without_heartbeat is None:
             return candidate.unavailable  # the candidate sends no heartbeats
         pulse = self.heartbeats.pulse(candidate.uid)
         if pulse is Pulse.FRESH:
             return candidate.unavailable
-        code_if_stale, code_if_skewed = candidate.silent
+        code_if_stale, code_if_skewed = codes_without_heartbeat
         return code_if_stale if pulse is Pulse.STALE else code_if_skewed
 
     def candidate_named(self, near: PoolKey, name: str) -> Candidate | None:
@@ -364,7 +372,7 @@ class ClusterState:
     # --- internals ------------------------------------------------------------------------------------------------
 
     def _record_change(self, table: Table, key: object, before: object) -> None:
-        """Journal a change and start a new generation. Reservations go into `Table.HOLDS`, and holds into `RELATED`.
+        """Journal a change and start a new generation.
 
         Call this for every change that can affect a decision, because replays rebuild past states from the journal.
         """
@@ -384,16 +392,17 @@ class ClusterState:
             self._events += [StateEvent(ChangeKind.RELATED_CHANGED, key) for key in node_pools]
         return True
 
-    def _reservation_for_journal(self, item_uid: str) -> tuple[str, str] | None:
-        """Return an item's reservation as the journal stores it: the candidate's UID, and its name or ""."""
-        uid = self.reserved.get(item_uid)
-        if uid is None:
-            return None
-        name = self._reserved_names.get(item_uid)
-        if name is None:
-            return uid, ""
-        _kind, _namespace, candidate_name = name
-        return uid, candidate_name
+    def _record_reservation_change(self, item_uid: str) -> None:
+        """Journal an item's reservation before it changes, as the candidate's UID and its name or "".
+
+        Despite its name, `Table.HOLDS` has only reservations. The records of holds are in `Table.RELATED`.
+        """
+        before = None
+        candidate_uid = self.reserved.get(item_uid)
+        if candidate_uid is not None:
+            _kind, _namespace, candidate_name = self._reserved_names.get(item_uid, ("", "", ""))
+            before = (candidate_uid, candidate_name)
+        self._record_change(Table.HOLDS, item_uid, before)
 
     def _withdraw_candidate(self, uid: str) -> None:
         """Take a candidate out of its pool. Its usage stays in the ledger, and its heartbeat is not forgotten."""
@@ -421,11 +430,14 @@ class ClusterState:
 
     def _apply_hold_record(self, record: Related, *, is_removed: bool) -> None:
         """Update the table of holds, and wake the items that may use what is no longer held."""
-        old = self.holds.standing(record.uid)
-        self.holds.apply(record, is_removed=is_removed)
         if record.kind == STANDING:
-            self._on_standing_change(old, self.holds.standing(record.uid))
-        elif record.uid in self.items:
+            before = self.holds.standing(record.uid)
+            self.holds.apply(record, is_removed=is_removed)
+            self._on_standing_change(before, self.holds.standing(record.uid))
+            return
+
+        self.holds.apply(record, is_removed=is_removed)
+        if record.uid in self.items:
             self._sync_nomination(self.items[record.uid])
 
     def _on_standing_change(self, before: Standing | None, after: Standing | None) -> None:

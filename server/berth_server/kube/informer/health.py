@@ -29,13 +29,37 @@ _QUIET_SECONDS: Final = 2 * CAP_SECONDS
 """The length of the quiet time: twice the longest backoff."""
 
 
+class _QuietTime:
+    """The time in which failures are not logged. Once it has run out, only `extend` or a `reset` allows another."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._monotonic = clock.monotonic
+        self._end: float | None = None
+
+    def is_running(self) -> bool:
+        return self._end is not None and self._monotonic() < self._end
+
+    def extend(self, now: float) -> None:
+        """Be quiet for the full time from `now` on."""
+        self._end = now + _QUIET_SECONDS
+
+    def begin_once(self, now: float) -> None:
+        """Like `extend`, unless a quiet time has begun since the last `reset`."""
+        if self._end is None:
+            self.extend(now)
+
+    def reset(self) -> None:
+        self._end = None
+
+
 class ResourceHealth:
     """The age of one resource's data, and what has been logged about the resource. Times are monotonic seconds."""
 
     def __init__(self, followed: Followed, log: Log, clock: Clock) -> None:
         self._followed = followed
         self._kind = followed.kind
-        self._log = OutageLog.of(log)
+        self._outages = OutageLog.of(log)
+        self._log: Log = self._outages  # it lowers warnings to info during an outage
         self._monotonic = clock.monotonic
         self.last_data_at = clock.monotonic()
         """When the API server last sent data. Until it has sent any, this is the time of the start."""
@@ -44,8 +68,7 @@ class ResourceHealth:
         self._logged_failure = ""
         """The last failure that was logged. It is empty once the resource can be read again."""
         self._logged_at = 0.0
-        self._quiet_until: float | None = None
-        """The end of the quiet time, or None if none has begun since the last success."""
+        self._quiet_time = _QuietTime(clock)
 
     def age(self) -> float:
         """Return the seconds since the API server last sent data."""
@@ -54,27 +77,31 @@ class ResourceHealth:
     @property
     def is_quiet(self) -> bool:
         """Whether this is the quiet time after an outage."""
-        return self._quiet_until is not None and self._monotonic() < self._quiet_until
+        return self._quiet_time.is_running()
 
     def record_success(self) -> None:
         """Record that the API server has answered: reset `age`, and end the reports of an outage or a failure."""
         self.last_data_at = self._monotonic()
-        self._quiet_until = None
-        self._log.answered(self._kind)
+        self._quiet_time.reset()
+        self._outages.answered(self._kind)
         if self._logged_failure:
             self._logged_failure = ""
             self._log.info(f"{self._followed.api.resource} can be read again", kind=self._kind)
 
     def record_failure(self, error: KubeError, now: float) -> None:
         """Log a failed request, unless the failure is part of an outage."""
-        if is_outage(error):
-            self._report_outage_and_begin_quiet_time(error, now)
-        elif self._log.in_outage and self._quiet_until is None:
+        if is_outage(error) and (self._is_required() or error.is_unreachable):
+            self._outages.unanswered(self._kind, str(error))
+            self._quiet_time.extend(now)
+        elif is_outage(error):
+            self._record_optional_resource_down(now)
+        elif self._outages.in_outage:
             # Another watch or the election has noticed an outage, so this failure is probably a part of it.
-            self._quiet_until = now + _QUIET_SECONDS
+            self._quiet_time.begin_once(now)
 
         if not self.is_quiet:
-            self._log.answered(self._kind)
+            # The API server has answered, although with an error, so this resource must not keep an outage going.
+            self._outages.answered(self._kind)
             self._log_failure(error, now)
 
     def record_absence(self, absence: Absence | None, served_version: str) -> None:
@@ -100,22 +127,20 @@ class ResourceHealth:
         """Log that the resource is read in an older API version than Berth declares."""
         self._log.info(f"reading {api.resource} as {api.version}", kind=self._kind)
 
-    def _report_outage_and_begin_quiet_time(self, error: KubeError, now: float) -> None:
-        """Report an outage to the `OutageLog`, if the failure shows one, and begin the quiet time.
+    def _record_optional_resource_down(self, now: float) -> None:
+        """Record that a reachable API server cannot serve an optional resource.
 
-        An optional resource may fail alone, as when its conversion webhook is down. Unless the API server is
-        unreachable, such a failure counts as an answer, so that it neither begins an outage nor prolongs one.
+        Such a resource may fail alone, as when its conversion webhook is down. So the failure counts as an answer,
+        which neither begins an outage nor prolongs one.
         """
-        if self._is_required() or error.is_unreachable:
-            self._log.unanswered(self._kind, str(error))
+        self._outages.answered(self._kind)
+        if self._outages.in_outage:  # others report one, so the resource does not fail alone
+            self._quiet_time.extend(now)
         else:
-            self._log.answered(self._kind)
-
-        # The quiet time is extended for as long as the outage lasts. A resource that fails alone gets it only once.
-        if self._log.in_outage or self._quiet_until is None:
-            self._quiet_until = now + _QUIET_SECONDS
+            self._quiet_time.begin_once(now)
 
     def _is_required(self) -> bool:
+        """Whether Berth needs the resource. It needs the items that it schedules, even those of an addon, like Runs."""
         followed = self._followed
         if followed.role is Role.ITEM:
             return True

@@ -70,26 +70,35 @@ class GroupBinder:
         group = await self._trees.find(request.what, request.read)
         root = self._trees.root(group)
         if root is None:
-            self._attempts.of(request.attempt_id)  # the error for an attempt that is over comes first
+            self._require_open_attempt(request)  # the error for an attempt that is over comes first
             raise nothing_held(request)
-        self._attempts.of(request.attempt_id, root.uid)
+        self._require_open_attempt(request, root.uid)
         return root
+
+    def _require_open_attempt(self, request: BindGroupRequest, root_uid: str | None = None) -> None:
+        """Raise PlacementError ATTEMPT_OVER if the request names an attempt that has ended, or is for another tree."""
+        self._attempts.of(request.attempt_id, root_uid)
 
     def _start_or_join(self, root: Group, request: BindGroupRequest) -> HoldBinding | None:
         """Return the binding that the call waits for, or None if the tree has neither a hold nor a running task."""
         hold = self._reservations.of_group(root.uid)  # empty once the members' writes have begun
         running = self._newest_binding_of(root)
-        being_bound = running.reservations if running else ()
-
-        # Gang runs may overlap in one PodGroup. A request that names the tree by a member means that member's run.
-        named_member = self._trees.member(request.what)
-        if self._holds.is_of_other_run(hold or being_bound, named_member):
-            raise taken_by_other_run(root)
-
-        if not hold or hold[0] in being_bound:
+        if hold and not _is_binding(running, hold):
+            self._require_same_gang_run(root, request, hold)
+            own_hold = self._holds.checked_hold(root, request.owner)  # raises if the hold is another owner's
+            return self._start_binding(root, own_hold, request.attempt_id)
+        if running is not None:
+            self._require_same_gang_run(root, request, hold or running.reservations)
             return running
-        own_hold = self._holds.checked_hold(root, request.owner)  # raises if the hold is another owner's
-        return self._start_binding(root, own_hold, request.attempt_id)
+        return None
+
+    def _require_same_gang_run(self, root: Group, request: BindGroupRequest, held: Sequence[Reservation]) -> None:
+        """Raise PlacementError if the reservations are for another gang run than the request means.
+
+        Gang runs may overlap in one PodGroup. A request that names the tree by a member means that member's run.
+        """
+        if self._holds.is_of_other_run(held, self._trees.member(request.what)):
+            raise taken_by_other_run(root)
 
     def _newest_binding_of(self, root: Group) -> HoldBinding | None:
         for binding in reversed(self._running):
@@ -118,18 +127,20 @@ class GroupBinder:
     async def _answer_without_hold(self, root: Group, request: BindGroupRequest) -> BindGroupResult:
         """Report a tree whose hold was bound before. Raises PlacementError if the tree is below its minimum."""
         state = self._reader.state
-        self._holds.checked_hold(root, request.owner)  # only for its errors
+        # Members can still be reserved without a hold. This raises if they are another owner's, or being bound.
+        self._holds.checked_hold(root, request.owner)
         if fault_of(state, root):
             raise nothing_held(request)  # the tree is invalid
         if not headcount(state, root).may_bind:
             raise nothing_held(request)  # the assigned and the reserved members do not reach the minimum
 
-        named_member = self._trees.member(request.what)
-        uids_of_other_runs = self._trees.members_of_other_runs(named_member)
+        uids_of_other_runs = self._trees.members_of_other_runs(self._trees.member(request.what))
         members_of_run = [item for item in self._holds.members(root) if item.uid not in uids_of_other_runs]
         results = await self._report_or_bind(members_of_run)
-        if uids_of_other_runs and not results:
-            raise nothing_held(request)  # it is another gang run that reaches the minimum
+        # The headcount includes all gang runs of the tree, so the requested run may have had no part in it.
+        is_only_other_run_placed = bool(uids_of_other_runs) and not results
+        if is_only_other_run_placed:
+            raise nothing_held(request)
         return BindGroupResult(results)
 
     async def _report_or_bind(self, members: Sequence[Item]) -> list[MemberBound]:
@@ -148,3 +159,8 @@ class GroupBinder:
         candidate_uid = self._reader.state.occupancy.assigned_to(item) or ""
         candidate = CandidateRef(item.assigned_name, candidate_uid)
         return member_result(item, BindResult(BindOutcome.ALREADY_BOUND, candidate, item.version))
+
+
+def _is_binding(binding: HoldBinding | None, hold: Sequence[Reservation]) -> bool:
+    """Whether `binding` was started for this hold, and not for an earlier hold of the tree."""
+    return binding is not None and hold[0] in binding.reservations

@@ -52,7 +52,7 @@ ANSWER_SECONDS: Final = 0.1
 
 
 class Reader:
-    """A read-only view of the cluster state. It runs no timers."""
+    """Reads the cluster state, and never changes it. It runs no timers."""
 
     def __init__(self, ingest: Ingest, kinds: Kinds, engines: Engines, clock: Clock, replica: Replica) -> None:
         self.state = ingest.state
@@ -66,11 +66,14 @@ class Reader:
         self.waiters = Waiters()
         self.arrivals = Arrivals(ingest.state)
         ingest.subscribe(self.arrivals.updated)
-        self.newcomers: dict[str, dict[str, End]] = {}
-        """The ID of a caller's reservation -> the UIDs of the items that may have got in its way since its last check.
+        self._ingest = ingest
 
-        Each UID has the end to report if that item is to blame. `callers.suspects` writes this, and `cycle.validity`
-        reads it.
+        # Other modules set the rest. It is kept here because the code that needs it has only the reader.
+        self.newcomers: dict[str, dict[str, End]] = {}
+        """The ID of a caller's reservation -> each item that may have got in its way since its last check, by UID.
+
+        The value is the cause that the caller is told if that item has cost it the place, such as End.RESIZED for a Pod
+        that has grown. `callers.suspects` writes this, and `cycle.validity` reads it.
         """
         self.amend: Callable[[Item, str], Item] = lambda item, _: item
         """Changes the item that was built from a manifest. A simulation sets this hook to try a remedy.
@@ -79,7 +82,6 @@ class Reader:
         """
         self.manifest_caveats: tuple[str, ...] = ()
         """Caveats for every manifest. A redacted dump sets them: only its own items can be evaluated exactly."""
-        self._ingest = ingest
 
     # --- lookups --------------------------------------------------------------------------------------------------
 
@@ -100,9 +102,10 @@ class Reader:
         """Like `locate`, and also `warm_up`, for a call that evaluates the item on its whole pool next."""
         pause = ShortSteps(self.clock)
         item = await self.locate(ref, read)
-        if isinstance(ref, HypotheticalItem) and not item.uid:
-            # Admitting a large manifest is a step of its own. No watch event can outdate this item.
-            await pause()
+        exists_only_as_manifest = isinstance(ref, HypotheticalItem) and not item.uid
+        if exists_only_as_manifest:
+            # No watch event can outdate such an item, so it need not be located again after other tasks have run.
+            await pause()  # building the item from a large manifest may have used up the step
             await self.warm_up(item, indexes_only=indexes_only)
             return item
 
@@ -161,6 +164,10 @@ class Reader:
             retry_after=0.0,
         )
 
+    def gang_run(self, namespace: str, name: str, uid: str) -> Group | None:
+        """Return the run of a declared gang that a caller knows by this name and UID."""
+        return self.state.groups.get(self._ingest.declared.current_uid(namespace, name, uid))
+
     # --- manifests ------------------------------------------------------------------------------------------------
 
     def hypothetical(self, ref: HypotheticalItem, field: str, *, is_copy: bool = False) -> Item:
@@ -201,6 +208,7 @@ class Reader:
             raise self.replica.not_leader()
 
     # --- profiles and cycles --------------------------------------------------------------------------------------
+    # A parameter `profile` is the name of a profile. A profile has one engine for each kind of item.
 
     def engine(self, profile: str, kind: str) -> Engine:
         """Return a profile's engine for one kind of item. With an empty name, each item gets its own profile.
@@ -264,19 +272,13 @@ class Reader:
             item, wall=self.clock.wall(), monotonic=self.clock.monotonic()
         )
 
-    def gang_run(self, namespace: str, name: str, uid: str) -> Group | None:
-        """Return the run of a declared gang that a caller knows by this name and UID."""
-        return self.state.groups.get(self._ingest.declared.current_uid(namespace, name, uid))
-
     def member_ineligibility(self, item: Item) -> Ineligibility | None:
         """Like `ineligibility`, for an item that is placed with its group. Being a member is then no obstacle."""
         why = self.ineligibility(item)
-        if isinstance(why, Member):
-            # That reason hides the one check that follows it: whether the item is in its retry delay.
-            return self.kinds.of(item).eligibility.delayed(
-                item, wall=self.clock.wall(), monotonic=self.clock.monotonic()
-            )
-        return why
+        if not isinstance(why, Member):
+            return why
+        # `Member` means that the item has no other obstacle, except perhaps its retry delay, which is checked last.
+        return self.kinds.of(item).eligibility.delayed(item, wall=self.clock.wall(), monotonic=self.clock.monotonic())
 
     # --- the view -------------------------------------------------------------------------------------------------
 
@@ -349,9 +351,9 @@ class Reader:
 
 def _default_engines(engines: Engines, kinds: Kinds) -> dict[str, Engine]:
     """Return an engine for each watched kind of item that passes each item to the engine of the item's own profile."""
-    profiles = list(engines.values())
+    engines_of_each_profile = list(engines.values())
     default_engines = {}
-    for kind in profiles[0]:  # all profiles have the same kinds
+    for kind in engines_of_each_profile[0]:  # all profiles have the same kinds
         if kind in kinds:
-            default_engines[kind] = routed([profile[kind] for profile in profiles])
+            default_engines[kind] = routed([engine_by_kind[kind] for engine_by_kind in engines_of_each_profile])
     return default_engines

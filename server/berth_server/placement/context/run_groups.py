@@ -7,6 +7,8 @@ Each run is a group of its own, which exists while it has a member:
 - The latest run has the gang's name. When a newer run appears, the earlier one is renamed, and so is the `group` of its
   members in the state.
 - If a PodGroup of the Workload API has the gang's name, no group is derived, and all members belong to that PodGroup.
+
+An update has two steps. The caller stores the result of `find_runs` in `GangMembers.runs`, and calls `store_groups`.
 """
 
 from collections.abc import Mapping
@@ -14,7 +16,7 @@ from dataclasses import replace
 
 from berth_server.groups.model.declared import declared_group
 from berth_server.groups.model.foreign_groups import stored_key, stored_minimum
-from berth_server.groups.model.gang_run import GangRun
+from berth_server.groups.model.gang_run import GangRun, Membership
 from berth_server.groups.model.run_names import earlier_run_name, run_uid, uid_of
 from berth_server.groups.model.runs import by_founder, runs_of
 from berth_server.objects.gang_owners import WorkloadStart
@@ -40,12 +42,14 @@ class RunGroups:
         self._members = members
 
     def find_runs(self, previous_runs: dict[WorkloadStart, GangRun]) -> dict[WorkloadStart, GangRun]:
-        """Divide the members into runs, and return those by their founders. Resets `GangMembers.has_new_sample`."""
-        return by_founder(self._divide_members(), previous_runs)
+        """Divide the members into runs, and return those by their founders.
 
-    def _divide_members(self) -> list[GangRun]:
-        members = self._members
-        sample = members.take_sample()
+        The runs depend only on a *sample*: the oldest and the newest of each set of members that are alike.
+        """
+        sample = self._members.take_sample()  # also resets `has_new_sample`, by which the caller sees an update is due
+        return by_founder(self._divide_into_runs(sample), previous_runs)
+
+    def _divide_into_runs(self, sample: list[Membership]) -> list[GangRun]:
         if not sample or _is_of_workload_api(self._group_named(self._gang)):
             return []
 
@@ -57,8 +61,8 @@ class RunGroups:
             self._gang,
             sample,
             minimum,
-            live_pods=members.live_count_by_owner,
-            placed=members.placed_uids_by_owner,
+            live_pods=self._members.live_count_by_owner,
+            placed=self._members.placed_uids_by_owner,
             key=topology_key,
         )
 
@@ -105,8 +109,9 @@ class RunGroups:
         group = self._state.groups.get(uid)
         if group is None or group.name == name:
             return
-        if self._group_named(name):
-            self._state.remove_group(uid)
+        is_name_taken = self._group_named(name) is not None
+        if is_name_taken:
+            self._state.remove_group(uid)  # storing it under that name would replace the other group
         else:
             self._state.put_group(replace(group, name=name))
         self._publisher.publish(group=uid)
@@ -133,18 +138,18 @@ class RunGroups:
     def _put_group(self, founder: WorkloadStart, run: GangRun, name: str, stored: Group | None) -> None:
         """Build the group of a run, and store it if it differs from the `stored` one, whose conditions it keeps."""
         group_without_uid = declared_group(self._state.related, self._namespace, name, run)
-        group = replace(group_without_uid, uid=self._uid_of_run(founder))
-        if group == stored:
-            return
         conditions = b"" if stored is None else stored.conditions
-        self._state.put_group(replace(group, conditions=conditions))
-        self._publisher.publish(group=group.uid)
+        group = replace(group_without_uid, uid=self._uid_of_run(founder), conditions=conditions)
+        if group != stored:
+            self._state.put_group(group)
+            self._publisher.publish(group=group.uid)
 
     def current_uid(self, name: str, uid: str) -> str:
         """Return the UID of the run that has had this name and UID on any replica, or "" if there is no such run."""
-        aliases = self._members.aliases
-        if uid in aliases and self._state.groups.get(aliases[uid]):
-            return aliases[uid]
+        # The previous leader may have stored the run's hold under a UID that differs from the one here.
+        own_uid = self._members.aliases.get(uid)
+        if own_uid is not None and self._state.groups.get(own_uid):
+            return own_uid
 
         # Another replica may have seen the workloads of a run in another order, and so have chosen another founder.
         for founder, run in self._members.runs.items():

@@ -10,8 +10,9 @@ A *unit* is one item, or all members of a group of disruption mode `all`. For a 
    the background, which retries its writes. A committed group loses its other members too, whatever happens to the
    preemptor. Anything else is called off: the victims are *spared*, and their announcements are withdrawn.
 
-A leader can crash between these steps. `resume` then finds the half-evicted groups by the `marks` on their members, and
-concludes those evictions in the same way.
+A leader can crash between these steps. So the announcement to a group's members includes a *mark*, with the time and a
+digest of the members. From the marks, `resume` learns whether a group is *split*, which means that it has lost a
+member. It concludes a split group as committed, and calls off the others. Marks expire after `marks.LIFETIME_SECONDS`.
 """
 
 from collections.abc import Awaitable, Callable, Iterable
@@ -131,7 +132,8 @@ class Evictor:
 
     async def remove(self, eviction: Eviction, is_wanted: Callable[[], bool]) -> bool:
         """Remove the victims, and return whether all are gone. `is_wanted` can stop that until it is committed."""
-        # The first removal goes alone: if it is refused, the unit is still whole.
+        # Until the eviction is committed, removals go one at a time, so that a refusal leaves the unit whole. That can
+        # take several rounds, because a victim that has gone by itself commits nothing.
         while eviction.remaining and not eviction.is_committed:
             if not await self._remove(eviction, min(eviction.remaining), is_wanted):
                 return False
@@ -195,23 +197,31 @@ class Evictor:
             return is_wanted() and self._reader.kind(item).eligibility.can_evict(item)
 
         result = await self._send(eviction, uid, eviction.writes.remove, may_remove)
-        is_skipped = not result.is_written and result.error is None
-        if is_skipped and self._find_running_victim(eviction, uid) is not None:
-            return False  # `may_remove` has said no, so the victim is spared
         if isinstance(result.error, OutcomeUnknownError):
             eviction.maybe_removed.add(uid)
             self._commit(eviction)
-        # Only "not found" proves that the victim is gone. A conflict usually means that its name now has another UID,
-        # but only the watch can confirm that.
-        if result.error is not None and not isinstance(result.error, NotFoundError):
+            return False
+        if not self._is_certainly_going(eviction, uid, result):
             return False
 
         victim = self._pop_victim(eviction, uid)
         self._departures.evicted(uid)
-        if result.is_written or uid in eviction.maybe_removed:
+        is_evicted_by_berth = result.is_written or uid in eviction.maybe_removed  # by this write or an earlier try
+        if is_evicted_by_berth:
             self._commit(eviction)
             self._report(victim, eviction.cause)
         return True
+
+    def _is_certainly_going(self, eviction: Eviction, uid: str, removal: _SendResult) -> bool:
+        """Whether a victim is known to be gone or leaving after this try to remove it."""
+        if removal.is_written:
+            return True
+        if removal.error is not None:
+            # Only "not found" proves that the victim is gone. A conflict usually means that its name now has another
+            # UID, but only the watch can confirm that.
+            return isinstance(removal.error, NotFoundError)
+        # Nothing was sent: either the victim no longer runs, or it still runs and may not be removed.
+        return self._find_running_victim(eviction, uid) is None
 
     async def _withdraw(self, eviction: Eviction, uid: str) -> bool:
         """Take the announcement back from one victim. Return False if the write has failed."""

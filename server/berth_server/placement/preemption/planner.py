@@ -166,21 +166,26 @@ class PreemptionPlanner:
     async def _find_uncontested_plan(self, search: PlanSearch, rivals: Rivals) -> Preemption | NoPreemption | None:
         """Return a plan whose freed capacity no other scheduler would take, or why there is none.
 
-        Return None if no victims would help, whatever other schedulers do.
+        Each round searches among the victims that `contest` still allows. If another scheduler would take what the plan
+        frees, `contest` allows fewer in the next round. Return None if no victims would help, whatever others do.
         """
         request = search.request
         uses_taints = self.config.taint_nodes and self.in_flight().may_taint
         contest = Contest(self.reader, rivals, request.priority, request.profile, request.pause, uses_taints)
         for _ in range(ROUNDS):
             plan = await search.find_quick_plan(SearchLimits(allows=contest.allows))
-            if plan is None and (contest.lost_plans or contest.lost_place_paused_until):
-                break  # an earlier round had victims, so only other schedulers are in the way
+            if plan is None and _has_ruled_out_a_plan(contest):
+                break  # the victims of that plan would help, so only other schedulers are in the way
             if not isinstance(plan, Preemption) or not plan.victims:
                 return plan  # no eviction could be in vain
-            if not await contest.rule_out_if_lost(plan):
+            is_ruled_out = await contest.rule_out_if_lost(plan)
+            if not is_ruled_out:
                 return plan
+        return self._explain_contested(contest, request.members()[0].kind, uses_taints=uses_taints)
 
-        advice = self._advice_against_rivals(request.members()[0].kind, uses_taints=uses_taints)
+    def _explain_contested(self, contest: Contest, kind: str, *, uses_taints: bool) -> NoPreemption:
+        """Return the result if every plan was ruled out because of other schedulers."""
+        advice = self._advice_against_rivals(kind, uses_taints=uses_taints)
         if contest.lost_place_paused_until:
             end = format_time(instant(contest.lost_place_paused_until).replace(microsecond=0))
             message = f"paused until {end} on the Nodes where another scheduler took the freed capacity{advice}"
@@ -188,7 +193,7 @@ class PreemptionPlanner:
         return NoPreemption(Obstacle.CONTESTED, f"another scheduler would take the freed capacity{advice}")
 
     def _advice_against_rivals(self, kind: str, *, uses_taints: bool) -> str:
-        """Return the end of a message that says why no guard keeps the other scheduler out, or how to set one up."""
+        """Continue "another scheduler would take the freed capacity" with why no guard helps, or how to set one up."""
         if uses_taints:
             return " for a Pod that tolerates Berth's taint, or is being bound"
         if self.config.taint_nodes:
@@ -202,6 +207,7 @@ class PreemptionPlanner:
     def _explain_not_helpful(self, kinds: AbstractSet[str], priority: int) -> NoPreemption:
         """Return the result if no evictions help. Its message names the settings that have limited the victims."""
         config = self.config
+        # Runs are the items that are evicted by taking their assignment back.
         has_runs = any(self.reader.kinds[name].writes.can_unassign for name in kinds)
         limits = []
         if config.hard_budgets:
@@ -224,6 +230,15 @@ class PreemptionPlanner:
 
     def _wall_time(self) -> int:
         return self.now or self.reader.clock.wall()
+
+
+def _has_ruled_out_a_plan(contest: Contest) -> bool:
+    """Whether an earlier round has found a plan, which was then dropped.
+
+    Either another scheduler would have taken what the plan frees, or the plan evicts on a Node where that has really
+    happened lately, and where preemption is therefore paused.
+    """
+    return bool(contest.lost_plans or contest.lost_place_paused_until)
 
 
 def _leaf_of(item: Item) -> Leaf:
