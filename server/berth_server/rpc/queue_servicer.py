@@ -56,6 +56,11 @@ class QueueServicer(QueueServiceServicer):
     def Drive(
         self, request_iterator: AsyncIterator[pb.DriveRequest], context: Context
     ) -> AsyncGenerator[pb.DriveResponse, None]:
-        is_trusted = not known_caller()
-        session = StreamSession(self._service, self._rules, caller_of(context), is_rate_limited=not is_trusted)
+        is_rate_limited = _caller_has_quotas()
+        session = StreamSession(self._service, self._rules, caller_of(context), is_rate_limited=is_rate_limited)
         return session.serve(request_iterator)
+
+
+def _caller_has_quotas() -> bool:
+    """Whether quotas apply to the current caller. They do unless it is trusted, or authentication is off."""
+    return bool(known_caller())

@@ -5,11 +5,13 @@ leaves out the item itself, so that a reserved Pod that is checked again does no
 `Trial` also has an *overlay*, with the trial's what-if placements and removals.
 
 A *term* is anything in `Item.terms` through which a placed item affects others: an affinity term, a host port or a
-claim. A *target* is a placed item, as far as its labels and terms go. An item *bears* the terms that it has, and an
-argument `bears` is a predicate that picks the terms that matter to the caller.
+claim. A *target* is a placed item, as far as its labels and terms go. An item *bears* the terms that it has.
 
-A *hold* keeps a place for another item that still waits. A view has two sorts: the *nominees*, for each of which one
-candidate is held, and the *standing reservations* of items and gangs that have waited long. See `state.holds`.
+A *hold* keeps a place for another item that still waits: see `state.holds`. A view has two sorts, and `holds` has both:
+
+    sort                                        the holds       their capacity
+    nominations and retry holds                 `nominees`      `nominated`
+    standing reservations, after a long wait    `standings`     `kept()`
 
 A view also finds *related objects*, such as claims and Services, and tells which kinds of them Berth cannot list.
 
@@ -89,9 +91,14 @@ class View:
     )
 
     def __init__(
-        self, state: SharedState, pool: Pool, item: Item, generation: int, besides: AbstractSet[str] = frozenset()
+        self,
+        state: SharedState,
+        pool: Pool,
+        item: Item,
+        generation: int,
+        changed_in_trial: AbstractSet[str] = frozenset(),
     ) -> None:
-        """`besides` has the UIDs of the items that a trial has placed or removed. Their holds are ignored."""
+        """`changed_in_trial` has the UIDs of the items that a trial has placed or removed. Their holds are ignored."""
         self.pool = pool
         columns = pool.columns()
         self.columns = columns
@@ -99,7 +106,7 @@ class View:
         self._state = state
         """The rest of the live state, beside the pool."""
         self._uid = item.uid
-        self._changed_in_trial = besides
+        self._changed_in_trial = changed_in_trial
         self._overlay: Overlay | None = None
 
         self._scope = (item.kind, item.namespace)
@@ -115,11 +122,13 @@ class View:
             self._leave_out_item(own_presences)
 
         holds = state.holds
-        self.nominees, self.nominated = holds.nominees_against(columns, item, besides)
+        self.nominees, self.nominated = holds.nominees_against(columns, item, changed_in_trial)
+        has_hard_standings = bool(holds.standings)
+        has_hard_or_soft_standings = bool(holds.all_standings)
         # An item that has its capacity already keeps it, so that a new standing reservation cannot fail a bind.
-        self.standings = holds.standings_against(item) if holds.standings and not is_placed else ()
-        self.is_owner = bool(holds.standings) and holds.is_owner(item.uid)
-        self.steers = bool(holds.all_standings) and not is_placed
+        self.standings = holds.standings_against(item) if has_hard_standings and not is_placed else ()
+        self.is_owner = has_hard_standings and holds.is_owner(item.uid)
+        self.steers = has_hard_or_soft_standings and not is_placed
 
     def _leave_out_item(self, presences: Mapping[str, Presence]) -> None:
         """Hide what the item itself contributes to the candidates that it occupies. `presences` is by their UIDs."""
@@ -187,9 +196,9 @@ class View:
         """Find the assigned or reserved items in the item's namespace that match `selector`."""
         return self._search().find_by_selector(selector)
 
-    def bearing(self, bears: Callable[[Any], bool]) -> FoundTargets:
-        """Find the placed items in this item's namespace that have a term for which `bears` returns true."""
-        return self._search().find_by_term(bears)
+    def bearing(self, matters: Callable[[Any], bool]) -> FoundTargets:
+        """Find the placed items in this item's namespace that have a term for which `matters` returns true."""
+        return self._search().find_by_term(matters)
 
     def counts(self, selector: Selector, *namespaces: str, leaving: bool = True) -> Int64s:
         """Count, for each row, the assigned or reserved items of these namespaces that match `selector`.
@@ -214,18 +223,18 @@ class View:
         """Count, for each row, how often the assigned or reserved items of a namespace have a term."""
         return self._search().count(Having(term), (namespace,))
 
-    def terms(self, term_type: type[T], bears: Callable[[T], bool]) -> list[tuple[T, Int64s]]:
-        """Return each term of a type for which `bears` returns true, with its count on each row. Any namespace counts.
+    def terms(self, term_type: type[T], matters: Callable[[T], bool]) -> list[tuple[T, Int64s]]:
+        """Return each term of a type for which `matters` is true, with its count on each row. Any namespace counts.
 
         For a SelectingTerm, which selects items by label as an affinity term does, use `terms_selecting`.
         """
         catalog = self._state.occupancy.catalogs[self.pool.key.kind]
-        return self._search().count_terms(catalog.of_type(term_type), term_type, bears)
+        return self._search().count_terms(catalog.of_type(term_type), term_type, matters)
 
-    def terms_selecting(self, item: Item, bears: Callable[[Any], bool]) -> list[tuple[Any, Int64s]]:
-        """Like `terms`, for the SelectingTerms that may select an item. `bears` must check whether they do."""
+    def terms_selecting(self, item: Item, matters: Callable[[Any], bool]) -> list[tuple[Any, Int64s]]:
+        """Like `terms`, for the SelectingTerms that may select an item. `matters` must check whether they do."""
         catalog = self._state.occupancy.catalogs[self.pool.key.kind]
-        return self._search().count_terms(catalog.selecting(item.namespace, item.labels), SelectingTerm, bears)
+        return self._search().count_terms(catalog.selecting(item.namespace, item.labels), SelectingTerm, matters)
 
     def placed_terms(self) -> PlacedTerms:
         """Return the terms of the other assigned or reserved items, row by row."""
@@ -370,12 +379,19 @@ class View:
 
     def is_unavailable(self, kind: str) -> bool:
         """Whether this kind of object cannot be listed because of a failure, and not because Berth lacks the right."""
-        return bool(self.related(FORBIDDEN, "", kind))  # the marker's value is true after a failure
+        return bool(self._failure_to_list(kind))
 
     def why_unlisted(self, kind: str) -> str:
         """Return the words to append to "cannot list ..." if an undecodable object is the cause, and else ""."""
-        is_undecodable = self.related(FORBIDDEN, "", kind) == UNDECODABLE
+        is_undecodable = self._failure_to_list(kind) == UNDECODABLE
         return ", because one cannot be decoded" if is_undecodable else ""
+
+    def _failure_to_list(self, kind: str) -> object:
+        """Return True if the list fails or hangs, UNDECODABLE if an object cannot be decoded, and otherwise None.
+
+        A lacking right is no failure. It leaves a marker too, but one without a value.
+        """
+        return self.related(FORBIDDEN, "", kind)
 
     def older_api(self, kind: str) -> OlderApi | None:
         """Return how the cluster serves this kind of object, if it is too old to serve it as Berth declares it."""
@@ -401,7 +417,8 @@ class View:
     def departed(self) -> Departed:
         """The UIDs of the ended items whose volumes and devices a trial treats as released.
 
-        With a set, even an empty one, unused volumes count as detached. With None, nothing counts as released.
+        None means that the view assumes no clean-up by controllers. Any set, even an empty one, means that they have
+        also detached every unused volume.
         """
         return None if self._overlay is None else self._overlay.departed
 

@@ -24,6 +24,8 @@ from berth_server.state.cluster import ClusterState
 
 _BUILT_IN: Final = {kind.lower(): api for kind, api in WORKLOAD_APIS.items()}
 _READABLE: Final = _BUILT_IN | {kind.lower(): api for kind, api in INTERMEDIATE_APIS.items()}
+_SHOWN_BY_THEIR_PODS: Final = (*_BUILT_IN, "pod", "podgroup", "jobset", "leaderworkerset", "raycluster")
+"""The kinds whose Pods show that they belong to them. The last three are custom resources, but their Pods name them."""
 _RAY_CLUSTER_TITLE: Final = r"raycluster/{name}(-raycluster)?-[bcdfghjklmnpqrstvwxz2456789]{{5}}"
 """KubeRay appends five random characters, from the alphabet that Kubernetes uses for generated names."""
 _TITLE_OF_CHILD: Final = {"rayjob": _RAY_CLUSTER_TITLE, "rayservice": _RAY_CLUSTER_TITLE, "trainjob": "jobset/{name}"}
@@ -42,11 +44,8 @@ class Owned(NamedTuple):
 
 
 def is_custom(kind: str) -> bool:
-    """Whether Pods may belong to a workload of this kind without showing it, as those of a RayJob do.
-
-    A JobSet, a LeaderWorkerSet and a RayCluster are custom resources too, but their Pods name them.
-    """
-    return kind.lower() not in (*_BUILT_IN, "pod", "podgroup", "jobset", "leaderworkerset", "raycluster")
+    """Whether Pods may belong to a workload of this kind without showing it, as those of a RayJob do."""
+    return kind.lower() not in _SHOWN_BY_THEIR_PODS
 
 
 async def owned_by(state: ClusterState, reading: Reading, namespace: str, workload: str) -> Owned:
@@ -66,10 +65,10 @@ async def owned_by(state: ClusterState, reading: Reading, namespace: str, worklo
     await graph.add_references(reading, namespace)
 
     # A workload whose owner is unknown may belong to the one that is asked about, unless both are of the same kind.
-    untraced = sorted(other for other in graph.untraced_workloads() if _kind_of(other) not in spellings)
-    guessed = [other for other in untraced if _is_named_after_any(other, asked_titles)]
+    maybe_owned = sorted(other for other in graph.workloads_with_unknown_owner() if _kind_of(other) not in spellings)
+    guessed = [other for other in maybe_owned if _is_named_after_any(other, asked_titles)]
     titles = graph.with_descendants([*asked_titles, *guessed])
-    left_out = _left_out_worth_a_note(graph, untraced, titles, name)
+    left_out = _left_out_worth_a_note(graph, maybe_owned, titles, name)
     return Owned(frozenset(titles), [*_notes(title, guessed, left_out), *reading.notes])
 
 
@@ -77,28 +76,28 @@ class _OwnerGraph:
     """What is known about who owns the workloads of one namespace. All objects are named by their titles."""
 
     def __init__(self) -> None:
-        self.top_owners: set[str] = set()
-        """The highest owners that Pods and their controllers show."""
+        self.shown_by_pods: set[str] = set()
+        """For each Pod, the highest owner that it or its controller shows. `_children` may have owners above these."""
         self._troubled: set[str] = set()
-        """Those of `top_owners` that lack a Pod, or have one that is Pending or not ready."""
+        """Those of `shown_by_pods` that lack a Pod, or have one that is Pending or not ready."""
         self._children: defaultdict[str, set[str]] = defaultdict(set)
         """The title of an owner -> the titles of what it owns directly."""
-        self._traced: set[str] = set()
+        self._references_read: set[str] = set()
         """The objects whose own owner references have been read."""
 
     async def add_pods(self, state: ClusterState, reading: Reading, namespace: str) -> None:
         """Note the owners of the Pods that exist or are missing."""
         async for item in reading.pause.each(list(state.items.values())):
             if item.owners and item.namespace == namespace:
-                self._add_top_owner(top_owner(item.owners), is_troubled=has_trouble(item))
+                self._add_owner_of_pod(top_owner(item.owners), is_troubled=has_trouble(item))
         async for related in reading.pause.each(list(state.related.values())):
             if related.missing_replicas and related.namespace == namespace:
-                self._add_top_owner(top_owner(related.missing_replicas.owners), is_troubled=True)
+                self._add_owner_of_pod(top_owner(related.missing_replicas.owners), is_troubled=True)
         self._add_owners_of_owning_pods(state, namespace)
 
     def _add_owners_of_owning_pods(self, state: ClusterState, namespace: str) -> None:
         """Go on upwards where a Pod owns Pods: a SparkApplication owns its driver, and that Pod owns the executors."""
-        for title in self.top_owners:
+        for title in self.shown_by_pods:
             kind, _, name = title.partition("/")
             if kind != "pod":
                 continue
@@ -109,15 +108,16 @@ class _OwnerGraph:
 
     async def add_references(self, reading: Reading, namespace: str) -> None:
         """List the readable kinds that have Pods here, and note each of their objects under its owners."""
-        kinds_with_pods = {_kind_of(title) for title in self.top_owners}
+        kinds_with_pods = {_kind_of(title) for title in self.shown_by_pods}
         for kind in sorted(kinds_with_pods & _READABLE.keys()):
             # `Conditioned` decodes any kind, and has the metadata with the owner references.
             page = await reading.first_page([_READABLE[kind]], Conditioned, namespace)
             if page.truncated_api:
                 reading.note_limit(page.truncated_api)
-            for name, (stored, *_) in page.by_name.items():
+            for name, objects_with_name in page.by_name.items():
+                stored = objects_with_name[0]  # a name is unique within a kind and a namespace
                 title = f"{kind}/{name}"
-                self._traced.add(title)
+                self._references_read.add(title)
                 for owner in stored.metadata.owner_references or ():
                     owner_title = f"{owner.kind}/{owner.name}".lower()
                     self._children[owner_title].add(title)
@@ -133,31 +133,33 @@ class _OwnerGraph:
                 pending += self._children.get(title, ())
         return found
 
-    def untraced_workloads(self) -> list[str]:
+    def workloads_with_unknown_owner(self) -> list[str]:
         """Return the owners of Pods whose own owner references were not read. They may belong to anything."""
-        unread = {*self.top_owners, *self._children} - self._traced
+        shown_by_references = self._children.keys()
+        all_owners = {*self.shown_by_pods, *shown_by_references}
+        unread = all_owners - self._references_read
         workloads = [title for title in unread if _kind_of(title) not in ("pod", "node")]
         return [title for title in workloads if self._has_pods(title)]
 
     def _has_pods(self, title: str) -> bool:
-        return not self.top_owners.isdisjoint(self.with_descendants([title]))
+        return not self.shown_by_pods.isdisjoint(self.with_descendants([title]))
 
     def has_trouble(self, title: str) -> bool:
         """Whether a Pod below this owner is missing, Pending or not ready."""
         return not self._troubled.isdisjoint(self.with_descendants([title]))
 
-    def _add_top_owner(self, owner: str, *, is_troubled: bool) -> None:
-        self.top_owners.add(owner.lower())
+    def _add_owner_of_pod(self, owner: str, *, is_troubled: bool) -> None:
+        self.shown_by_pods.add(owner.lower())
         if is_troubled:
             self._troubled.add(owner.lower())
 
 
-def _left_out_worth_a_note(graph: _OwnerGraph, untraced: list[str], found: set[str], asked_name: str) -> list[str]:
-    """Return the untraced workloads that the answer lacks, and that the user may have meant. The likeliest is first."""
-    has_found_no_pods = found.isdisjoint(graph.top_owners)
+def _left_out_worth_a_note(graph: _OwnerGraph, maybe_owned: list[str], found: set[str], asked_name: str) -> list[str]:
+    """Return those of `maybe_owned` that the answer lacks, and that the user may have meant. The likeliest is first."""
+    has_found_no_pods = found.isdisjoint(graph.shown_by_pods)
     with_similar_name = []
     with_other_name = []
-    for title in untraced:
+    for title in maybe_owned:
         if title in found:
             continue
         if _contains_name(title, asked_name):

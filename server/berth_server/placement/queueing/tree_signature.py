@@ -19,17 +19,18 @@ MOST_MEMBERS: Final = 256
 
 _SubtreeSignature = tuple[Hashable, ...]
 _MEMBERS_DIFFER: Final[_SubtreeSignature] = (None,)
-"""Stands for a subtree in which the members of a PodGroup are not alike, so that their order affects the result."""
+"""Stands for a subtree in which the members of a PodGroup are not alike, so that their order affects the result.
+
+Members with equal specs can still differ, for example in a label that an affinity term selects.
+"""
 
 
 def signature_of_tree(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
     """Return the signature of the tree below `top`, or None if it must be tried separately. Raises PluginError."""
     if not _can_share_verdict(reader, top, waiting):
         return None
-    # An item's signature omits labels that no placed item selects. But a member may select the labels of other members,
-    # and then all labels must be compared.
-    with_labels = any(_may_select_labels(reader, item) for item in waiting)
-    if any(item.spec != waiting[0].spec for item in waiting):
+    with_labels = _must_compare_all_labels(reader, waiting)
+    if _have_different_specs(waiting):
         return None  # the tree's message names one of its members, so other trees cannot share it
 
     subtree = _subtree_signature(reader, top, with_labels=with_labels)
@@ -56,33 +57,48 @@ def _member_count(reader: Reader, group: Group) -> int:
     return sum(_member_count(reader, child) for child in reader.state.groups.children(group))
 
 
+def _have_different_specs(members: Sequence[Item]) -> bool:
+    return any(item.spec != members[0].spec for item in members)
+
+
+def _must_compare_all_labels(reader: Reader, members: Sequence[Item]) -> bool:
+    """Whether a member may select other members. An item's own signature omits labels that no placed item selects."""
+    return any(_may_select_labels(reader, item) for item in members)
+
+
 def _may_select_labels(reader: Reader, item: Item) -> bool:
     return bool(item.terms) or not reader.kind(item).eligibility.is_independent(item)
 
 
 def _subtree_signature(reader: Reader, group: Group, *, with_labels: bool) -> _SubtreeSignature:
-    """Return the group's minimum and topology key, followed by the signatures of its members or children."""
+    """Return the group's rules, followed by the signatures of its members or children."""
     if group.kind == POD_GROUP:
         return _pod_group_signature(reader, group, with_labels=with_labels)
     children = reader.state.groups.children(group)
     child_signatures = [_subtree_signature(reader, child, with_labels=with_labels) for child in children]
     if any(signature is _MEMBERS_DIFFER for signature in child_signatures):
         return _MEMBERS_DIFFER
-    return (group.minimum, group.key, *child_signatures)
+    return (*_rules_of(group), *child_signatures)
 
 
 def _pod_group_signature(reader: Reader, group: Group, *, with_labels: bool) -> _SubtreeSignature:
     members = [reader.state.items[uid] for uid in reader.state.groups.members(group)]
     distinct_signatures: set[Hashable] = set()
     for item in members:
-        # A copy of the first member has its signature too, so that is not computed again.
-        if item is members[0] or not _is_copy(item, members[0]):
-            labels = frozenset(item.labels.items()) if with_labels else None
-            distinct_signatures.add((item.pool, reader.signature(item), labels))
+        repeats_first_member = item is not members[0] and _is_copy(item, members[0])
+        if repeats_first_member:
+            continue  # its signature is in the set already
+        labels = frozenset(item.labels.items()) if with_labels else None
+        distinct_signatures.add((item.pool, reader.signature(item), labels))
 
     if len(distinct_signatures) > 1:
         return _MEMBERS_DIFFER
-    return (group.minimum, group.key, len(members), *distinct_signatures)
+    return (*_rules_of(group), len(members), *distinct_signatures)
+
+
+def _rules_of(group: Group) -> _SubtreeSignature:
+    """Return the group's minimum and its topology key."""
+    return group.minimum, group.key
 
 
 def _is_copy(item: Item, other: Item) -> bool:

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from berth_server.groups.algorithm.context import Pause, PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
-from berth_server.groups.model.outcome import Placed
+from berth_server.groups.model.outcome import Outcome, Placed
 from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
 from berth_server.objects.item import Item, Requests
 from berth_server.placement.context.reader import Reader
@@ -28,15 +28,24 @@ async def gather_places(reader: Reader, owner: Owner, pause: Pause) -> Sequence[
 
     context = PlacementContext(reader.state, reader.engines_of(""), reader.kinds, Trial(reader.state), pause)
     tree = _with_lowest_minimums(owner.tree, _relative_sizes(owner.members))
-    outcome = await evaluate(context, tree, search=False, skip=True, steer=False)
+    outcome = await _place_greedily(context, tree)
 
-    # The scores prefer a full domain, but the gang is closest to its start in the domain that takes most members.
-    # If that is another one, raise the minimum so that only such a domain fits.
-    most_in_any_domain = max((tried.placed for tried in outcome.tried), default=0)
-    if isinstance(tree, Leaf) and most_in_any_domain > outcome.found:
-        stricter_tree = replace(tree, minimum=_already_counted(tree) + most_in_any_domain)
-        outcome = await evaluate(context, stricter_tree, search=False, skip=True, steer=False)
+    # The scores prefer a domain with little capacity left, but the gang is closest to its start in the domain that
+    # takes most members. If that is another one, raise the minimum so that only such a domain fits.
+    count_in_chosen_domain = outcome.found
+    count_in_roomiest_domain = max((domain.placed for domain in outcome.tried), default=0)
+    if isinstance(tree, Leaf) and count_in_roomiest_domain > count_in_chosen_domain:
+        stricter_tree = replace(tree, minimum=_already_counted(tree) + count_in_roomiest_domain)
+        outcome = await _place_greedily(context, stricter_tree)
     return outcome.placed
+
+
+async def _place_greedily(context: PlacementContext, tree: Tree) -> Outcome:
+    """Evaluate the tree in one greedy pass, without a search for another placement if that fails.
+
+    The pass skips the domains that cannot win, and does not steer away from the capacity that other gangs wait for.
+    """
+    return await evaluate(context, tree, search=False, skip=True, steer=False)
 
 
 def _with_lowest_minimums(tree: Tree, sizes: Mapping[Requests, float]) -> Tree:
@@ -49,6 +58,7 @@ def _with_lowest_minimums(tree: Tree, sizes: Mapping[Requests, float]) -> Tree:
         children = tuple(_with_lowest_minimums(child, sizes) for child in largest_first)
         return replace(tree, minimum=1, children=children)
     pending = sorted(tree.pending, key=lambda item: sizes[item.requests], reverse=True)
+    # Any member will do, so none stays `required`, as a master among workers otherwise is.
     return replace(tree, minimum=_already_counted(tree) + 1, pending=tuple(pending), required=frozenset())
 
 

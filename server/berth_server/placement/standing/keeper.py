@@ -72,28 +72,26 @@ class StandingKeeper:
         planner = StandingPlanner(self._reader, ShortSteps(self._clock))
         try:
             given_up_priorities = await self._maintainer.maintain_all(planner)
-            await self._creator.create(self._keys_above(given_up_priorities), planner, is_soft=False)
+            # The items that a given-up reservation has blocked go first, so only a higher priority gets a hard one in
+            # this check. A new one elsewhere could block them again: a gang may need that candidate too.
+            keys_for_hard_form = self._waiting_keys_above(max(given_up_priorities, default=-inf))
+            await self._creator.create(keys_for_hard_form, planner, is_soft=False)
             await self._creator.create(self._waiting_keys(), planner, is_soft=True)
         except OutdatedError:
             pass  # a candidate was added or removed meanwhile, so the next check starts again
         finally:
             self._ingest.flush_events()
 
-    def _keys_above(self, given_up_priorities: Sequence[int]) -> list[QueueKey]:
-        """Return the waiting keys whose priority is above that of each hard reservation that was just given up.
-
-        The items that such a reservation has blocked go first, so no other key gets a hard reservation in this check.
-        A blocked gang may also need the candidate that would be kept next.
-        """
-        highest_given_up = max(given_up_priorities, default=-inf)
-        return [key for key in self._waiting_keys() if key.priority > highest_given_up]
+    def _waiting_keys_above(self, priority: float) -> list[QueueKey]:
+        return [key for key in self._waiting_keys() if key.priority > priority]
 
     def _waiting_keys(self) -> list[QueueKey]:
         """Return the keys that wait for capacity, each once."""
         # The queue lists only the first key of each class of equal keys. The owner of a soft reservation stays in its
         # class, and must not hide the equal gangs behind it.
-        soft_owners = {standing.uid for standing in self._holds.all_standings if standing.is_soft}
-        keys_by_uid = {key.uid: key for key in self._queue.short_of_capacity(whole_class_if_first=soft_owners)}
+        soft_owner_uids = {standing.uid for standing in self._holds.all_standings if standing.is_soft}
+        keys_with_repeats = self._queue.short_of_capacity(whole_class_if_first=soft_owner_uids)
+        keys_by_uid = {key.uid: key for key in keys_with_repeats}
         return list(keys_by_uid.values())
 
     # --- a failed attempt of a gang ---------------------------------------------------------------------------------
@@ -107,6 +105,7 @@ class StandingKeeper:
         queued_key = self._queue.key(ready.tree.uid)
         if queued_key is None or not self._rules.are_reservations_on:
             return
+        # A gang whose soft reservation was given up counts as if it had arrived only then.
         key = self._rules.key_in_line(queued_key, is_soft=True)
         has_reservation = self._holds.standing(key.uid) is not None
         if not has_reservation and not self._rules.is_within_limit(key, is_soft=True):
@@ -122,7 +121,7 @@ class StandingKeeper:
         standing = self._holds.standing(key.uid)
         if standing is not None:
             self._records.update_gathered(standing, gathered)
-        elif gathered and self._rules.is_within_limit(key, is_soft=True):
+        elif gathered and self._rules.is_within_limit(key, is_soft=True):  # others may have got one meanwhile
             self._records.begin_without_plan(owner, gathered)
 
     # --- a new leader -----------------------------------------------------------------------------------------------
@@ -132,15 +131,24 @@ class StandingKeeper:
         if not self._rules.are_reservations_on:
             return
         pause = ShortSteps(self._clock)
-        due_arrival = self._rules.latest_due_arrival()
-        keys = await pause.filtered(self._queue.all_keys(), lambda key: key.is_group or key.arrival <= due_arrival)
-        keys.sort(key=lambda key: key.order)
+        keys = await self._find_possible_owners(pause)
 
+        # Callers get NO_LEADER meanwhile. What takes longer than one period is left to the periodic `check`.
         deadline = self._clock.monotonic() + PERIOD_SECONDS
         planner = StandingPlanner(self._reader, pause)
         await self._inherit_all(keys, planner, pause, deadline, is_soft=False)
         await self._inherit_all(keys, planner, pause, deadline, is_soft=True)
         self._ingest.flush_events()
+
+    async def _find_possible_owners(self, pause: ShortSteps) -> list[QueueKey]:
+        """Return the keys that have waited for `reserveAfter`, and all groups, in queue order.
+
+        A group of any age may have had a soft reservation.
+        """
+        arrived_by = self._rules.latest_due_arrival()
+        keys = await pause.filtered(self._queue.all_keys(), lambda key: key.is_group or key.arrival <= arrived_by)
+        keys.sort(key=lambda key: key.order)
+        return keys
 
     async def _inherit_all(
         self, keys: Sequence[QueueKey], planner: StandingPlanner, pause: ShortSteps, deadline: float, *, is_soft: bool
