@@ -4,6 +4,9 @@ A *target* is a placed item, as far as its labels and terms go. Every result has
 state, plus those that a trial has placed, minus those that the trial has removed. The item that is being placed is left
 out, so that a reserved Pod with anti-affinity to its own labels does not reject its own Node.
 
+A `Query` says which targets count, such as those that match a selector (`Selected`) or have a term (`Having`). Its
+`weight` is what one target adds to a count.
+
 Plugins reach these queries through the methods of `View`.
 """
 
@@ -51,7 +54,10 @@ class TargetSearch(Frozen):
     targets_in_scope: Targets
     """The state's targets of that kind and namespace."""
     own_targets: Mapping[str, Target]
-    """The item's own entries in `targets_in_scope`, by candidate UID."""
+    """The item's own entries in `targets_in_scope`, by candidate UID: where it is assigned, and where it is reserved.
+
+    Where a trial has placed the item is in `overlay.own_targets`.
+    """
 
     # --- finding the candidates that have a target in the item's namespace ----------------------------------------
 
@@ -62,9 +68,11 @@ class TargetSearch(Frozen):
         if overlay is not None:
             removed = overlay.removed.get(self.scope)
             if removed is not None:
-                candidate_uids -= self._candidates_emptied_by(removed, [Selected(selector, leaving=True)])
-            if overlay.added_in_namespace is not None:
-                candidate_uids |= overlay.added_in_namespace.matching(selector, overlay.own_targets)
+                including_terminating = Selected(selector, leaving=True)
+                candidate_uids -= self._candidates_emptied_by(removed, [including_terminating])
+            added = overlay.added_in_namespace  # the part of `overlay.added` that is in the item's scope
+            if added is not None:
+                candidate_uids |= added.matching(selector, overlay.own_targets)
         return self._as_found_targets(candidate_uids)
 
     def find_by_term(self, is_relevant: Callable[[Any], bool]) -> FoundTargets:
@@ -76,18 +84,20 @@ class TargetSearch(Frozen):
             if removed is not None:
                 queries = [Having(term) for term in self.targets_in_scope.terms() if is_relevant(term)]
                 candidate_uids -= self._candidates_emptied_by(removed, queries)
-            if overlay.added_in_namespace is not None:
-                candidate_uids |= overlay.added_in_namespace.bearing(is_relevant, overlay.own_targets)
+            added = overlay.added_in_namespace
+            if added is not None:
+                candidate_uids |= added.bearing(is_relevant, overlay.own_targets)
         return self._as_found_targets(candidate_uids)
 
     def _candidates_emptied_by(self, removed: Targets, queries: Sequence[Query]) -> set[str]:
         """Return the candidates on which the trial has removed the last of the state's matches of `queries`."""
         matches_left: Counter[str] = Counter()
         for query in queries:
-            for counts in query.by_candidate(self.targets_in_scope):
-                matches_left.update(counts)
-            for counts in query.by_candidate(removed):
-                matches_left.subtract(counts)
+            # `by_candidate` gives the matches in several parts, each of which maps candidate UIDs to counts.
+            for part_in_state in query.by_candidate(self.targets_in_scope):
+                matches_left.update(part_in_state)
+            for removed_part in query.by_candidate(removed):
+                matches_left.subtract(removed_part)
             for uid, target in self.own_targets.items():
                 matches_left[uid] -= query.weight(target)
         return {uid for uid, count in matches_left.items() if count <= 0}

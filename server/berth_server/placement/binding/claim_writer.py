@@ -66,6 +66,15 @@ class WriteRefusal(Frozen):
     error: KubeError
 
 
+class _AfterWrite(Frozen):
+    """An object as a successful write has left it."""
+
+    target: _Target
+    uid: str
+    version: int
+    """0 after a deletion, so that nothing waits for the view to show it."""
+
+
 Batch = asyncio.Task[WriteRefusal | None]
 """An open batch. It is done when the view shows its outcome."""
 
@@ -148,9 +157,9 @@ class ClaimWriter:
         """Send a batch, wait until the view shows what was written, and then release the batch's assumptions."""
         restores_before = self._etcd_restores
         written, refusal = await self._send_all(writes)
-        for result in written:
-            while self._etcd_restores == restores_before and not self._view_has_reached(result):
-                await self._changes.wait([result.uid], POLL_SECONDS)
+        for after in written:
+            while self._etcd_restores == restores_before and not self._view_has_reached(after.target, after.version):
+                await self._changes.wait([after.uid], POLL_SECONDS)
 
         for target in targets:
             del self._open[target]
@@ -158,34 +167,38 @@ class ClaimWriter:
         self._ingest.flush_events()
         return refusal
 
-    async def _send_all(self, writes: Sequence[ObjectWrite]) -> tuple[list[ObjectWrite], WriteRefusal | None]:
-        """Send the writes up to the first that fails.
-
-        Return the last result of `_send_once` for each object that was written, and the refusal if there was one.
-        """
-        results: dict[_Target, ObjectWrite] = {}
+    async def _send_all(self, writes: Sequence[ObjectWrite]) -> tuple[list[_AfterWrite], WriteRefusal | None]:
+        """Send the writes up to the first that fails. Return the written objects, and the refusal if there was one."""
+        written: dict[_Target, _AfterWrite] = {}
         for write in writes:
             target = _target(write)
-            # A second write to the same object must require the version that the first one has produced.
-            earlier = results.get(target, write)
-            chained = replace(write, uid=earlier.uid, version=earlier.version)
-            self.unsettled.add(target)
+            chained = _chained_to(written.get(target), write)
             try:
-                results[target] = await self._send_until_settled(chained)
+                written[target] = await self._send_and_track(chained)
             except KubeError as error:
-                self.unsettled.remove(target)
                 if not isinstance(error, ConflictError | NotFoundError):
-                    return list(results.values()), WriteRefusal(write, error)
+                    return list(written.values()), WriteRefusal(write, error)
                 # The object has changed. Let the view catch up, or the plugins would ask for the same write again.
                 if not self._view_is_past(chained):
                     await self._changes.wait([chained.uid], POLL_SECONDS)
                 break
             finally:
                 self._last_refusals.pop(target, None)
-            self.unsettled.remove(target)
-        return list(results.values()), None
+        return list(written.values()), None
 
-    async def _send_until_settled(self, write: ObjectWrite) -> ObjectWrite:
+    async def _send_and_track(self, write: ObjectWrite) -> _AfterWrite:
+        """Send a write, with its object in `unsettled` until the outcome is known. A cancellation leaves it there."""
+        target = _target(write)
+        self.unsettled.add(target)
+        try:
+            after = await self._send_until_settled(write)
+        except KubeError:
+            self.unsettled.remove(target)
+            raise
+        self.unsettled.remove(target)
+        return after
+
+    async def _send_until_settled(self, write: ObjectWrite) -> _AfterWrite:
         """Repeat `_send_once` until the outcome is known. Raises ConflictError if only the view knows the outcome."""
         try:
             return await self._send_once(write)
@@ -202,13 +215,13 @@ class ClaimWriter:
                 await self._changes.wait([write.uid], backoff(failures, self._jitter))
         raise ConflictError(f"{write.title} has changed")
 
-    async def _send_once(self, write: ObjectWrite) -> ObjectWrite:
-        """Send a write, and return a copy of it with the UID and the version that the object has afterwards."""
+    async def _send_once(self, write: ObjectWrite) -> _AfterWrite:
         try:
             if isinstance(write, ItemStatusWrite):
-                return replace(write, version=await self._request(change_item(write.item, write.patch)))
+                version = await self._request(change_item(write.item, write.patch))
+                return _AfterWrite(_target(write), write.uid, version)
             result = await self._request(change_object(write))
-            return replace(write, uid=result.uid, version=result.version)
+            return _AfterWrite(_target(write), result.uid, result.version)
         except KubeError as error:
             self._last_refusals[_target(write)] = status_of(error)
             raise
@@ -221,14 +234,15 @@ class ClaimWriter:
 
     # --- what the view shows --------------------------------------------------------------------------------------
 
-    def _view_has_reached(self, result: ObjectWrite) -> bool:
-        """Whether the view has reached the result of a write. A deletion has no resulting version."""
-        view = self._ingest.views[result.kind]
+    def _view_has_reached(self, target: _Target, version: int) -> bool:
+        """Whether the view shows the object as of this version or later."""
+        kind, namespace, name = target
+        view = self._ingest.views[kind]
         if view.absent is not None:
             return True  # Berth cannot list the kind now, so no watch will show the write
-        _uid, version_of_object = view.known.get((result.namespace, result.name), ("", 0))
+        _uid, version_of_object = view.known.get((namespace, name), ("", 0))
         version_of_watch = view.version  # how far the watch of the whole kind has got
-        return max(version_of_object, version_of_watch) >= result.version
+        return max(version_of_object, version_of_watch) >= version
 
     def _view_is_past(self, write: ObjectWrite) -> bool:
         """Whether the view shows that the object no longer meets the write's precondition, so it cannot land now."""
@@ -239,8 +253,15 @@ class ClaimWriter:
         uid, version = in_view or ("", 0)
         if uid != write.uid:
             # The view lacks this object. That means a deletion only if the view has reached the object's version.
-            return self._view_has_reached(write)
+            return self._view_has_reached(_target(write), write.version)
         return version > write.version
+
+
+def _chained_to(earlier: _AfterWrite | None, write: ObjectWrite) -> ObjectWrite:
+    """Return the write to send. A batch's second write to an object must require what the first one has produced."""
+    if earlier is None:
+        return write
+    return replace(write, uid=earlier.uid, version=earlier.version)
 
 
 def _target(write: ObjectWrite) -> _Target:

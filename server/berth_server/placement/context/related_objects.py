@@ -1,10 +1,12 @@
 """Stores related objects in the state for `Ingest`, and makes the changes that no watch event reports.
 
-- Some objects change at a set time, their *lapse*. A hold expires, and is removed. A new volume counts against the
-  reported storage capacity only for a while, and is then replaced by a copy that does not count.
-- If a driver stops publishing an allocated device, the counters that the device consumes must be remembered.
+- A new volume counts against the reported storage capacity only for a while. At its deadline, it is replaced by a copy
+  that does not count.
+- Berth stores some of its own decisions as related objects, such as the hold that keeps a Node for the retry of a bind.
+  `Ingest.put_own` stores those without `put`, and may set a deadline in `deadlines`. Then the object is removed.
+- If a DRA driver stops publishing an allocated device, the counters that the device consumes must be remembered.
 
-Both become ordinary changes of the state. So they wake waiting items, and dumps, replays and simulations see them.
+All three become ordinary changes of the state. So they wake waiting items, and dumps, replays and simulations see them.
 """
 
 from berth_server.kinds.pod.devices.kept_counters import remember_counters
@@ -22,8 +24,9 @@ class RelatedObjects:
         self._state = state
         self._clock = clock
         self._replacements: dict[RelatedKey, Related] = {}
-        """The replacement of each object at its deadline. An object with a deadline but no entry here is removed."""
-        self.deadlines: Deadlines[RelatedKey] = Deadlines(self._lapse, schedule_wakeup)
+        """For each new volume, the copy that replaces it at its deadline."""
+        self.deadlines: Deadlines[RelatedKey] = Deadlines(self._replace_or_remove, schedule_wakeup)
+        """The deadlines of both the new volumes and Berth's own objects."""
 
     def put(self, related: Related) -> None:
         """Add or update an object."""
@@ -43,12 +46,12 @@ class RelatedObjects:
 
     def _schedule_replacement(self, related: Related) -> Related:
         """If the object is a new volume, schedule its replacement. Return the form of the object that applies now."""
-        lapse = no_longer_new(related)
-        if lapse is None:
+        later_form = no_longer_new(related)
+        if later_form is None:
             return related
 
-        wall_time_of_lapse, replacement = lapse
-        seconds_left = (wall_time_of_lapse - self._clock.wall()) / SECOND
+        wall_deadline, replacement = later_form
+        seconds_left = (wall_deadline - self._clock.wall()) / SECOND
         if seconds_left <= 0:
             return replacement
         self._replacements[related.key] = replacement
@@ -56,12 +59,15 @@ class RelatedObjects:
         return related
 
     def _cancel_replacement(self, key: RelatedKey) -> None:
+        """Cancel the deadline of a new volume. That of one of Berth's own objects stays."""
         if key in self._replacements:
             del self._replacements[key]
             self.deadlines.cancel(key)
 
-    def _lapse(self, key: RelatedKey) -> None:
-        if key in self._replacements:
+    def _replace_or_remove(self, key: RelatedKey) -> None:
+        """Handle a deadline: replace a new volume, or remove one of Berth's own objects."""
+        is_new_volume = key in self._replacements
+        if is_new_volume:
             self._state.put_related(self._replacements.pop(key))
         else:
             self._state.remove_related(key)

@@ -1,11 +1,12 @@
 """Predicts whether the API server would refuse to create items that exist only as manifests.
 
 Dry runs and simulations use this. Each manifest comes with its `Admitted`, which has a refusal that concerns it alone,
-and its *charges*: what it would count against each limit of a ResourceQuota. This module adds the charges up. For
+and its *charges*: what it would count against each key of a ResourceQuota. This module adds the charges up. For
 example, a quota has 10 cpu left, and a request simulates three Pods of 4 cpu. Each Pod alone would be admitted, but the
 third is refused.
 
-A simulated rollout also deletes Pods, which `release` takes out of the usage.
+A simulated rollout also deletes Pods, which `release` takes out of the usage. The state has only the requests of these
+Pods, so what their containers' limits and their claims free is an *estimate*, made from the Pods that replace them.
 """
 
 from collections import Counter
@@ -25,26 +26,26 @@ from berth_server.placement.context.reader import Reader
 FORBIDDEN: Final = "Forbidden"
 EXCEEDED_QUOTA: Final = "ExceededQuota"
 _Amount = int | Fraction
-_Limit = tuple[str, str]
+_QuotaKey = tuple[str, str]
 """A quota, and one key of its `spec.hard`, such as ("team-a/compute", "requests.cpu")."""
 
 
 class Admission:
     """The usage of the quotas as one request changes it. `refusal` checks objects, and `charge` counts them.
 
-    In both, `others` are the admissions of further objects that are no items.
+    In both, `others` has the `Admitted` of each manifest that is not an item, such as a PodGroup.
     """
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
-        self._usage_by_limit: dict[_Limit, _Amount] = {}
+        self._usage_by_key: dict[_QuotaKey, _Amount] = {}
         """Filled on first use. It includes what this request has charged and released."""
         self._requests_by_namespace: dict[str, Counter[str]] = {}
         """The total requests of a namespace's Pods, summed on first use. A quota without a status has this usage."""
-        self._uncertainty_by_limit: dict[_Limit, _Amount] = {}
+        self._uncertainty_by_key: dict[_QuotaKey, _Amount] = {}
         """By how much the estimates of `release` may have lowered the usage too far."""
         self.is_in_doubt = False
-        """Whether an estimate of `release` may have decided a check."""
+        """Whether a check might have had another result without an estimate. Callers then add a caveat."""
 
     def refusal(self, items: Iterable[Item], others: Sequence[Admitted] = ()) -> Verdict | None:
         """Return why the API server would refuse one of the objects if all were created, or None if it would not."""
@@ -53,10 +54,10 @@ class Admission:
         return _first_own_refusal(new_items, others) or self._quota_refusal(new_items, others)
 
     def _quota_refusal(self, new_items: Sequence[Item], others: Sequence[Admitted]) -> Verdict | None:
-        for charge in _sum_by_limit(_charges_of_all(new_items, others)):
+        for charge in _sum_by_key(_charges_of_all(new_items, others)):
             total = self._usage(charge) + charge.amount
 
-            uncertainty = self._uncertainty_by_limit.get(_limit_of(charge))
+            uncertainty = self._uncertainty_by_key.get(_quota_key_of(charge))
             if uncertainty is not None and total + uncertainty > charge.hard:
                 self.is_in_doubt = True
 
@@ -75,29 +76,32 @@ class Admission:
     def charge(self, items: Iterable[Item], others: Sequence[Admitted] = ()) -> None:
         """Count the objects as created."""
         for charge in _charges_of_all(items, others):
-            self._usage_by_limit[_limit_of(charge)] = self._usage(charge) + charge.amount
+            self._usage_by_key[_quota_key_of(charge)] = self._usage(charge) + charge.amount
 
     def release(self, old: Item, successors: Sequence[Item], *, is_exact: bool = False) -> None:
         """Take an item of the cluster out of the quotas that cover its successors. Call it before it is removed.
 
-        The successors are the manifests that replace `old`. The state has only the requests of an item, so its limits
-        and devices are estimated from those of a successor. Set `is_exact` if the successor has the same template.
+        The successors are the manifests that replace `old`. If they have its template, set `is_exact`: the estimates
+        are then certain.
         """
-        # Each limit is released once, even if several successors count against it.
-        example_by_limit: dict[_Limit, tuple[Item, Charge]] = {}
+        # Each quota key is released once, even if several successors count against it.
+        example_by_key: dict[_QuotaKey, tuple[Item, Charge]] = {}
         for successor in successors:
             for charge in _charges_of_item(successor):
-                example_by_limit[_limit_of(charge)] = successor, charge
+                example_by_key[_quota_key_of(charge)] = successor, charge
 
-        for limit, (successor, charge) in example_by_limit.items():
+        for key, (successor, charge) in example_by_key.items():
             freed = _amount_of_old_item(old, successor, charge)
             if _needs_estimate(charge) and not is_exact:
                 uncertainty = freed - _request_of(old, charge.resource)
-                self._uncertainty_by_limit[limit] = self._uncertainty_by_limit.get(limit, 0) + uncertainty
-            self._usage_by_limit[limit] = max(self._usage(charge) - freed, 0)
+                self._uncertainty_by_key[key] = self._uncertainty_by_key.get(key, 0) + uncertainty
+            self._usage_by_key[key] = max(self._usage(charge) - freed, 0)
 
     def of_copy(self, old: Item, successor: Item) -> Admitted:
-        """Return the admission of a copy of the cluster's item `old`. Its charges equal what `release` frees."""
+        """Return the `Admitted` for a Pod that a forecast creates again as a copy of the cluster's Pod `old`.
+
+        The copy has no manifest, so it is charged what `release` frees for `old`.
+        """
         charges = []
         for charge in _charges_of_item(successor):
             amount = _amount_of_old_item(old, successor, charge)
@@ -107,23 +111,23 @@ class Admission:
 
     def checkpoint(self) -> Callable[[], None]:
         """Return a function that resets the usage to what it is now."""
-        usage = dict(self._usage_by_limit)
+        usage = dict(self._usage_by_key)
         requests = dict(self._requests_by_namespace)
-        uncertainty = dict(self._uncertainty_by_limit)
+        uncertainty = dict(self._uncertainty_by_key)
 
         def reset() -> None:
-            self._usage_by_limit = dict(usage)
+            self._usage_by_key = dict(usage)
             self._requests_by_namespace = deepcopy(requests)
-            self._uncertainty_by_limit = dict(uncertainty)
+            self._uncertainty_by_key = dict(uncertainty)
 
         return reset
 
     def _usage(self, charge: Charge) -> _Amount:
-        """Return how much is used of the limit that `charge` counts against."""
-        limit = _limit_of(charge)
-        if limit not in self._usage_by_limit:
-            self._usage_by_limit[limit] = self._usage_in_cluster(charge)
-        return self._usage_by_limit[limit]
+        """Return how much is used of the quota key that `charge` counts against."""
+        key = _quota_key_of(charge)
+        if key not in self._usage_by_key:
+            self._usage_by_key[key] = self._usage_in_cluster(charge)
+        return self._usage_by_key[key]
 
     def _usage_in_cluster(self, charge: Charge) -> _Amount:
         if charge.used is not None:
@@ -172,7 +176,10 @@ def _charges_of_all(items: Iterable[Item], others: Sequence[Admitted]) -> Iterat
 
 
 def _charges_of_item(item: Item) -> list[Charge]:
-    """Return an item's charges. A claim that the item's group shares is not charged to each member."""
+    """Return an item's charges. A claim that the item's group shares is not charged to each member.
+
+    The charge for a claim has the claim's name in `spec.resourceClaims` as its `entry`.
+    """
     if item.admitted is None:
         return []
     group = item.draft_group  # the PodGroup of a member that is given as a manifest, if that group has claims
@@ -180,19 +187,19 @@ def _charges_of_item(item: Item) -> list[Charge]:
     return [charge for charge in item.admitted.charges if charge.entry not in shared_claims]
 
 
-def _sum_by_limit(charges: Iterable[Charge]) -> list[Charge]:
-    """Return one charge for each limit, with the sum of the amounts."""
-    first_charges: dict[_Limit, Charge] = {}
-    sums: dict[_Limit, _Amount] = {}
+def _sum_by_key(charges: Iterable[Charge]) -> list[Charge]:
+    """Return one charge for each quota key, with the sum of the amounts."""
+    first_charges: dict[_QuotaKey, Charge] = {}
+    sums: dict[_QuotaKey, _Amount] = {}
     for charge in charges:
-        limit = _limit_of(charge)
-        first_charges.setdefault(limit, charge)
-        sums[limit] = sums.get(limit, 0) + charge.amount
-    return [replace(charge, amount=sums[limit]) for limit, charge in first_charges.items()]
+        key = _quota_key_of(charge)
+        first_charges.setdefault(key, charge)
+        sums[key] = sums.get(key, 0) + charge.amount
+    return [replace(charge, amount=sums[key]) for key, charge in first_charges.items()]
 
 
 def _amount_of_old_item(old: Item, successor: Item, charge: Charge) -> _Amount:
-    """Return what the cluster's item `old` counts against the limit of `charge`, which is a charge of its successor.
+    """Return what the cluster's item `old` counts against the quota key of its successor's `charge`.
 
     An estimate keeps the successor's ratio. If the successor requests 2 cpu with a limit of 4, and `old` requests
     1 cpu, then `old` is taken to have a limit of 2.
@@ -207,7 +214,7 @@ def _amount_of_old_item(old: Item, successor: Item, charge: Charge) -> _Amount:
 
 
 def _needs_estimate(charge: Charge) -> bool:
-    """Whether a charge is for a claim or for `limits`, which the state does not keep for the cluster's items."""
+    """Whether a charge is for a claim or a container's limit, which the state does not keep for an item."""
     is_for_claim = bool(charge.entry)
     return is_for_claim or charge.limit.startswith("limits.")
 
@@ -216,5 +223,5 @@ def _request_of(item: Item, resource: str) -> int:
     return dict(item.requests).get(resource, 0)
 
 
-def _limit_of(charge: Charge) -> _Limit:
+def _quota_key_of(charge: Charge) -> _QuotaKey:
     return charge.quota, charge.limit

@@ -3,8 +3,15 @@
 Each change of a group or member, and each attempt, schedules a *reconcile* of the tree: one pass that computes the
 conditions of all its groups. `group_conditions` then writes those that differ.
 
-Failures come from the scheduling cycle. Everything else is derived from the observed objects, so it is correct after a
-restart too. Groups of other schedulers are left alone. This module makes no scheduling decisions.
+A reconcile starts at the *top*, the highest group that exists. The top is also the *root*, unless it names a parent:
+then that parent is missing, or the parents form a cycle.
+
+A member that has succeeded counts toward its gang's minimum even after its deletion. So one condition of the PodGroup,
+the *record*, lists the names of such members.
+
+Only failures, which come from the scheduling cycle, and names that the record still lacks are kept in memory. The rest
+is derived from the observed objects, so it is correct after a restart too. Groups of other schedulers are left alone.
+This module makes no scheduling decisions.
 """
 
 from collections.abc import Iterable, Iterator
@@ -53,8 +60,8 @@ class GroupReporter:
         self._conditions = GroupConditions(reader, reconciler, telemetry, self._reconcile_later, ingest.declared)
         self._failures: dict[str, GroupFailure] = {}
         """The failure of each group's last attempt, by UID."""
-        self._deleted_succeeded: dict[str, set[str]] = {}
-        """By PodGroup UID, the names of succeeded members that were deleted before they were recorded."""
+        self._unrecorded_names: dict[str, set[str]] = {}
+        """By PodGroup UID, the names of deleted members that have succeeded, until the record needs none of them."""
         followed = self._reader.kinds.followed.get(POD_GROUP)
         is_v1alpha2 = followed is not None and followed.api.version == "v1alpha2"
         self._condition_names = SCHEDULED_IN_V1ALPHA2 if is_v1alpha2 else INITIALLY_SCHEDULED
@@ -103,21 +110,19 @@ class GroupReporter:
             self._reconcile_tree_of(group)
 
     def _remember_succeeded(self, item: Item) -> None:
-        """Keep the name of a succeeded member that is being deleted, and record it in a condition at once.
-
-        The member still counts toward its gang's minimum, but soon no object will show that.
-        """
+        """Keep the name of a succeeded member that is being deleted, and have it added to the record at once."""
         leaf = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         if leaf is None or not self._reader.kind(item).eligibility.is_ours(item):
             return
-        if condition_for(leaf, {item.name}):  # None if the group needs no record of this member
-            self._deleted_succeeded.setdefault(leaf.uid, set()).add(item.name)
+        record_needs_name = condition_for(leaf, {item.name}) is not None
+        if record_needs_name:
+            self._unrecorded_names.setdefault(leaf.uid, set()).add(item.name)
             self._reconcile_later(leaf.uid, seconds=0.0)
 
     def _forget(self, uid: str) -> None:
         self._conditions.forget(uid)
         self._failures.pop(uid, None)
-        self._deleted_succeeded.pop(uid, None)
+        self._unrecorded_names.pop(uid, None)
         self._reconciler.forget((_TREE_STATUS, uid))
 
     def _reconcile_tree_of(self, group: Group | None) -> None:
@@ -129,7 +134,7 @@ class GroupReporter:
         self._reconciler.reconcile((_TREE_STATUS, uid), partial(self._reconcile_tree, uid), Lane.URGENT, seconds)
 
     def _reconcile_tree(self, uid: str) -> None:
-        """Reconcile the tree of the group with this UID: compute all its conditions, and offer each group its own."""
+        """Reconcile the tree of the group with this UID, or pass that on to the tree's top."""
         if not self._reader.replica.leader:
             self._reconcile_later(uid, STANDBY_SECONDS)
             return
@@ -138,11 +143,21 @@ class GroupReporter:
             return
         top = top_of(self._reader.state, group)
         if top is not group:
-            # The delayed messages of a hundred children become due together, and then share one pass over the tree.
+            # `GroupConditions` puts off a write that changes only a message, and asks for a reconcile of that group.
+            # If a hundred children ask at once, they share one reconcile under the UID of their top.
             self._reconcile_later(top.uid, 0.0)
         elif self._is_ours(top):
-            for subject, conditions in list(self._wanted_conditions(top)):
-                self._conditions.offer(subject, [*conditions, *self._succeeded_condition(subject)])
+            self._offer_conditions(top)
+
+    def _offer_conditions(self, top: Group) -> None:
+        """Give `GroupConditions` the conditions that each group of a tree should have."""
+        for group, conditions in list(self._wanted_conditions(top)):
+            record = self._updated_record(group)
+            if record is None:
+                self._unrecorded_names.pop(group.uid, None)
+                self._conditions.offer(group, conditions)
+            else:
+                self._conditions.offer(group, [*conditions, record])
 
     # --- desired conditions ---------------------------------------------------------------------------------------
 
@@ -162,20 +177,16 @@ class GroupReporter:
             return conditions_of_invalid_tree(all_below(state, root), fault, self._condition_names)
         return wanted_conditions(state, root, self._failures, self._condition_names)
 
-    def _succeeded_condition(self, group: Group) -> list[OwnCondition]:
-        """Return the condition that records a PodGroup's succeeded members, if it needs an update."""
+    def _updated_record(self, group: Group) -> OwnCondition | None:
+        """Return a PodGroup's record with the succeeded members added, or None if it needs no further name."""
         members = self._members(group) if group.kind == POD_GROUP else ()
         existing_names = {item.name for item in members if has_succeeded(item)}
-        names = existing_names | self._deleted_succeeded.get(group.uid, set())
-        condition = condition_for(group, names) if names else None
-        if condition is None:
-            self._deleted_succeeded.pop(group.uid, None)  # the group's status lacks none of these names
-            return []
-        return [condition]
+        names = existing_names | self._unrecorded_names.get(group.uid, set())
+        return condition_for(group, names) if names else None
 
     def _is_ours(self, group: Group) -> bool:
         """Whether the tree has a member that Berth schedules, or a deleted one that has yet to be recorded."""
-        if any(subgroup.uid in self._deleted_succeeded for subgroup in all_below(self._reader.state, group)):
+        if any(subgroup.uid in self._unrecorded_names for subgroup in all_below(self._reader.state, group)):
             return True
         return any(self._reader.kind(item).eligibility.is_ours(item) for item in self._members(group))
 

@@ -1,11 +1,16 @@
 """Chooses the candidate and the victims for an item without a group.
 
+A `Cost` is the tuple (evictions beyond a budget, highest priority of a victim, number of victims). The lowest is best.
+
 1. Arithmetic gives every row (candidate) a lower *bound* on its cost, and the rows are sorted by that bound.
 2. On each row in turn, the search lists the *covers*: the minimal sets of victims that free enough. The real filters
    check only a cover that would be the best so far.
 3. If no cover reaches the row's bound, kube-scheduler's victims are tried there too, so Berth is never worse on a row.
-4. The search stops at the first row whose bound cannot beat the best solution. Rows that could only tie get a limited
-   amount of *work*, in which reading one unit of victims counts 1. `Harm` decides between equal costs.
+   It finds them by removing all units, and then *sparing* one by one those that can stay.
+4. The search stops at the first row whose bound cannot beat the best solution. `Harm` decides between equal costs.
+
+Ties get a limited amount of *work*, in which reading one unit of victims counts 1. The search adds its work to
+`BestSoFar.tie_work`. `is_beaten_by` accepts only a lower cost; `can_win` also an equal one, until that work is used up.
 
 For example, Node a has the bound "two Pods of priority 0", and Node b "one Pod of priority 100". If two such Pods on a
 are really enough, the Pods of b are never read.
@@ -25,6 +30,7 @@ from operator import itemgetter
 from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from berth_server.groups.model.outcome import Placed
 from berth_server.placement.preemption.search.best import BestSoFar
@@ -34,7 +40,7 @@ from berth_server.placement.preemption.search.item_ranking import rank_by_least_
 from berth_server.placement.preemption.search.problem import Problem
 from berth_server.placement.preemption.search.row_covers import CoverRequest
 from berth_server.placement.preemption.search.row_deficit import RowDeficit
-from berth_server.placement.preemption.search.shapes import FILTER_PASSED
+from berth_server.placement.preemption.search.shapes import FILTER_PASSED, MemberShape
 from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.placement.preemption.search.work import (
     MAX_ALIKE_ROWS,
@@ -53,6 +59,8 @@ MAX_SAMPLE: Final = 100
 
 It is kube-scheduler's minCandidateNodesAbsolute.
 """
+_ROWS_WITH_FREE_COVERS: Final = ROWS_PER_BATCH
+"""On this many first rows, listing the covers adds no `tie_work`, however many items these rows have."""
 
 
 class ItemSearch:
@@ -67,10 +75,7 @@ class ItemSearch:
         self._units = problem.scenario.units
         self._best = BestSoFar(None, hard_budgets=self._units.rules.hard_budgets)
 
-        shape = problem.shapes[self._item.uid]
-        is_about_capacity = np.isin(shape.verdicts, [FILTER_PASSED, *shape.capacity_codes])  # by [filter, row]
-        self._needs_more_than_capacity = np.logical_or.reduce(~is_about_capacity)
-        """For each row, whether something other than capacity rejects the item."""
+        self._needs_more_than_capacity = _rows_with_other_rejections(problem.shapes[self._item.uid])
         self._rows_since_first_solution = 0
         """How many rows were searched, starting with the one that gave the first solution."""
         self._visits_by_likeness: Counter[Hashable] = Counter()
@@ -146,9 +151,7 @@ class ItemSearch:
             return
 
         for max_priority in await self._priorities_to_try(row, bound):
-            # Victims of a higher priority may be larger, so a single one may be enough.
-            with_one_victim = Cost(bound.violations, max_priority, items=min(bound.items, 1))
-            bound_at_priority = max(bound, with_one_victim)
+            bound_at_priority = _bound_with_priority(bound, max_priority)
             if not self._best.can_win(bound_at_priority):
                 break
             await self._scenario.context.pause()
@@ -156,8 +159,7 @@ class ItemSearch:
                 work = await self._try_covers_with_blockers(row, max_priority)
             else:
                 work = await self._try_covers_of_capacity(row, max_priority, bound_at_priority)
-            # Ties among the first rows are always compared, however many items these rows have.
-            if self._rows_since_first_solution >= ROWS_PER_BATCH:
+            if self._rows_since_first_solution >= _ROWS_WITH_FREE_COVERS:
                 self._best.tie_work += work
 
         if self._best.is_beaten_by(bound):
@@ -209,10 +211,7 @@ class ItemSearch:
         return best_cost.items
 
     async def _try_upstream_victims(self, row: int) -> bool:
-        """Try kube-scheduler's victims on a row: remove all units, and spare those that can stay.
-
-        Return whether the item can fit there at all.
-        """
+        """Try kube-scheduler's victims on a row. Return whether the item can fit there at all."""
         here = self._placed_on(row)
         await self._scenario.context.pause()
         units = self._units.reprieve_order(self._units.on(here.candidate))
@@ -227,11 +226,16 @@ class ItemSearch:
 
         cost = cost_of(self._units, by_capacity)
         await self._offer(row, by_capacity, cost)
-        # Had `_offer` accepted these victims, they would no longer beat the best solution.
-        filter_objects_to_their_absence = self._best.can_win(cost) and self._best.is_beaten_by(cost)
-        if filter_objects_to_their_absence:
+        if self._have_filters_refused_offer(cost):
             return await self._spare_with_filters(row, units)
         return True
+
+    def _have_filters_refused_offer(self, cost: Cost) -> bool:
+        """Whether the victims that were just offered at this cost are allowed, and still cheaper than the best.
+
+        `_offer` takes such victims, unless a filter rejects the item once they are gone.
+        """
+        return self._best.can_win(cost) and self._best.is_beaten_by(cost)
 
     async def _spare_with_filters(self, row: int, units: list[Unit]) -> bool:
         """Offer the units that the filters do not let stay. Return False if the item does not fit even without all."""
@@ -291,6 +295,22 @@ class ItemSearch:
 
     def _candidate_of(self, row: int) -> str:
         return self._problem.capacity.columns.uids[row]
+
+
+def _rows_with_other_rejections(shape: MemberShape) -> NDArray[np.bool_]:
+    """Return for each row whether a filter rejects the item for something other than capacity."""
+    code_by_filter_and_row = shape.verdicts
+    passes_or_lacks_capacity = np.isin(code_by_filter_and_row, [FILTER_PASSED, *shape.capacity_codes])
+    has_other_rejection: NDArray[np.bool_] = np.logical_or.reduce(~passes_or_lacks_capacity)
+    return has_other_rejection
+
+
+def _bound_with_priority(bound: Cost, max_priority: int) -> Cost:
+    """Return a row's bound if its most important victim has `max_priority`, which is at least that of `bound`."""
+    if max_priority <= bound.priority:
+        return bound
+    # Victims of a higher priority may be larger, so a single one may be enough.
+    return Cost(bound.violations, max_priority, items=min(bound.items, 1))
 
 
 def _bound_at(bounds: Int64s, position: int) -> Cost:
