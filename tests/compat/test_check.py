@@ -12,7 +12,7 @@ from testkit.paths import ROOT
 from testkit.sampling import sampled
 from tools.compat.snapshot import REQUIRED, breaking_changes
 
-FOLDERS = ("client", "server", "charts", "proto", "tools", "examples")
+FOLDERS = ("client", "server", "charts", "proto", "tools", "testkit", "examples")
 
 
 class Copy:
