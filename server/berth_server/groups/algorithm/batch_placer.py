@@ -22,14 +22,13 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from berth_server.framework.contracts import NO_ROW
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.shapes import Shape
 from berth_server.groups.algorithm.sort_keys import INFEASIBLE, IncomparableError
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 
-NO_ROW: Final = -1
-"""In the grid, a cell that is only padding. In a result, a member that fits nowhere in the domain."""
 MIN_MERGED: Final = 8
 """The fewest members that are merged into a batch, and placed by one sort. Fewer are faster to place one at a time."""
 _MAX_MERGED: Final = 16_384

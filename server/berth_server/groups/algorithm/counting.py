@@ -16,9 +16,9 @@ import numpy as np
 from numpy.typing import NDArray
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import NO_ROW, Codes
 from berth_server.framework.cycle import ALL
-from berth_server.groups.algorithm.batch_placer import NO_ROW, BatchPlacer
+from berth_server.groups.algorithm.batch_placer import BatchPlacer
 from berth_server.groups.algorithm.bounds import count_copies_by_capacity
 from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, LeafInPlaces
 from berth_server.groups.algorithm.scores import Load

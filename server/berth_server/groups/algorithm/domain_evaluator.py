@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, Protocol
 
-from berth_server.groups.algorithm.batch_placer import NO_ROW
+from berth_server.framework.contracts import NO_ROW
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.algorithm.filling import Explain
 from berth_server.groups.algorithm.scores import Load

@@ -8,10 +8,10 @@ placement if the members differ. It continues past the minimum and places as man
 """
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any
 
 from berth_server.framework.choice import choose_final_row
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import NO_ROW, Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.feasibility import Prospect
@@ -20,8 +20,6 @@ from berth_server.groups.model.tree import Leaf
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.state.view import Rows
-
-_NO_ROW: Final = -1
 
 Explain = Callable[[Cycle, Rows, Codes, bool], Any]
 """Explains why a cycle's item fits none of the rows (candidates), given their filter codes.
@@ -65,7 +63,7 @@ async def fill(
             rows = _limit_to_candidate(cycle, rows, first_candidate)
         codes = cycle.filter(rows)
         row = _choose_row(cycle, rows, codes)
-        if row != _NO_ROW:
+        if row != NO_ROW:
             placed.append(_place_member(context, item, cycle, row))
             continue
 
@@ -80,13 +78,13 @@ async def fill(
 
 def _limit_to_candidate(cycle: Cycle, rows: Rows, candidate: str) -> Rows:
     """Return only the row of this candidate, or no row if the candidate is gone or is not among `rows`."""
-    row = cycle.view.columns.row_of_uid.get(candidate, _NO_ROW)
+    row = cycle.view.columns.row_of_uid.get(candidate, NO_ROW)
     only_row: Rows = rows[rows == row]
     return only_row
 
 
 def _choose_row(cycle: Cycle, rows: Rows, codes: Codes) -> int:
-    """Return the row among `rows` that the item goes to, or _NO_ROW if none is feasible."""
+    """Return the row among `rows` that the item goes to, or NO_ROW if none is feasible."""
     feasible = rows[codes == 0]
     is_whole_pool = len(rows) == len(cycle.view.columns)  # `choose` has shortcuts, but needs a code for every row
     top_scoring = cycle.choose(codes) if is_whole_pool else cycle.score(feasible).best()

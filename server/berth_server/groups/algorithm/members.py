@@ -1,8 +1,8 @@
 """Small steps that the algorithms share: where a member fits, what its claims get there, and placing members."""
 
 from collections.abc import Sequence
-from typing import Final
 
+from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.model.outcome import Placed
@@ -10,13 +10,10 @@ from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.item import Item
 from berth_server.state.view import Rows
 
-_FEASIBLE: Final = 0
-"""The filters' code for a row that no filter rejects."""
-
 
 def feasible_among(cycle: Cycle, rows: Rows) -> Rows:
     """Return those of `rows` on which the cycle's item fits."""
-    feasible: Rows = rows[cycle.filter(rows) == _FEASIBLE]
+    feasible: Rows = rows[cycle.filter(rows) == FEASIBLE]
     return feasible
 
 
@@ -31,7 +28,7 @@ def choose_claims(context: PlacementContext, item: Item, candidate: str) -> Assu
     """Return the volumes and devices that the item would get on a candidate, or () if it does not fit there."""
     cycle = context.cycle(item)
     row = cycle.view.columns.row_of_uid.get(candidate)
-    if row is None or cycle.filter_one(row) != _FEASIBLE:
+    if row is None or cycle.filter_one(row) != FEASIBLE:
         return ()
     return cycle.reserve(row)  # this only chooses, and changes no state
 

@@ -17,7 +17,8 @@ import numpy as np
 from numpy.typing import NDArray
 from typing_extensions import override
 
-from berth_server.groups.algorithm.batch_placer import NO_ROW, BatchPlacer
+from berth_server.framework.contracts import NO_ROW
+from berth_server.groups.algorithm.batch_placer import BatchPlacer
 from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, LeafInPlaces
 from berth_server.groups.algorithm.scores import Load
 from berth_server.groups.algorithm.shortfall import leaf_outcome

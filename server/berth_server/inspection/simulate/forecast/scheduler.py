@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 
 from berth_server.api.simulation import StepResult
 from berth_server.framework.choice import choose_final_row
+from berth_server.framework.contracts import NO_ROW
 from berth_server.framework.steering import ranking
 from berth_server.groups.model.outcome import Placed
 from berth_server.inspection.simulate.forecast.participant import UNKNOWN_ROW
@@ -29,8 +30,6 @@ from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.state.fork import Fork
 
-_NO_ROW: Final = -1
-"""The row of an item that fits nowhere."""
 _FEASIBLE_NODES_TO_FIND: Final = 100
 """In a larger cluster, kube-scheduler may stop its search at this many feasible Nodes."""
 
@@ -61,17 +60,17 @@ class RehearsedScheduler:
         cycle.view.steers &= self._is_scheduled_by_berth(item)
 
         row = self._best_row(evaluation) if daemon_row is None else _row_if_feasible(evaluation, daemon_row)
-        if row == _NO_ROW:
+        if row == NO_ROW:
             return None
         return Placed(item, cycle.view.columns.uids[row], cycle.reserve(row))
 
     def _best_row(self, evaluation: Evaluation) -> int:
-        """Return the row of a feasible Node with the highest score, or _NO_ROW if the item fits nowhere."""
+        """Return the row of a feasible Node with the highest score, or NO_ROW if the item fits nowhere."""
         if not self._chance.varies_ties:
             return evaluation.row
         feasible_rows = np.flatnonzero(evaluation.codes == 0)
         if len(feasible_rows) == 0:
-            return _NO_ROW
+            return NO_ROW
         if len(feasible_rows) == 1:
             return int(feasible_rows[0])
 
@@ -177,11 +176,11 @@ def depends_on_others(item: Item) -> bool:
 
 
 def _row_if_feasible(evaluation: Evaluation, daemon_row: int) -> int:
-    """Return the row of a DaemonSet's Node, or _NO_ROW if that is not known or a filter rejects it."""
+    """Return the row of a DaemonSet's Node, or NO_ROW if that is not known or a filter rejects it."""
     if daemon_row == UNKNOWN_ROW:
-        return _NO_ROW
+        return NO_ROW
     is_rejected = evaluation.cycle.filter_one(daemon_row)
-    return _NO_ROW if is_rejected else daemon_row
+    return NO_ROW if is_rejected else daemon_row
 
 
 def _tied_to_nodes(pod: Item, nodes: Sequence[str]) -> Item:
