@@ -26,7 +26,7 @@ LATE_SECONDS: Final = 0.05
 MOST_WAITING: Final = 256
 """While this many reads wait to start, further reads are rejected."""
 RETRY_SECONDS: Final = 0.1
-"""The delay after which a rejected caller is told to try again."""
+"""How long a rejected caller should wait before it tries again. The error carries this delay."""
 
 
 class ReadThrottle:

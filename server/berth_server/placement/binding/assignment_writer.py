@@ -201,7 +201,7 @@ class AssignmentWriter:
         if reservation.outlasts_bind and is_transient(error):
             return self._hold_again(reservation, error)
 
-        # A caller is told why its reservation has ended, so a deleted item is named as such.
+        # The caller's error names this cause, so a deleted item must not be reported as a refused write.
         is_callers_item_gone = isinstance(error, NotFoundError) and reservation.is_callers
         end = End.ITEM_GONE if is_callers_item_gone else End.REFUSED
         return self.abort(reservation, end, self._record_failure(reservation, error))

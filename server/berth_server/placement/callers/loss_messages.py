@@ -1,4 +1,4 @@
-"""The words in which a caller is told why its reservation has ended.
+"""The error messages that a caller gets for a reservation that has ended.
 
 `End` has the server's own, finer causes. LOSSES maps each to a `Loss`, whose `cause` callers' code may compare. For
 example, the ends TAKEN, RESIZED and CROWDED all have the cause `Taken`, and differ only in their clause.

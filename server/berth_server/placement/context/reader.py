@@ -72,7 +72,7 @@ class Reader:
         self.newcomers: dict[str, dict[str, End]] = {}
         """The ID of a caller's reservation -> each item that may have got in its way since its last check, by UID.
 
-        The value is the cause that the caller is told if that item has cost it the place, such as End.RESIZED for a Pod
+        The value is the cause to report if that item has taken the caller's place, such as End.RESIZED for a Pod
         that has grown. `callers.suspects` writes this, and `cycle.validity` reads it.
         """
         self.amend: Callable[[Item, str], Item] = lambda item, _: item

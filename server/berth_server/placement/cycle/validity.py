@@ -7,7 +7,7 @@ reservation now fails its filters because of the other. Ending the one that happ
 higher priority. So, as in the search for victims, all such *contenders* are taken out of a trial, and put back one by
 one, the strongest first. Whichever then fails its filters ends. So checking one reservation can end others.
 
-The owner of a reservation that ends is told the cause, which `_cause_of_rejection` finds.
+When a reservation ends, `_cause_of_rejection` finds the cause for its owner's error.
 """
 
 from collections.abc import Collection, Sequence

@@ -135,7 +135,7 @@ class Reporter:
 
         wanted = self._writes.wanted.get(item.uid) or WantedStatus(item.message.removesuffix(NO_CALLER))
         if is_waiting(item) and self._writes.is_still_true(item, wanted):
-            # A write with the old ending may be in flight. Writes are told apart by the identity of their status, so
+            # A write with the old ending may be in flight. Writes are compared by the identity of their status, so
             # store a copy. Otherwise the end of that write would count as the end of this one.
             self._writes.wanted[item.uid] = replace(wanted)
             self._writes.schedule(item)
