@@ -16,7 +16,7 @@ from berth_server.placement.service import PlacementService
 async def upkeep(
     service: PlacementService, queue: QueueConfig, *, rescues: bool = True, sleep: Sleep = asyncio.sleep
 ) -> None:
-    """Run until cancelled. With `rescues`, also requeue Runs whose Runtime Pod was deleted before they started."""
+    """Run until cancelled. With `rescues`, also requeue Runs whose Runtime Pod was lost before they started."""
     # A round runs the cheap checks. The sweeps, which look for pending work that fits, run only in some rounds.
     rounds_per_sweep = round(sweep.PERIOD_SECONDS / gauges.PERIOD_SECONDS)
     round_number = 0

@@ -71,6 +71,8 @@ class Messages(Frozen):
     """The reason to report when the pool has no candidates at all."""
     unavailable: Sequence[str] = ("",)
     """The reason for each value of `Candidate.unavailable`. Index 0 means available and is empty."""
+    follows_availability: bool = False
+    """Whether the messages of waiting items change at once when a candidate becomes unavailable or is removed."""
     phrases: Mapping[str, str] = msgspec.field(default_factory=dict)
     """The text that replaces a reason in messages. A reason without an entry is printed as it is."""
     errors: frozenset[str] = frozenset()
@@ -212,6 +214,8 @@ class KindWrites(Protocol):
 
     can_unassign: bool = False
     """Whether an assignment can be taken back until the item starts. If not, assignments are final."""
+    keeps_place_after_refusal: bool = True
+    """Whether an item keeps its place for a few retries after the API server has refused its assignment."""
 
     def assignment(self, candidate: Candidate) -> Write:
         """Return the write that assigns an item."""

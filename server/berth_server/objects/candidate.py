@@ -71,6 +71,8 @@ class Candidate:
     """Whether assignments name the candidate without its UID, so that a replacement with the same name keeps them."""
     annotations: Mapping[str, str] | None = field(default=None, metadata=OMITTED)
     """The annotations that custom plugins read."""
+    final_phase: str = ""
+    """The phase of a Runtime Pod that has ended, and so never starts an item again. Otherwise it is empty."""
 
     @property
     def namespace(self) -> str:

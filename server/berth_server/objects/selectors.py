@@ -5,13 +5,14 @@ compiler distinguishes two types of error: an unsupported value makes a Run wait
 fail. Namespaces and topology are handled elsewhere.
 """
 
+import re
 from collections.abc import Mapping
 from dataclasses import field
 from enum import StrEnum
 from functools import lru_cache
 from typing import Final
 
-from berth_server.objects.faults import INVALID_AFFINITY, Faults
+from berth_server.objects.faults import INVALID_AFFINITY, Faults, shown
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import PSEUDONYM
@@ -28,6 +29,14 @@ class Operator(StrEnum):
 
 MAX_LABEL: Final = 63
 MAX_PREFIX: Final = 253
+_DNS_LABEL: Final = r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
+_PREFIX: Final = rf"(?=[^/]{{1,253}}/){_DNS_LABEL}(?:\.{_DNS_LABEL})*/"
+"""A DNS name of up to 253 characters and a slash, such as `example.com/`."""
+_NAME: Final = r"[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?"
+"""Up to 63 characters, with a letter or digit at both ends."""
+LABEL_KEY: Final = re.compile(rf"(?:{_PREFIX})?{_NAME}")
+LABEL_VALUE: Final = re.compile(rf"(?:{_NAME})?")
+_NAME_RULE: Final = "letters, digits, '-', '_' and '.', with a letter or digit at both ends"
 _OPERATORS: Final = {operator.value: operator for operator in Operator}
 # Module-level aliases for speed: looking up an enum member costs as much as the comparison itself.
 _IN = Operator.IN
@@ -215,7 +224,9 @@ def _read_key(raw: object, path: str, faults: Faults) -> str | None:
 
 
 def _key_problem(key: str) -> str:
-    """Return an error message if a label key breaks the length limits of IsQualifiedName, else an empty string."""
+    """Return an error message if a label key breaks the rules of IsQualifiedName, else an empty string."""
+    if LABEL_KEY.fullmatch(key):
+        return ""
     if not key:
         return "a label key is empty"
     prefix, _, name = key.rpartition("/")
@@ -223,12 +234,16 @@ def _key_problem(key: str) -> str:
         return f"the name of a label key has at most {MAX_LABEL} characters, not {len(name)}"
     if len(prefix) > MAX_PREFIX:
         return f"the prefix of a label key has at most {MAX_PREFIX} characters"
-    return ""
+    return f"{shown(key)} is no label key: after an optional prefix such as example.com/, use {_NAME_RULE}"
 
 
 def _value_problem(value: str) -> str:
-    """Return an error message if a label value breaks the length limit of IsValidLabelValue, else an empty string."""
-    return f"a label value has at most {MAX_LABEL} characters, not {len(value)}" if len(value) > MAX_LABEL else ""
+    """Return an error message if a label value breaks the rules of IsValidLabelValue, else an empty string."""
+    if LABEL_VALUE.fullmatch(value):
+        return ""
+    if len(value) > MAX_LABEL:
+        return f"a label value has at most {MAX_LABEL} characters, not {len(value)}"
+    return f"{shown(value)} is no label value: use {_NAME_RULE}"
 
 
 def _read_values(raw: object, path: str, faults: Faults) -> frozenset[str] | None:

@@ -27,6 +27,7 @@ from berth_server.groups.model.assembly import refusal_of
 from berth_server.inspection.explain.causes import CauseFinder
 from berth_server.inspection.explain.expected_start import expected_start
 from berth_server.inspection.explain.matrix import build_matrix
+from berth_server.inspection.explain.own_cause import trouble_with_runtime_pod
 from berth_server.inspection.explain.queue_view import QueueView
 from berth_server.inspection.explain.reason import ItemStatus, ReasonText, reason_of, reason_of_fitting
 from berth_server.inspection.explain.reserved import RESERVED_FOR_ANOTHER
@@ -144,9 +145,11 @@ class Explainer:
         return reason_of(self._reader.kind(item), item, plan, status)
 
     def _notes(self, evaluation: Evaluation, plan: PlanResult, cause: Cause | None, now: int) -> list[str]:
-        """Return sentences about standing reservations, callers, the reservations of others and steering."""
+        """Return sentences about standing reservations, a Runtime Pod, callers, others' reservations and steering."""
         item = evaluation.item
         notes = standing_notes(self._reader.state, item, now)
+        if trouble := trouble_with_runtime_pod(evaluation):
+            notes.append(f"It has not started, and {trouble}.")
 
         if isinstance(plan.result, Unschedulable):
             wait_in_queue = self.queue.wait_of(item)

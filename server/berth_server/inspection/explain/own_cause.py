@@ -26,6 +26,8 @@ def cause_in_own_state(evaluation: Evaluation) -> WaitCause | None:
 
 def _describe_own_state(evaluation: Evaluation) -> WaitCause:
     match evaluation.kind.eligibility.settled(evaluation.item):
+        case AlreadyAssigned() if trouble := trouble_with_runtime_pod(evaluation):
+            return WaitCause((FitReason.ASSIGNED.value,), f"already assigned, but {trouble}")
         case AlreadyAssigned():
             wait = WaitCause((FitReason.ASSIGNED.value,), "already assigned; waiting for images, volumes or start-up")
             return _with_stall_of_pod(wait, evaluation)
@@ -38,6 +40,27 @@ def _describe_own_state(evaluation: Evaluation) -> WaitCause:
         case _:
             wait = WaitCause((FitReason.RESERVED.value,), "reserved, and not bound yet")
             return _with_stall_of_pod(wait, evaluation)
+
+
+def trouble_with_runtime_pod(evaluation: Evaluation) -> str:
+    """Return a clause if a Run is assigned, and its Runtime Pod may never claim it. Otherwise return ""."""
+    item = evaluation.item
+    if item.kind == POD or not evaluation.kind.eligibility.is_unstarted(item):
+        return ""
+
+    state = evaluation.reader.state
+    candidate = state.candidates.get(state.occupancy.assigned_to(item) or "")
+    if candidate is None:
+        return "its Runtime Pod is gone"
+    if candidate.final_phase:
+        return f"its Runtime Pod has ended with the phase {candidate.final_phase}"
+
+    columns = evaluation.cycle.view.columns
+    row = columns.row_of_uid.get(candidate.uid)
+    if row is None:
+        return ""  # the Pod has the label of another runtime now
+    reason = evaluation.kind.messages.unavailable[columns.availability[row]]
+    return f"its Runtime Pod is unavailable ({reason})" if reason else ""
 
 
 def _with_stall_of_pod(wait: WaitCause, evaluation: Evaluation) -> WaitCause:

@@ -31,7 +31,9 @@ def candidate_of(pod: BasePod) -> Candidate | None:
     if not runtime:
         return None
 
-    is_ready, last_heartbeat = _read_conditions(pod.status or BasePodStatus())
+    status = pod.status or BasePodStatus()
+    phase = status.phase or ""
+    is_ready, last_heartbeat = _read_conditions(status)
     capacity = _capacity_of(metadata.annotations or {})
     availability = _availability(pod, is_ready=is_ready, has_valid_capacity=capacity is not None)
     node_name = None if pod.spec is None else pod.spec.node_name
@@ -49,6 +51,7 @@ def candidate_of(pod: BasePod) -> Candidate | None:
         # Each Runtime Pod is its own topology domain, under the key that kruntimes uses for affinity.
         labels={**labels, TOPOLOGY_KEY: metadata.name},
         node=node_name or "",
+        final_phase=phase if phase in ("Failed", "Succeeded") else "",
     )
 
 

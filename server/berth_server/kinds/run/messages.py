@@ -65,6 +65,7 @@ MESSAGES: Final = Messages(
     none="NoRuntimePods",  # the reason for an empty pool
     rights="runs/status",  # the RBAC resource that an assignment writes
     unavailable=("", *UNAVAILABLE),  # by Availability, so AVAILABLE has no reason
+    follows_availability=True,
     # The label values under which metrics count the changes that wake Runs. `causes` has those that add no capacity.
     wakeups={
         ChangeKind.CANDIDATE_ADDED: "runtime_pod",

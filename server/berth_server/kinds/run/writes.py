@@ -23,6 +23,7 @@ class RunWrites(KindWrites):
     """Every write is a patch of the Run's status."""
 
     can_unassign = True
+    keeps_place_after_refusal = False  # the retries take longer than most Runs do
 
     @override
     def assignment(self, candidate: Candidate) -> StatusPatch:

@@ -4,16 +4,20 @@ Otherwise one error of a webhook would give the place to the next item in the qu
 bound, and a Pod whose volume was made for one Node would lose that Node.
 
 So when the reservation ends, a *hold* takes its place: capacity that is kept for an item that still waits. Each failed
-retry starts the hold again. The item must give the place up in two cases:
+retry starts the hold again. The item must give the place up in three cases:
 
 - It has used up its retries.
 - Its workload is paused, because its binds keep being refused. Another of its items is then tried each time, so the
-  workload's holds would never end. Only an item that may find no other place keeps its own.
+  workload's holds would never end.
+- It is a Run, and the API server has refused its bind, for example because of an admission policy.
+
+In the last two cases, an item that may find no other place keeps its own.
 """
 
 from typing import Final
 
 from berth_server.objects.item import Item
+from berth_server.placement.binding.failures import UNREACHABLE
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
@@ -35,7 +39,9 @@ def keep_place(reader: Reader, ingest: Ingest, health: BindHealth, reservation: 
 
     failures = health.record_failure(reservation, in_pre_bind=end is End.PRE_BIND_FAILED)
     is_paused = health.brake_cause_for(item) is not None
-    must_yield_place = is_paused and not _may_find_no_other_place(item, reservation)
+    was_refused = failures.status not in ("", UNREACHABLE.status)
+    yields_at_refusal = was_refused and not reader.kind(item).writes.keeps_place_after_refusal
+    must_yield_place = (is_paused or yields_at_refusal) and not _may_find_no_other_place(item, reservation)
 
     # The state stores a hold as a related object. `put_own` adds one that stems from this process and not from a watch.
     hold = Hold(reservation.candidate.name).related(item)

@@ -47,11 +47,11 @@ class Evaluation:
         "_codes",
         "_engine",
         "_ranked",
-        "_reader",
         "_summary",
         "cycle",
         "item",
         "kind",
+        "reader",
     )
 
     def __init__(
@@ -68,7 +68,7 @@ class Evaluation:
         self.cycle = cycle
         self.item = cycle.item
         self.kind = reader.kind(cycle.item)
-        self._reader = reader
+        self.reader = reader
         self._engine = engine
         self._admission = admission
         self._codes: Codes | None = None
@@ -89,7 +89,7 @@ class Evaluation:
     def obstacle(self) -> Verdict | None:
         """Return the verdict if it does not depend on the candidates, or else None."""
         item = self.item
-        reader = self._reader
+        reader = self.reader
         settled = self.kind.eligibility.settled(item)
         if settled is not None:
             return verdict_of_settled(item, settled)
@@ -108,7 +108,7 @@ class Evaluation:
         if self.is_blind:
             return None  # without the candidates, the group's evaluation could not tell either
         # A declared gang needs no PodGroup, because Berth derives its group from the Pods.
-        if POD_GROUP not in self._reader.kinds.followed and item.declaration is None:
+        if POD_GROUP not in self.reader.kinds.followed and item.declaration is None:
             return None  # this server does not watch its PodGroup, so no evaluation of the group will follow
         return Verdict(VerdictCode.WITH_GROUP, MEMBER_OF_GROUP, f"{item.title} is placed with its group {item.group}.")
 

@@ -1,5 +1,7 @@
 """Builds the objects that fill the queue and hand out its keys, and the table of queueing hints."""
 
+from typing import Final
+
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.engine import Engines
@@ -19,6 +21,11 @@ from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import Dispatcher
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.queue.unschedulable import Signature
+
+_CANDIDATE_LOST: Final = frozenset(
+    QueueingHint(change, Scope.POOL) for change in (ChangeKind.CANDIDATE_UNAVAILABLE, ChangeKind.CANDIDATE_REMOVED)
+)
+"""These events let no item fit, but they change why it waits."""
 
 
 class QueueingParts:
@@ -83,5 +90,8 @@ def queueing_hints(kinds: Kinds, engines: Engines) -> QueueingHints:
 
     hints_of_plugins = []
     for engines_by_kind in engines.values():
-        hints_of_plugins += [engine.profile.hints for engine in engines_by_kind.values()]
+        for kind_name, engine in engines_by_kind.items():
+            hints_of_plugins.append(engine.profile.hints)
+            if kind_name in kinds and kinds[kind_name].messages.follows_availability:
+                hints_of_plugins.append(dict.fromkeys(engine.profile.hints, _CANDIDATE_LOST))
     return merged_hints([*hints_of_plugins, hints_without_plugin, HINTS_OF_GROUPS])

@@ -1,6 +1,6 @@
-"""Unassigns items whose candidate disappeared before they started. Such an assignment is called *lost*.
+"""Unassigns items whose candidate disappeared or ended before they started. Such an assignment is called *lost*.
 
-For example, a Run is assigned to a Runtime Pod, and that Pod is deleted before its executor has picked the Run up.
+For example, a Run is assigned to a Runtime Pod, and that Pod is deleted or evicted before it has claimed the Run.
 Without this module, the Run would stay assigned forever.
 
 The unassignment is conditional on the observed resourceVersion, so it and a late start cannot both succeed. Items that
@@ -27,25 +27,26 @@ REASON: Final = "CandidateGone"
 
 
 def find_lost_items(reader: Reader) -> Iterator[Item]:
-    """Yield the items that are assigned to a missing candidate and have not started.
+    """Yield the items that are assigned to a missing or ended candidate and have not started.
 
     The cost grows with the number of candidates, not of items.
     """
-    yield from _lost_on_deleted_candidates(reader)
+    yield from _lost_in_ledger(reader)
     yield from _lost_on_unknown_names(reader)
 
 
-def _lost_on_deleted_candidates(reader: Reader) -> Iterator[Item]:
+def _lost_in_ledger(reader: Reader) -> Iterator[Item]:
     """Look in the ledger, which keeps the use of a candidate that is gone."""
     state = reader.state
     for candidate_uid in state.occupancy.ledger.candidates():
-        if candidate_uid in state.candidates:
+        candidate = state.candidates.get(candidate_uid)
+        if candidate is not None and not candidate.final_phase:
             continue
         for uid in state.occupancy.ledger.items_on(candidate_uid):
             item = state.items.get(uid)
-            if item is None or item.assigned_uid != candidate_uid:
+            if item is None or state.occupancy.assigned_to(item) != candidate_uid:
                 continue
-            if reader.kind(item).eligibility.is_unstarted(item):
+            if _can_be_rescued(reader, item):
                 yield item
 
 
@@ -53,9 +54,13 @@ def _lost_on_unknown_names(reader: Reader) -> Iterator[Item]:
     """Look at the items that name an unknown candidate without a UID, because those are not in the ledger."""
     for uid in reader.state.occupancy.unresolved():
         item = reader.state.items[uid]
-        kind = reader.kind(item)
-        if item.assigned_name and kind.eligibility.is_unstarted(item) and kind.writes.can_unassign:
+        if item.assigned_name and _can_be_rescued(reader, item):
             yield item
+
+
+def _can_be_rescued(reader: Reader, item: Item) -> bool:
+    kind = reader.kind(item)
+    return kind.writes.can_unassign and kind.eligibility.is_unstarted(item) and kind.eligibility.is_ours(item)
 
 
 class Rescuer:
@@ -88,7 +93,9 @@ class Rescuer:
         # If the item has changed and is still lost, the next check finds it again.
         if self._reader.state.items.get(item.uid) is not item or item.uid not in self._lost_since:
             return None
-        message = f"{item.assigned_name} disappeared before the {item.kind} started"
+        state = self._reader.state
+        fate = "ended" if state.occupancy.assigned_to(item) in state.candidates else "disappeared"
+        message = f"{item.assigned_name} {fate} before the {item.kind} started"
         write = self._reader.kind(item).writes.unassigned(REASON, message)
         return change_item(item, write).then(lambda _: self._log_rescue(item))
 

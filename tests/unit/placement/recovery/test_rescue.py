@@ -133,3 +133,23 @@ async def test_assigned_by_name_alone(name, want_phase):
     harness = await Harness(runtime_pod("p1"), run("a", phase="Scheduled", status={"assignedPod": name})).start()
     await looked(harness)
     assert harness.status("a")["phase"] == want_phase
+
+
+@pytest.mark.parametrize("uid", ["ns/old", None], ids=["by UID", "by name"])
+@pytest.mark.parametrize(
+    ("pod_phase", "fields", "want"),
+    [
+        pytest.param("Failed", {"phase": "Scheduled"}, ("Scheduled", "p1"), id="evicted"),
+        pytest.param("Succeeded", {"phase": "Scheduled"}, ("Scheduled", "p1"), id="exited"),
+        pytest.param("Failed", {"phase": "Scheduled", "cancelRequested": True}, ("Cancelled", None), id="cancelled"),
+        pytest.param("Failed", {"phase": "Running"}, ("Running", "old"), id="claimed"),
+        pytest.param("Running", {"phase": "Scheduled"}, ("Scheduled", "old"), id="only unready"),
+    ],
+)
+async def test_a_pod_that_has_ended_counts_as_gone(uid, pod_phase, fields, want):
+    assigned = run("a", status={"assignedPod": "old", "assignedPodUID": uid}, **fields)
+    harness = await Harness(runtime_pod("p1"), runtime_pod("old", phase=pod_phase, ready="False"), assigned).start()
+    await looked(harness)
+    await harness.drive()
+    status = harness.status("a")
+    assert (status["phase"], status.get("assignedPod")) == want

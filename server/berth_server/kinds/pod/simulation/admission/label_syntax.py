@@ -1,21 +1,14 @@
 """Checks the syntax of the label keys and values in a Pod's selectors, as the API server's validation does."""
 
-import re
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from berth_server.kinds.pod.simulation.admission.policies import JSON
 from berth_server.kinds.pod.simulation.admission.values import objects_in_list
 from berth_server.objects.faults import shown
+from berth_server.objects.selectors import LABEL_KEY, LABEL_VALUE
 from berth_server.objects.template import at
 
-_DNS_LABEL: Final = r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
-_PREFIX: Final = rf"(?=[^/]{{1,253}}/){_DNS_LABEL}(?:\.{_DNS_LABEL})*/"
-"""A DNS name of up to 253 characters and a slash, such as `example.com/`."""
-_NAME: Final = r"[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?"
-"""Up to 63 characters, with a letter or digit at both ends."""
-LABEL_KEY: Final = re.compile(rf"(?:{_PREFIX})?{_NAME}")
-_LABEL_VALUE: Final = re.compile(rf"(?:{_NAME})?")
 _MAX_DEPTH: Final = 10
 """How deep the search for selectors goes."""
 
@@ -64,5 +57,5 @@ def _syntax_problems(label: _NamedLabel) -> Iterator[str]:
     if not isinstance(label.values, list):
         return
     for value in label.values:
-        if isinstance(value, str) and not _LABEL_VALUE.fullmatch(value):
+        if isinstance(value, str) and not LABEL_VALUE.fullmatch(value):
             yield f"{shown(value)} is not the value of a label, which has up to 63 letters, digits, dots and hyphens"

@@ -8,7 +8,6 @@ from typing import Final
 
 from berth.amounts import is_extended
 from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, Amount, Amounts
-from berth_server.kinds.pod.simulation.admission.label_syntax import LABEL_KEY
 from berth_server.kinds.pod.simulation.admission.policies import JSON
 from berth_server.kinds.pod.simulation.admission.values import (
     container_amounts,
@@ -19,6 +18,7 @@ from berth_server.kinds.pod.simulation.admission.values import (
     parse_quantities,
 )
 from berth_server.objects.quantity import parse_quantity
+from berth_server.objects.selectors import LABEL_KEY
 from berth_server.objects.template import at
 
 _HUGE_PAGES: Final = "hugepages-"
