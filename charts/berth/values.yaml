@@ -107,8 +107,14 @@ tls:
     duration: 2160h
   # -- More DNS names for the certificate. In mode `generated` a change also replaces the CA.
   extraNames: []
+  # -- For `askers` in the modes `secret` and `certManager`: the CA as PEM. The default is the `ca.crt` of the Secret, if that exists already.
+  caBundle: ""
 # -- `kubernetes` checks tokens and RBAC with the API server. `none` allows everything, and needs client certificates.
 auth: kubernetes
+# -- Also accept the token that every Pod has. Berth then receives tokens that are valid at the API server; see docs/reference/security.md.
+ordinaryTokens: false
+# -- ServiceAccounts, each as `{namespace, name}`, that may ask about their own namespace and read Berth's address and CA. They cannot reserve. See docs/tasks/ask-from-a-pod.md.
+askers: []
 
 service:
   # -- Type of the Service: `ClusterIP`, `NodePort` or `LoadBalancer`.

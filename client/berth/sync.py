@@ -68,6 +68,14 @@ class SyncClient:
         self._loop: LoopThread | None = None
         self._pid = os.getpid()
 
+    @classmethod
+    def in_cluster(cls, namespace: str, *, name: str = "berth", deadline: float = DEFAULT_DEADLINE) -> Self:
+        """Connect from inside a Pod, as `Client.in_cluster` does."""
+        from berth.in_cluster import find_server  # noqa: PLC0415 - the command line needs no HTTP client
+
+        target, credentials = find_server(namespace, name, deadline)
+        return cls(target, deadline=deadline, credentials=credentials)
+
     def __enter__(self) -> Self:
         self._loop = LoopThread("berth client")
         self._pid = os.getpid()

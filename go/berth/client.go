@@ -61,7 +61,7 @@ type Config struct {
 //
 // It implements [grpc.ClientConnInterface], so the stubs of [berthv1] can use it for every other call:
 //
-//	scores, err := berthv1.NewPlacementServiceClient(client).Score(ctx, request)
+//	answer, err := berthv1.NewInspectionServiceClient(client).Explain(ctx, request)
 type Client struct {
 	config    Config
 	target    *grpc.ClientConn

@@ -10,12 +10,12 @@ import (
 	"berth.dev/go/berthv1"
 )
 
-// Pod refers to a Pod. The UID is required, so that a hold never means a later Pod of the same name.
+// Pod refers to a Pod. A hold requires the UID, so that it never means a later Pod of the same name.
 func Pod(namespace, name, uid string) *berthv1.Item {
 	return &berthv1.Item{Item: &berthv1.Item_Pod{Pod: objectKey(namespace, name, uid)}}
 }
 
-// Run refers to a Run of kruntimes. The UID is required.
+// Run refers to a Run of kruntimes. A hold requires the UID.
 func Run(namespace, name, uid string) *berthv1.Item {
 	return &berthv1.Item{Item: &berthv1.Item_Run{Run: objectKey(namespace, name, uid)}}
 }

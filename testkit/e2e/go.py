@@ -8,10 +8,10 @@ from testkit import needs
 from testkit.paths import ROOT
 
 
-def build(package: str, folder: Path) -> Path:
+def build(package: str, folder: Path, *flags: str) -> Path:
     """Build a package, such as ./example, and return the program."""
     program = folder / Path(package).name
-    run("build", "-o", str(program), package)
+    run("build", *flags, "-o", str(program), package)
     return program
 
 

@@ -5,8 +5,8 @@ from typing import Final
 import yaml
 
 from testkit.cluster.api import JSON
-from testkit.node.commands import sh
-from testkit.node.launch import VERSION
+from testkit.node.commands import sh, until_prints
+from testkit.node.launch import ASK_IMAGE, VERSION
 from testkit.node.release import idle_pod
 from testkit.paths import ROOT
 
@@ -53,6 +53,30 @@ with berth.SyncClient(os.environ["BERTH_TARGET"], credentials=credentials) as cl
             print(error)
         time.sleep(1)
 """
+_ASKER: Final = """
+import berth
+
+with berth.SyncClient.in_cluster("berth") as client:
+    for row in client.score("run/load/asked").rows:
+        print(row.candidate.name, "scores", row.total)
+    client.reserve(client.list_runs(namespace="load", names=["asked"]).runs[0], row)
+"""
+
+
+async def ask_without_mounts(account: str) -> list[str]:
+    """Score the Run load/asked from Pods that have only their ordinary token. Return the logs of Go and of Python."""
+    containers = {
+        "ask-go": {"image": ASK_IMAGE, "args": ["berth", "load", "asked"]},
+        "ask-python": {"image": _IMAGE, "command": ["python", "-c", _ASKER]},
+    }
+    logs = []
+    for name, container in containers.items():
+        spec = {"serviceAccountName": account, "restartPolicy": "Never", "containers": [{"name": "main", **container}]}
+        await _apply({"apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": "load", "name": name}, "spec": spec})
+        await until_prints(f"kubectl -n load get pod {name} -o json", "exitCode")
+        logs.append(await sh(f"kubectl -n load logs {name}"))
+        await sh(f"kubectl -n load delete pod {name}")
+    return logs
 
 
 def marked(manifest: JSON) -> JSON:

@@ -18,6 +18,7 @@ import yaml
 from testkit.chart import binaries as chart_binaries
 from testkit.chart.rendering import CHART
 from testkit.cluster import binaries as cluster_binaries
+from testkit.e2e import go
 from testkit.image import building
 from testkit.node.binaries import PACKAGES, program
 from testkit.node.daemons import FOLDER_VARIABLE, PAUSE_IMAGE
@@ -26,6 +27,8 @@ from testkit.node.isolation import cgroup_parents, run_isolated
 VERSION: Final[str] = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
 REPOSITORY: Final = "docker.io/library/berth-server"
 """The kubelet expands the chart's default image to this name, so the chart installs with no values."""
+ASK_IMAGE: Final = "localhost/ask:test"
+"""The program in go/example/ask."""
 _PROGRAMS: Final = (*building.PROGRAMS, "containerd", "dnsmasq", "ip", "iptables", "unshare", "/usr/lib/cni/bridge")
 
 
@@ -57,6 +60,8 @@ def missing() -> str:
 def _export_checkout(folder: Path) -> None:
     building.build()
     building.export(building.IMAGE, folder / "berth.tar", f"{REPOSITORY}:{VERSION}")
+    asker = go.build("./example/ask", folder, "-tags=netgo,osusergo")  # static, because its image has no C library
+    building.export_program(asker, folder / "ask.tar", ASK_IMAGE)
 
 
 def launch(arguments: Sequence[str], folder: Path, export: Callable[[Path], None] = _export_checkout) -> int:

@@ -191,7 +191,10 @@ async def test_which_tokens_are_taken(shared_cluster: Cluster) -> None:
                     caller = Caller(channel, token)
                     found[name] = await caller.verdict("ListRuns", {"namespace": namespace})
                     error = await caller.error("ListRuns", {"namespace": namespace})
-                    assert error is None or error.details() == "The call needs a valid token for the audience berth."
+                    assert error is None or error.details() == (
+                        "The call needs a valid token for the audience berth;"
+                        " a Pod's ordinary token needs the setting ordinaryTokens."
+                    )
         assert found == {name: want for name, (_, want) in tokens.items()}
 
 

@@ -22,7 +22,14 @@ from testkit.cluster.processes import CRDS
 from testkit.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.e2e.usage import usage_of
 from testkit.node.audit import Handover
-from testkit.node.callers import TEAM, marked, pod_with_port, start_controller, start_sidecar_example
+from testkit.node.callers import (
+    TEAM,
+    ask_without_mounts,
+    marked,
+    pod_with_port,
+    start_controller,
+    start_sidecar_example,
+)
 from testkit.node.commands import PATIENCE, WAIT, eventually, sh, until_prints
 from testkit.node.daemons import Node
 from testkit.node.fixtures import node, release
@@ -323,11 +330,10 @@ async def test_why_reads_workloads_with_the_rights_of_the_chart() -> None:
 
 async def test_a_repeated_failure_is_one_event(release: Release) -> None:
     """A minute after its first failure the Event of a Run becomes a series."""
-    gpus = count(1001)
+    tries = count()
 
     async def fail_again() -> None:
-        spec = {"resources": {"requests": {"gpu": next(gpus)}}}
-        await release.api.patch("Run", "default", "too-large", {"spec": spec}, status=False)
+        await sh(f"kubectl label --overwrite run too-large try={next(tries)}")
         events = await release.api.send("GET", "/apis/events.k8s.io/v1/namespaces/default/events")
         # Other components write Events here too, and not all of those name an object.
         of_berth = [each for each in events["items"] if each.get("reportingController") == CONTROLLER]
@@ -436,6 +442,26 @@ async def test_callers_beside_a_reader_reach_the_leader(release: Release) -> Non
     await start_sidecar_example(run["metadata"]["uid"])
     await until_prints("kubectl logs deploy/placement-aware -c controller", "bound to python-0")
     await sh("kubectl delete -f examples/reader-sidecar.yaml")
+
+
+async def test_a_runtimed_asks_with_its_ordinary_token(release: Release) -> None:
+    """Both SDKs need the setting and the listed account, and name the one that is missing. An asker cannot reserve."""
+    await release.api.create(marked(run_manifest("load", "asked")))
+    await sh("kubectl -n load create serviceaccount runtimed")
+    upgrade = f"helm upgrade berth ~/berth-{NEXT_VERSION}.tgz -n berth --reuse-values {WAIT}"
+
+    await sh(f"{upgrade} --set 'askers[0].namespace=load,askers[0].name=runtimed'")
+    for log in await ask_without_mounts("default"):
+        assert "to the chart value askers" in log
+    for log in await ask_without_mounts("runtimed"):
+        assert "needs the setting ordinaryTokens" in log
+
+    await sh(f"{upgrade} --set ordinaryTokens=true")
+    await release.leader()
+    in_go, in_python = await ask_without_mounts("runtimed")
+    for log in (in_go, in_python):
+        assert sorted(re.findall(r"^(py-\d) scores \d+$", log, re.MULTILINE)) == ["py-0", "py-1"], log
+    assert 'User "system:serviceaccount:load:runtimed" cannot create' in in_python
 
 
 async def test_uninstall_leaves_nothing() -> None:

@@ -60,6 +60,9 @@
 {{- $_ := set $own "certificateUsers" (dict .clientName (dict "user" .clientName)) -}}
 {{- end -}}
 {{- end -}}
+{{- if .Values.ordinaryTokens -}}
+{{- $_ := set $own "ordinaryTokens" true -}}
+{{- end -}}
 {{- if .Values.metrics.tls -}}
 {{- $_ := set $own "metricsTls" true -}}
 {{- end -}}

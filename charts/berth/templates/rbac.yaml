@@ -86,13 +86,11 @@ rules:
   - apiGroups: [kruntimes.io]
     resources: [runs/status]
     verbs: [patch]
-  {{- if ne .Values.leaderElection.leaseName "kruntimes-scheduler.kruntimes.com" }}
-  # With this, `berth-server doctor` sees whether the scheduler of kruntimes still runs.
+  # Berth places no Run while the scheduler of kruntimes holds this Lease, in any namespace.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [kruntimes-scheduler.kruntimes.com]
     verbs: [get, list]
-  {{- end }}
   {{- end }}
   {{- if or (eq $pods "schedule") (include "berth.extender" . | fromJson) }}
   - apiGroups: [""]

@@ -1,5 +1,6 @@
 {{- $secret := include "berth.tlsSecret" . -}}
 {{- $names := include "berth.dnsNames" . | fromJsonArray -}}
+{{- $ca := .Values.tls.caBundle -}}
 {{- if eq .Values.tls.mode "generated" -}}
 {{- $before := lookup "v1" "Secret" (include "berth.namespace" .) $secret -}}
 {{- $data := dict -}}
@@ -10,6 +11,7 @@
 {{- $pair := genSignedCert (include "berth.fullname" .) (list "127.0.0.1") $names 3650 $authority -}}
 {{- $data = dict "ca.crt" ($authority.Cert | b64enc) "tls.crt" ($pair.Cert | b64enc) "tls.key" ($pair.Key | b64enc) -}}
 {{- end -}}
+{{- $ca = get $data "ca.crt" | b64dec -}}
 apiVersion: v1
 kind: Secret
 metadata:
@@ -36,4 +38,20 @@ spec:
   privateKey: {rotationPolicy: Always}
   {{- $_ := required "tls.certManager.issuerRef: name the issuer" .Values.tls.certManager.issuerRef.name }}
   issuerRef: {{- toYaml .Values.tls.certManager.issuerRef | nindent 4 }}
+{{- end }}
+{{- if and .Values.askers (ne .Values.tls.mode "disabled") }}
+{{- if not $ca }}
+{{- $ca = lookup "v1" "Secret" (include "berth.namespace" .) $secret | dig "data" "ca.crt" "" | b64dec }}
+{{- end }}
+---
+# What an asker needs to connect. It is in this file because each template would generate another CA.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "berth.fullname" . }}-connection
+  namespace: {{ include "berth.namespace" . }}
+  labels: {{- include "berth.labels" . | nindent 4 }}
+data:
+  address: {{ include "berth.fullname" . }}.{{ include "berth.namespace" . }}.svc:{{ .Values.service.port }}
+  ca.crt: {{ required (printf "tls.caBundle: askers need the CA, and Helm finds none in the Secret %s: pass --set-file tls.caBundle=FILE" $secret) $ca | toJson }}
 {{- end }}

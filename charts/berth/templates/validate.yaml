@@ -5,6 +5,9 @@
 {{- if and .Values.tls.clientCertificates (eq .Values.tls.mode "generated") -}}
 {{- fail "tls.clientCertificates: the key of a generated CA is not kept, so it can sign none: set tls.mode to secret or certManager" -}}
 {{- end -}}
+{{- if and .Values.askers (or (not (include "berth.viewer" .)) .Values.tls.clientCertificates) -}}
+{{- fail "askers: they call with a token and the viewer's role: keep rbac.create, rbac.viewer, auth kubernetes, and TLS without tls.clientCertificates" -}}
+{{- end -}}
 {{- if eq .Values.driver "remote" -}}
 {{- if or (eq .Values.role "reader") (eq .Values.tls.mode "disabled") .Values.tls.clientCertificates -}}
 {{- fail "driver: remote calls the Service with a token: it needs role scheduler, and TLS without tls.clientCertificates" -}}

@@ -132,6 +132,18 @@ class Transport:
         self._closed = asyncio.Event()
         """Set by `close`, which thereby ends the pauses between retries."""
 
+    @classmethod
+    def in_cluster(cls, namespace: str, *, name: str = "berth", deadline: float = DEFAULT_DEADLINE) -> Self:
+        """Return a client for the Berth whose Service is `name` in `namespace`. It calls with this Pod's own token.
+
+        The chart needs the values `askers` and `ordinaryTokens`. This blocks for one request to the API server, and
+        raises BerthError if that fails.
+        """
+        from berth.in_cluster import find_server  # noqa: PLC0415 - the command line needs no HTTP client
+
+        target, credentials = find_server(namespace, name, deadline)
+        return cls(target, deadline=deadline, credentials=credentials)
+
     async def __aenter__(self) -> Self:
         self._connection = self._connect(self.target)
         self._pid = os.getpid()

@@ -16,6 +16,7 @@ Background tasks:
 - `leadership`: promotes a replica that has won the Lease. `catch_up` first waits for its watches.
 - `upkeep`: runs the periodic checks.
 - `kube_scheduler`: notices a kube-scheduler that competes for the same Pods.
+- `kruntimes_scheduler`: leaves the Runs to the scheduler of kruntimes while that runs.
 - `decision_log`, `loop_lag`: log each decision; measure the lag of the event loop.
 
 The other commands of `berth-server`:

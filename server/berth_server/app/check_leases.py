@@ -4,9 +4,9 @@ A scheduler that still renews its Lease is running, and competes with Berth for 
 """
 
 from collections.abc import AsyncIterator
-from typing import Final
 
 from berth.cli.findings import Finding, State
+from berth_server.app.kruntimes_scheduler import EXPIRY_SECONDS, KRUNTIMES_LEASE, shared_namespace
 from berth_server.app.kube_scheduler import RACE, RivalLease, rival_lease
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
@@ -14,11 +14,6 @@ from berth_server.kube.checkup import Checkup
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.objects.clock import SECOND
 from berth_server.objects.timestamps import micros
-
-KRUNTIMES_LEASE: Final = "kruntimes-scheduler.kruntimes.com"
-"""The Lease of kruntimes' own scheduler, which Berth replaces."""
-_EXPIRY_SECONDS: Final = 60.0
-"""A Lease that has not been renewed for this long counts as expired."""
 
 
 class LeaseChecks:
@@ -35,10 +30,8 @@ class LeaseChecks:
         if own_finding is not None:
             yield own_finding
 
-        schedules_runs = settings.role == "scheduler" and has_runs
-        # If Berth shares the Lease of kruntimes' scheduler, only one of the two leads at a time.
-        if schedules_runs and settings.lease_name != KRUNTIMES_LEASE:
-            async for finding in self._check_kruntimes_schedulers():
+        if settings.role == "scheduler" and has_runs:
+            async for finding in self._check_kruntimes_schedulers(settings):
                 yield finding
 
         kube_scheduler_lease = rival_lease(settings, config, self._own_namespace)
@@ -60,7 +53,7 @@ class LeaseChecks:
             return Finding("lease", State.OK, f"{title} is held by {self._describe_holder(record)}")
         return Finding("lease", State.OK, f"{title} was held by {self._describe_holder(record)}: it has expired")
 
-    async def _check_kruntimes_schedulers(self) -> AsyncIterator[Finding]:
+    async def _check_kruntimes_schedulers(self, settings: Settings) -> AsyncIterator[Finding]:
         lease_by_namespace = await self._checkup.leases(KRUNTIMES_LEASE, self._own_namespace)
         if lease_by_namespace is None:
             remedy = "To see whether the kruntimes scheduler runs, run doctor as a user who may list Leases."
@@ -68,8 +61,9 @@ class LeaseChecks:
             return
 
         for namespace, record in lease_by_namespace.items():
-            if self._is_held(record):
-                message = f"{namespace}/{KRUNTIMES_LEASE} is held by {self._describe_holder(record)}"
+            if self._is_held(record) and namespace != shared_namespace(settings, self._own_namespace):
+                holder = self._describe_holder(record)
+                message = f"{namespace}/{KRUNTIMES_LEASE} is held by {holder}, so Berth places no Run"
                 flags = f"--lease-name {KRUNTIMES_LEASE} --lease-namespace {namespace}"
                 yield Finding("lease", State.FAILED, message, f"Stop that scheduler, or share its Lease: {flags}.")
 
@@ -86,7 +80,7 @@ class LeaseChecks:
         return Finding("lease", State.OK, f"kube-scheduler does not renew {lease.title}")
 
     def _is_held(self, record: LeaseRecord) -> bool:
-        return bool(record.holder) and self._seconds_since_renewal(record) < _EXPIRY_SECONDS
+        return bool(record.holder) and self._seconds_since_renewal(record) < EXPIRY_SECONDS
 
     def _describe_holder(self, record: LeaseRecord) -> str:
         at_address = f" at {record.address}" if record.address else ""

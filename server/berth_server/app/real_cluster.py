@@ -7,8 +7,15 @@ that answers from files does not need it.
 import socket
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 
 from berth_server.app.cluster_access import EVENTS_TASK, ClusterAccess, lease_namespace, user_agent
+from berth_server.app.kruntimes_scheduler import (
+    KRUNTIMES_LEASE,
+    KRUNTIMES_NAMESPACE,
+    KruntimesSchedulerWatch,
+    shared_namespace,
+)
 from berth_server.app.leadership import Candidacy
 from berth_server.config.settings import Settings
 from berth_server.kube.client.connection import Connection
@@ -16,7 +23,7 @@ from berth_server.kube.client.credentials import Source
 from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.election.election import Election
 from berth_server.kube.election.elector import Elector
-from berth_server.kube.election.lease import LeaseClient
+from berth_server.kube.election.lease import LeaseClient, find_leases
 from berth_server.kube.lookup import ClusterLookup
 from berth_server.kube.recorder import EventRecorder
 from berth_server.kube.scheme import Scheme
@@ -27,6 +34,7 @@ from berth_server.observability.metrics import Metrics
 from berth_server.observability.outage_log import OutageLog
 from berth_server.observability.tracing import OtelTracer
 from berth_server.placement.context.replica import Replica
+from berth_server.placement.service import PlacementService
 
 
 def access_real_cluster(
@@ -84,6 +92,16 @@ def access_real_cluster(
         busy=store.busy,
     )
     return replace(access, recorder=recorder, background={EVENTS_TASK: recorder.run})
+
+
+def watch_kruntimes_scheduler(
+    settings: Settings, service: PlacementService, connection: Connection
+) -> KruntimesSchedulerWatch:
+    """Build the watch of the Lease of kruntimes' scheduler."""
+    own_namespace = lease_namespace(settings, Source(settings.kubeconfig, settings.context))
+    likely_namespaces = sorted({own_namespace, KRUNTIMES_NAMESPACE})
+    read_leases = partial(find_leases, connection, KRUNTIMES_LEASE, likely_namespaces, settings.renew_deadline)
+    return KruntimesSchedulerWatch(service, read_leases, shared_namespace(settings, own_namespace))
 
 
 def _build_elector_and_write_timeout(

@@ -105,6 +105,8 @@ class RunningServer:
         for name, make_coroutine in self._parts.background.items():
             stage = self._ended_last if name == EVENTS_TASK else self._ended_after_work
             stage.start(name, make_coroutine())
+        if self._parts.kruntimes_watch is not None:
+            self._ended_first.start("kruntimes' Lease", self._parts.kruntimes_watch.run())
 
         garbage_collector = Collector(self._service.clock.monotonic, self._log)
         self._ended_after_work.start("collector", garbage_collector.run())

@@ -170,6 +170,9 @@ async def _load_cluster(settings: Settings, parts: Parts) -> None:
         # Build the filters' indexes now, so that the first decision need not.
         await build_shared_indexes(parts.service.reader)
 
+    if parts.kruntimes_watch is not None:
+        await parts.kruntimes_watch.check()
+
     # With leader election, the replica derives the standing reservations later, when it becomes the leader.
     if parts.candidacy is None:
         await parts.service.derive_standing_reservations()

@@ -19,6 +19,7 @@ from berth_server.app.components import build_kinds, build_metrics, engines_of, 
 from berth_server.app.decision_log import log_decisions
 from berth_server.app.dump_records import RECORDS
 from berth_server.app.errors import StartError
+from berth_server.app.kruntimes_scheduler import KruntimesSchedulerWatch
 from berth_server.app.kube_scheduler import preemption_warnings, rival_lease, watch_rival
 from berth_server.app.plugins import filter_warnings, observe_plugins
 from berth_server.app.upkeep import upkeep
@@ -72,6 +73,8 @@ class Parts:
     """None if there is no leader election."""
     access: AccessControl | None = None
     """None if authentication is off."""
+    kruntimes_watch: KruntimesSchedulerWatch | None = None
+    """None unless this server places Runs on a real cluster."""
 
 
 def build_parts(
@@ -143,7 +146,18 @@ def build_parts(
         tracer=tracer,
         candidacy=cluster.candidacy,
         access=_build_access_control(settings, config, cluster.connection, clock, log),
+        kruntimes_watch=_build_kruntimes_watch(settings, service, cluster.connection),
     )
+
+
+def _build_kruntimes_watch(
+    settings: Settings, service: PlacementService, connection: "Connection | None"
+) -> KruntimesSchedulerWatch | None:
+    if connection is None or settings.role != "scheduler" or "Run" not in service.kinds:
+        return None
+    from berth_server.app.real_cluster import watch_kruntimes_scheduler  # noqa: PLC0415
+
+    return watch_kruntimes_scheduler(settings, service, connection)
 
 
 def _build_tracer(settings: Settings) -> OtelTracer | None:
@@ -245,5 +259,8 @@ def _build_access_control(
     from berth_server.kube.reviews import Reviews  # noqa: PLC0415
 
     certificate_users = {name: User(user.user, groups=user.groups) for name, user in config.certificates.items()}
-    reviews = Reviews(connection)
-    return AccessControl(Authenticator(reviews, clock, log, certificate_users), Authorizer(reviews, clock, log))
+    reviews = Reviews(connection, accepts_ordinary_tokens=settings.ordinary_tokens)
+    authenticator = Authenticator(
+        reviews, clock, log, certificate_users, accepts_ordinary_tokens=settings.ordinary_tokens
+    )
+    return AccessControl(authenticator, Authorizer(reviews, clock, log))

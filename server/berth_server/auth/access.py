@@ -24,6 +24,12 @@ STALE_SECONDS: Final = 600.0
 This lets users diagnose problems during an outage. It also keeps an outage of 40 s from ending every reservation with
 a term of 30 s. A renewal only keeps what a fresh review has granted.
 """
+_REFUSAL: Final = (
+    "The call needs a valid token for the audience berth; a Pod's ordinary token needs the setting ordinaryTokens."
+)
+_REFUSAL_IF_ORDINARY: Final = (
+    "The call needs a valid token for the audience berth, or a ServiceAccount's ordinary token."
+)
 _READS: Final = frozenset({"get", "list", "watch"})
 
 
@@ -40,7 +46,16 @@ class Reviewer(Protocol):
 class Authenticator:
     """Identifies callers. `certificates` maps the name in a client certificate to a user."""
 
-    def __init__(self, reviewer: Reviewer, clock: Clock, log: Log, certificates: Mapping[str, User]) -> None:
+    def __init__(
+        self,
+        reviewer: Reviewer,
+        clock: Clock,
+        log: Log,
+        certificates: Mapping[str, User],
+        *,
+        accepts_ordinary_tokens: bool = False,
+    ) -> None:
+        self._refusal = _REFUSAL_IF_ORDINARY if accepts_ordinary_tokens else _REFUSAL
         self._reviewer = reviewer
         self._certificates = certificates
         self._users: ReviewCache[bytes, User | None] = ReviewCache(TOKEN_SECONDS, clock, log)
@@ -66,7 +81,7 @@ class Authenticator:
         elif peer.startswith(CERTIFICATE):
             user = self._certificates.get(peer.removeprefix(CERTIFICATE))
         if user is None:
-            raise PlacementError(Reason.UNAUTHENTICATED, "The call needs a valid token for the audience berth.")
+            raise PlacementError(Reason.UNAUTHENTICATED, self._refusal)
         return Caller(USER + user.name, user)
 
 

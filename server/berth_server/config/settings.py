@@ -219,6 +219,9 @@ class Settings:
     auth: Literal["kubernetes", "none"] | None = choice(
         None, "kubernetes|none", "Check callers with Kubernetes RBAC (default: kubernetes with TLS, otherwise none)."
     )
+    ordinary_tokens: bool = _on_off_option(
+        "Also accept a ServiceAccount's token for the API server, not only one for the audience berth", default=False
+    )
     extender_listen: TcpAddress | None = option(
         None, _parse_tcp_or_off, "ADDRESS|off", "Serve the HTTP extender for kube-scheduler on host:port (default off)."
     )

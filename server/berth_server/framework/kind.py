@@ -143,6 +143,9 @@ class KindEligibility(Protocol):
     Times are wall microseconds (`wall`) and monotonic seconds (`monotonic`).
     """
 
+    left_to_other: Ineligible | None = None
+    """Set while another scheduler places all items of this kind. Only Runs can be left to another scheduler so."""
+
     def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
         """Return why the item cannot be scheduled now, or None if it can. Reservations are not considered.
 

@@ -150,7 +150,14 @@ class Inspector(Inspection):
         service.reader.require_leader()
         counts = {state.name.lower(): count for state, count in service.queue.counts().items()}
         work = service.queueing.work
-        return results.QueueStats(counts, work.popped, work.ended, service.binding.health.reason())
+        return results.QueueStats(counts, work.popped, work.ended, self._why_paused())
+
+    def _why_paused(self) -> str:
+        """Return why some items are not placed although they may fit, or "" if nothing is paused."""
+        left_to_others = [kind.eligibility.left_to_other for kind in self._service.kinds]
+        reasons = [why.detail for why in left_to_others if why is not None]
+        reasons.append(self._service.binding.health.reason())
+        return "; ".join(filter(None, reasons))
 
     @override
     async def server_info(self) -> ServerInfo:
@@ -166,7 +173,7 @@ class Inspector(Inspection):
             views=describe_views(service),
             profiles=describe_profiles(service),
             counts=counts,
-            brake=service.binding.health.reason(),
+            brake=self._why_paused(),
             as_of=self._as_of,
             cluster=replace(self._cluster(), uid=scope.cluster_uid(service)),
             revision=self._revision,

@@ -15,6 +15,7 @@ from berth_server.objects.access import Right, User
 from berth_server.objects.followed import Api
 
 AUDIENCE: Final = "berth"
+_SERVICE_ACCOUNT_PREFIX: Final = "system:serviceaccount:"
 REVIEW_SECONDS: Final = 3.0
 TOKEN_REVIEWS: Final = Api("TokenReview", "authentication.k8s.io", plural="tokenreviews", namespaced=False)
 ACCESS_REVIEWS: Final = Api(
@@ -53,8 +54,10 @@ class _AccessReview(msgspec.Struct):
 class Reviews:
     """Implements `auth.access.Reviewer`. Both methods raise a KubeError if the review fails."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, *, accepts_ordinary_tokens: bool = False) -> None:
+        """An ordinary token is the one that the kubelet puts into every Pod. Its audience is the API server."""
         self._connection = connection
+        self._accepts_ordinary_tokens = accepts_ordinary_tokens
 
     async def authenticate(self, token: str) -> User | None:
         """Return the user of a token, or None if the token is invalid, has expired or is not meant for Berth."""
@@ -81,10 +84,20 @@ class Reviews:
         return await review()  # the API server may have finished starting only after the denial
 
     async def _user_of(self, token: str) -> User | None:
-        answer = await self._create_review(TOKEN_REVIEWS, {"token": token, "audiences": [AUDIENCE]}, _TokenReview)
+        user = await self._review_token(token, [AUDIENCE])
+        if user is not None or not self._accepts_ordinary_tokens:
+            return user
+        # Without audiences, the API server checks for its own. A person's token stays refused.
+        user = await self._review_token(token, [])
+        if user is not None and user.name.startswith(_SERVICE_ACCOUNT_PREFIX):
+            return user
+        return None
+
+    async def _review_token(self, token: str, audiences: list[str]) -> User | None:
+        answer = await self._create_review(TOKEN_REVIEWS, {"token": token, "audiences": audiences}, _TokenReview)
         status = answer.status
         # An authenticator that ignores audiences returns no audiences. Its tokens are for the API server, not Berth.
-        if not status.authenticated or status.user is None or AUDIENCE not in status.audiences:
+        if not status.authenticated or status.user is None or not set(audiences) <= set(status.audiences):
             return None
         user = status.user
         return User(user.username, user.uid, user.groups, user.extra)

@@ -97,7 +97,9 @@ async def test_who_is_let_in(call: Any, want: str | None) -> None:
     with pytest.raises(PlacementError) as caught:
         await work
     assert caught.value.reason is Reason.UNAUTHENTICATED
-    assert caught.value.message == "The call needs a valid token for the audience berth."
+    assert caught.value.message == (
+        "The call needs a valid token for the audience berth; a Pod's ordinary token needs the setting ordinaryTokens."
+    )
     assert not caught.value.metadata
 
 

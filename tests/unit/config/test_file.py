@@ -14,7 +14,7 @@ KNOWN_KEYS = (
     "reflection, kubeconfig, context, events, logDecisions, rescueScheduled, traces, "
     "leaderElect, leaseName, leaseNamespace,"
     " leaseDuration, renewDeadline, retryPeriod, advertise, tlsCertFile, tlsKeyFile, tlsClientCaFile, healthListen, "
-    "metricsTokenFile, metricsTls, auth, extenderListen, extenderClientCaFile, extenderProfile"
+    "metricsTokenFile, metricsTls, auth, ordinaryTokens, extenderListen, extenderClientCaFile, extenderProfile"
 )
 
 TOO_DEEP = "line 1: is nested too deeply, more than 100 levels; check its brackets"

@@ -53,3 +53,25 @@ async def test_a_verdict(review, verdicts, readiness, want):
     except KubeError:
         got = "unknown"
     assert (got, connection.verdicts) == (want, [])
+
+
+@pytest.mark.parametrize(
+    ("audience", "name", "want_off", "want_on"),
+    [
+        pytest.param("berth", "system:serviceaccount:a:b", True, True, id="for Berth"),
+        pytest.param("api", "system:serviceaccount:a:b", False, True, id="ordinary"),
+        pytest.param("vault", "system:serviceaccount:a:b", False, False, id="a third audience"),
+        pytest.param("api", "admin", False, False, id="of a person"),
+    ],
+)
+async def test_which_tokens_are_accepted(audience, name, want_off, want_on):
+    class ApiServer:
+        async def request(self, method, _path, body=b"", **_):
+            if method == "GET":
+                return READY
+            asked = json.loads(body)["spec"]["audiences"] or ["api"]
+            status = {"authenticated": audience in asked, "user": {"username": name}, "audiences": asked}
+            return Response(201, json.dumps({"status": status}).encode())
+
+    users = [await Reviews(ApiServer(), accepts_ordinary_tokens=is_on).authenticate("t") for is_on in (False, True)]
+    assert [bool(user) for user in users] == [want_off, want_on]

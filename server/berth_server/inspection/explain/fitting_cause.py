@@ -61,13 +61,13 @@ class FittingCauseFinder:
 
     def find_silent_scheduler(self, item: Item) -> Cause | None:
         """Return a cause if the item's scheduler is another process, and that seems not to have looked at the item."""
-        if self._is_scheduled_by_another_process(item):
+        if item.kind == POD and self._is_scheduled_by_another_process(item):
             return stalls.cause_of_silent_scheduler(item)
         return None
 
     def _is_scheduled_by_another_process(self, item: Item) -> bool:
         # Even for one of Berth's own Pods, the scheduler may be another process, such as the leader.
-        if self._queue_source is QueueSource.NONE and item.kind == POD and self._queue.wait_of(item) is None:
+        if self._queue_source is QueueSource.NONE and self._queue.wait_of(item) is None:
             return True
         return not self._reader.kind(item).eligibility.is_ours(item)
 

@@ -38,6 +38,8 @@ class RunEligibility(KindEligibility):
     def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
         if lasting_reason := self.settled(item):
             return lasting_reason
+        if self.left_to_other is not None:
+            return self.left_to_other
         if item.group is not None:
             return Member(item.group)  # the Run is placed with its group, never alone
         return self.delayed(item, wall=wall, monotonic=monotonic)
@@ -68,7 +70,12 @@ class RunEligibility(KindEligibility):
 
     @override
     def is_queued(self, item: Item) -> bool:
-        return item.stage is Stage.PENDING and not item.terminating and _names_a_runtime(parsed(item))
+        is_pending = item.stage is Stage.PENDING and not item.terminating
+        return is_pending and self.is_ours(item) and _names_a_runtime(parsed(item))
+
+    @override
+    def is_ours(self, item: Item) -> bool:
+        return self.left_to_other is None
 
     @override
     def unevaluable(self, item: Item) -> tuple[str, str] | None:

@@ -5,15 +5,18 @@ Berth's role grants `patch` but not `update`, updates are merge patches instead.
 others have set.
 """
 
+from collections.abc import Iterable
+from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
 
-from berth_server.api.ports import NotFoundError
+from berth_server.api.ports import NotFoundError, RefusedError
 from berth_server.kube.client.api_errors import UnavailableError, read_failure, write_failure
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, Connection
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.election.election import LeaseRecord
+from berth_server.kube.informer.pages import page_of
 from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.objects.followed import Api
 from berth_server.objects.repair import decode_served
@@ -27,6 +30,7 @@ _FORBIDDEN: Final = 403
 
 
 class _Metadata(msgspec.Struct, rename="camel"):
+    namespace: str = ""
     resource_version: str = ""
     annotations: dict[str, str] | None = None
 
@@ -121,16 +125,41 @@ class LeaseClient:
         )
 
     def _parse_and_remember(self, answer: Response) -> LeaseRecord:
-        record = _record_of_response(answer)
+        record = _record_of(_decode(answer.body))
         self._last_json = answer.body
         return record
 
 
-def _record_of_response(answer: Response) -> LeaseRecord:
+async def find_leases(
+    connection: Connection, name: str, likely_namespaces: Iterable[str], seconds: float
+) -> dict[str, LeaseRecord] | None:
+    """Return the Leases with this name by namespace, or None if this process may read none. Raises a KubeError.
+
+    Without the right to list them in all namespaces, it reads those of `likely_namespaces`.
+    """
+    params = {"fieldSelector": f"metadata.name={name}"}
+    answer = await connection.request("GET", LEASES.path(), params=params, seconds=seconds)
+    if answer.code != _FORBIDDEN:
+        leases = [_decode(bytes(listed)) for listed in page_of(answer).items or ()]
+        return {lease.metadata.namespace: _record_of(lease) for lease in leases}
+
+    readable = {}
+    for namespace in likely_namespaces:
+        with suppress(RefusedError):
+            readable[namespace] = await LeaseClient(connection, namespace, name).read(seconds)
+    if not readable:
+        return None
+    return {namespace: record for namespace, record in readable.items() if record is not None}
+
+
+def _decode(body: bytes) -> _Lease:
     try:
-        lease = decode_served(_leases, answer.body)
+        return decode_served(_leases, body)
     except (msgspec.DecodeError, RecursionError) as error:
         raise UnavailableError(f"not a Lease: {error}") from None
+
+
+def _record_of(lease: _Lease) -> LeaseRecord:
     spec = lease.spec or _Spec()
     annotations = lease.metadata.annotations or {}
     duration = float(spec.lease_duration_seconds or 0)

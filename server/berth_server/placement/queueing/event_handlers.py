@@ -10,8 +10,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from berth_server.framework.eligibility import Ineligible
 from berth_server.objects.changes import ChangeKind
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, Stage
 from berth_server.observability.metrics import Metrics
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.attempts import Attempt, Attempts
@@ -83,6 +84,14 @@ class EventHandlers:
         events = change.events if len(change.events) < MANY_EVENTS else _without_duplicates(change.events)
         for event in events:
             self._apply_event(event)
+
+    def leave_to_other(self, kind: str, why: Ineligible | None) -> None:
+        """Take all items of a kind out of the queue, because another scheduler places them. None puts them back."""
+        self._reader.kinds[kind].eligibility.left_to_other = why
+        items = self._reader.state.items.values()
+        pending = [item for item in items if item.kind == kind and item.stage is Stage.PENDING]
+        for item in pending:
+            self._item_seen(before=None, after=item)
 
     def _item_seen(self, before: Item | None, after: Item) -> None:
         """Handle an item that was added or updated. An item that does not belong in the queue loses its key."""

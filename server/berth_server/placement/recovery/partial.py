@@ -143,7 +143,8 @@ class PartialGroups:
             item = self._reader.state.items[uid]
             if item.kind not in unassignable_kinds or not item.holds_capacity:
                 continue
-            if self._reader.kind(item).eligibility.is_unstarted(item):
+            eligibility = self._reader.kind(item).eligibility
+            if eligibility.is_unstarted(item) and eligibility.is_ours(item):
                 unstarted.append(item)
         return unstarted
 

@@ -1,0 +1,62 @@
+"""Finds Berth from inside a Pod, with only what the kubelet gives every Pod.
+
+The chart's value `askers` puts Berth's address and CA into a ConfigMap, and lets the listed accounts read it. One GET
+needs no Kubernetes library, which the SDK does not depend on.
+"""
+
+import json
+import os
+import ssl
+from contextlib import closing
+from http import HTTPStatus
+from http.client import HTTPException, HTTPSConnection
+from pathlib import Path
+from typing import Final
+from urllib.parse import quote
+
+import grpc
+
+from berth.errors import BerthError
+from berth.manifests.limits import read_utf8
+from berth.tokens import with_token_file
+
+ACCOUNT_FOLDER: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+
+
+def find_server(namespace: str, name: str, seconds: float) -> tuple[str, grpc.ChannelCredentials]:
+    """Return the address of a release of Berth, and credentials with this Pod's token. Raises BerthError."""
+    config_map = f"{name}-connection"
+    problem = f"cannot read the ConfigMap {namespace}/{config_map}"
+    try:
+        status, body = _get(f"/api/v1/namespaces/{quote(namespace)}/configmaps/{quote(config_map)}", seconds)
+    except (OSError, HTTPException) as error:
+        raise BerthError(grpc.StatusCode.UNAVAILABLE, f"{problem}: {error}") from None
+
+    if status in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
+        fix = "check Berth's namespace, and add this Pod's ServiceAccount to the chart value askers"
+        raise BerthError(grpc.StatusCode.PERMISSION_DENIED, f"{problem}: {fix}")
+    if status != HTTPStatus.OK:
+        raise BerthError(grpc.StatusCode.UNAVAILABLE, f"{problem}: the API server answers {status}")
+
+    match json.loads(body):
+        case {"data": {"address": str(address), "ca.crt": str(ca)}}:
+            return address, with_token_file(grpc.ssl_channel_credentials(ca.encode()), ACCOUNT_FOLDER / "token")
+    raise BerthError(grpc.StatusCode.FAILED_PRECONDITION, f"{problem}: it needs the keys address and ca.crt")
+
+
+def _get(path: str, seconds: float) -> tuple[int, bytes]:
+    """Send a GET to the API server as this Pod. Return the status and the body."""
+    host = os.environ.get("KUBERNETES_SERVICE_HOST")
+    port = int(os.environ.get("KUBERNETES_SERVICE_PORT", "443"))
+    token_file = ACCOUNT_FOLDER / "token"
+    if not host or not token_file.exists():
+        message = "in_cluster needs a Pod with a ServiceAccount token: elsewhere, give the client Berth's address"
+        raise BerthError(grpc.StatusCode.FAILED_PRECONDITION, message)
+
+    token = read_utf8(token_file).decode().strip()
+    context = ssl.create_default_context(cafile=ACCOUNT_FOLDER / "ca.crt")
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 would refuse the CA of many older clusters
+    with closing(HTTPSConnection(host, port, timeout=seconds, context=context)) as connection:
+        connection.request("GET", path, headers={"Authorization": f"Bearer {token}"})
+        response = connection.getresponse()
+        return response.status, response.read()
