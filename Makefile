@@ -406,6 +406,10 @@ test-lowest: venv ## The same tests with the lowest version of each dependency t
 bench: venv ## Measure, and print the table with goals
 	@$(BIN)/python -m benchmarks
 
+.PHONY: bench-runs
+bench-runs: apiserver ## Time Runs beside a loop that only writes; KR_SCHEDULER=PROGRAM races the scheduler of kruntimes too
+	@$(BIN)/python -m benchmarks.runs $(KR_SCHEDULER:%=--kruntimes %) $(ONLY)
+
 .PHONY: bench-headline
 bench-headline: apiserver ## Time the RPCs, and race kube-scheduler three times, on a lived-in cluster of 1,000 Nodes
 	@$(BIN)/python -m benchmarks.lived_in.headline

@@ -32,7 +32,7 @@ def berth(cluster: Cluster, config: Mapping[str, Any], *flags: str, listen: str 
     path.write_text(yaml.safe_dump({**CONFIG, **config}))
     source = (f"--config={path}", f"--kubeconfig={cluster.kubeconfig()}")
     command = [COMMAND, "serve", *source, f"--listen={listen}", f"--metrics-listen={ANY_PORT}", *flags]
-    with _running([*os.environ.get("BENCH_WRAPPER", "").split(), *command], cluster.folder / "berth.log") as pid:
+    with running([*os.environ.get("BENCH_WRAPPER", "").split(), *command], cluster.folder / "berth.log") as pid:
         yield [pid]
 
 
@@ -49,7 +49,7 @@ def kube_scheduler(cluster: Cluster, _: Mapping[str, Any], **settings: Any) -> I
     path = cluster.folder / "kube-scheduler.yaml"
     path.write_text(yaml.safe_dump({**config, **settings}))
     command = [str(require().scheduler), f"--config={path}", "--secure-port=0", workload_flags()[1]]
-    with _running(command, cluster.folder / "kube-scheduler.log") as pid:
+    with running(command, cluster.folder / "kube-scheduler.log") as pid:
         yield [pid]
 
 
@@ -77,7 +77,8 @@ def _has_exited(pid: int) -> bool:
 
 
 @contextmanager
-def _running(command: list[str], log: Path) -> Iterator[int]:
+def running(command: list[str], log: Path) -> Iterator[int]:
+    """Run a program, and yield its PID. An error in the block gets the end of the log as a note."""
     process = Process(command, log)
     process.start()
     try:
