@@ -145,6 +145,8 @@ async def reason(client: Client, run: RunSummary) -> str:
         case "fits" if answer.fits.group:
             group = await client.plan_group(f"{run.key.namespace}/{answer.fits.group}")
             return f"its group {answer.fits.group} is {group.reason}: {group.root.nearest_miss.message}"
+        case "fits" if (explained := await client.explain(run)).reason == "WaitingForCaller":
+            return explained.message
         case "unschedulable":
             return answer.diagnosis.message
         case "ineligible":

@@ -10,9 +10,9 @@ spec:
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: producer, annotations: {berth.dev/pod-group-name: pair}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: consumer, annotations: {berth.dev/pod-group-name: pair}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}

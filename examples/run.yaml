@@ -5,4 +5,4 @@
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: report-again, namespace: data}
-spec: {runtime: python, resources: {requests: {memory: 8Gi}}}
+spec: {runtime: python, mode: {task: {}}, resources: {requests: {memory: 8Gi}}}

@@ -30,7 +30,8 @@ class Outcome:
         key = f"{namespace}/{name}"
         verdict = judge(self.objects, as_of, (namespace, name))
         self.eligibility[key] = verdict.eligibility
-        if verdict.eligibility != "Eligible":
+        is_left_to_caller = "berth.dev/placed-by" in run["metadata"].get("labels", {})
+        if verdict.eligibility != "Eligible" or is_left_to_caller:
             return
         self.rejections[key] = verdict.rejections
         if verdict.chosen is None:

@@ -1,5 +1,4 @@
-# Runs to try a new installation with. They need a ready Runtime Pod of runtime `python` in the same namespace, and
-# have only the fields that placement reads.
+# Runs to try a new installation with. They need a ready Runtime Pod of runtime `python` in the same namespace.
 #
 #   kubectl apply -f examples/cluster/
 #   berth get runs
@@ -7,10 +6,10 @@
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: hello}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}, source: {inline: 'print("hello")'}}
 ---
 # No Runtime Pod has room for this one.
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: too-large}
-spec: {runtime: python, resources: {requests: {gpu: 1000}}}
+spec: {runtime: python, mode: {task: {}}, resources: {requests: {gpu: 1000}}}

@@ -18,7 +18,7 @@ extraContainers:
         import asyncio, signal, sys
         import berth
 
-        RUN = {"apiVersion": "kruntimes.io/v1alpha1", "kind": "Run", "metadata": {"name": "next"}, "spec": {"runtime": "python"}}
+        RUN = {"apiVersion": "kruntimes.io/v1alpha1", "kind": "Run", "metadata": {"name": "next"}, "spec": {"runtime": "python", "mode": {"task": {}}}}
 
         async def main():
             async with berth.Client("unix:///run/berth/berth.sock") as client:

@@ -33,7 +33,7 @@ def run_manifest(namespace: str, name: str, *, labels: Mapping[str, str] | None 
         "apiVersion": "kruntimes.io/v1alpha1",
         "kind": "Run",
         "metadata": metadata,
-        "spec": {"runtime": "py", **spec},
+        "spec": {"runtime": "py", "mode": {"task": {}}, **spec},
     }
 
 

@@ -53,7 +53,12 @@ class Subject:
         """Return the manifest of a Run."""
         metadata = {"name": name, "namespace": self.namespace, "labels": {"app": "etl"}}
         spec = {"runtime": "python", **spec}
-        return {"apiVersion": "kruntimes.io/v1alpha1", "kind": "Run", "metadata": metadata, "spec": spec}
+        return {
+            "apiVersion": "kruntimes.io/v1alpha1",
+            "kind": "Run",
+            "metadata": metadata,
+            "spec": {"mode": {"task": {}}, **spec},
+        }
 
     def runtime_pod(self, name: str) -> JSON:
         """Return the manifest of a Pod with fields that Berth does not read."""

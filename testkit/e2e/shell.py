@@ -13,7 +13,7 @@ def run_in_shell(block: str, grpcurl: str) -> str:
     """Run a block in bash with grpcurl on the PATH, and return its output."""
     path = f"{Path(grpcurl).parent}:{Path(sys.executable).parent}:{os.environ['PATH']}"
     done = subprocess.run(
-        ["/bin/bash", "-euo", "pipefail", "-c", block],
+        ["/bin/bash", "-euo", "pipefail", "-c", block.replace(".venv/bin/grpcurl", "grpcurl")],
         capture_output=True,
         text=True,
         timeout=DEADLINE,

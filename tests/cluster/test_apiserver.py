@@ -16,7 +16,12 @@ RUNS = "/apis/kruntimes.io/v1alpha1/namespaces/default/runs"
 
 def run(**spec: Any) -> dict[str, Any]:
     metadata = {"generateName": "validated-"}
-    return {"apiVersion": "kruntimes.io/v1alpha1", "kind": "Run", "metadata": metadata, "spec": spec}
+    return {
+        "apiVersion": "kruntimes.io/v1alpha1",
+        "kind": "Run",
+        "metadata": metadata,
+        "spec": {"mode": {"task": {}}, **spec},
+    }
 
 
 def terms(count: int) -> dict[str, Any]:

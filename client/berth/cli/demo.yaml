@@ -427,14 +427,14 @@ apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: nightly-report-1, namespace: data, creationTimestamp: "2025-12-31T23:50:05Z",
   annotations: {berth.dev/play-duration: 45s}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 status: {phase: Running, attempt: 1, assignedPod: python-1, assignedPodUID: data-python-1}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: nightly-report-2, namespace: data, creationTimestamp: "2025-12-31T23:50:10Z",
   annotations: {berth.dev/play-duration: 30s}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 status: {phase: Running, attempt: 1, assignedPod: python-2, assignedPodUID: data-python-2}
 ---
 # Asks for two of the 8 Runs, and for half of the memory.
@@ -442,7 +442,7 @@ apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: backfill-november, namespace: data, creationTimestamp: "2025-12-31T23:50:15Z",
   annotations: {berth.dev/play-duration: 5m}}
-spec: {runtime: python, resources: {requests: {runs: "2", memory: 8Gi}}}
+spec: {runtime: python, mode: {task: {}}, resources: {requests: {runs: "2", memory: 8Gi}}}
 status: {phase: Running, attempt: 1, assignedPod: python-3, assignedPodUID: data-python-3}
 ---
 # Others ask to be where this one is; see feature-reader below.
@@ -450,7 +450,7 @@ apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: feature-cache, namespace: data, creationTimestamp: "2025-12-31T23:50:20Z",
   labels: {app: feature-cache}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 status: {phase: Ready, attempt: 1, assignedPod: python-4, assignedPodUID: data-python-4}
 ---
 # Keeps every other Run with its label off its Pod, also those that do not ask for it.
@@ -460,6 +460,7 @@ metadata: {name: ingest-leader, namespace: data, creationTimestamp: "2025-12-31T
   annotations: {berth.dev/play-duration: 10m}}
 spec:
   runtime: python
+  mode: {task: {}}
   affinity:
     runAntiAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
@@ -471,21 +472,21 @@ status: {phase: Running, attempt: 1, assignedPod: python-5, assignedPodUID: data
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: export-eu, namespace: data, creationTimestamp: "2025-12-31T23:50:30Z"}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 status: {phase: Scheduled, attempt: 1, assignedPod: python-1, assignedPodUID: data-python-1}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: train-llm, namespace: data, creationTimestamp: "2025-12-31T23:50:35Z",
   annotations: {berth.dev/play-duration: 10m}}
-spec: {runtime: gpu, resources: {requests: {gpu: "4", memory: 48Gi}}}
+spec: {runtime: gpu, mode: {task: {}}, resources: {requests: {gpu: "4", memory: 48Gi}}}
 status: {phase: Running, attempt: 1, assignedPod: gpu-1, assignedPodUID: data-gpu-1}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: train-ranker, namespace: data, creationTimestamp: "2025-12-31T23:50:40Z",
   annotations: {berth.dev/play-duration: 2m}}
-spec: {runtime: gpu, resources: {requests: {gpu: "2", memory: 16Gi}}}
+spec: {runtime: gpu, mode: {task: {}}, resources: {requests: {gpu: "2", memory: 16Gi}}}
 status: {phase: Running, attempt: 1, assignedPod: gpu-2, assignedPodUID: data-gpu-2}
 ---
 
@@ -494,25 +495,25 @@ status: {phase: Running, attempt: 1, assignedPod: gpu-2, assignedPodUID: data-gp
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: nightly-report-0, namespace: data, creationTimestamp: "2025-12-31T23:30:00Z"}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 status: {phase: Succeeded, assignedPod: python-1, assignedPodUID: data-python-1, completionTime: "2025-12-31T23:45:00Z"}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: backfill-october, namespace: data, creationTimestamp: "2025-12-31T23:30:00Z"}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 status: {phase: Failed, assignedPod: python-1, assignedPodUID: data-python-1, completionTime: "2025-12-31T23:45:00Z"}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: crawl-everything, namespace: data, creationTimestamp: "2025-12-31T23:30:00Z"}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 status: {phase: Timeout, assignedPod: python-1, assignedPodUID: data-python-1, completionTime: "2025-12-31T23:45:00Z"}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: adhoc-query, namespace: data, creationTimestamp: "2025-12-31T23:30:00Z"}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 status: {phase: Cancelled, completionTime: "2025-12-31T23:45:00Z"}
 ---
 
@@ -523,77 +524,77 @@ apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: etl-orders, namespace: data, creationTimestamp: "2025-12-31T23:50:45Z",
   annotations: {berth.dev/play-duration: 10s}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: etl-customers, namespace: data, creationTimestamp: "2025-12-31T23:50:50Z",
   annotations: {berth.dev/play-duration: 10s}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: etl-products, namespace: data, creationTimestamp: "2025-12-31T23:50:55Z",
   annotations: {berth.dev/play-duration: 10s}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: etl-refunds, namespace: data, creationTimestamp: "2025-12-31T23:51:00Z",
   annotations: {berth.dev/play-duration: 10s}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: etl-shipping, namespace: data, creationTimestamp: "2025-12-31T23:51:05Z",
   annotations: {berth.dev/play-duration: 10s}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: etl-clicks, namespace: data, creationTimestamp: "2025-12-31T23:51:10Z",
   annotations: {berth.dev/play-duration: 10s}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: etl-sessions, namespace: data, creationTimestamp: "2025-12-31T23:51:15Z",
   annotations: {berth.dev/play-duration: 10s}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: etl-archive, namespace: data, creationTimestamp: "2025-12-31T23:51:20Z",
   annotations: {berth.dev/play-duration: 10s}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 ---
 # Several resources: what is not asked for still counts in how used a Pod is.
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: aggregate-daily, namespace: data, creationTimestamp: "2025-12-31T23:51:25Z"}
-spec: {runtime: python, resources: {requests: {memory: 6Gi}}}
+spec: {runtime: python, mode: {task: {}}, resources: {requests: {memory: 6Gi}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: aggregate-weekly, namespace: data, creationTimestamp: "2025-12-31T23:51:30Z"}
-spec: {runtime: python, resources: {requests: {memory: 6Gi}}}
+spec: {runtime: python, mode: {task: {}}, resources: {requests: {memory: 6Gi}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: aggregate-monthly, namespace: data, creationTimestamp: "2025-12-31T23:51:35Z"}
-spec: {runtime: python, resources: {requests: {runs: "2", memory: 10Gi}}}
+spec: {runtime: python, mode: {task: {}}, resources: {requests: {runs: "2", memory: 10Gi}}}
 ---
 # Fits no Pod, full or empty: the largest has 16Gi (InsufficientCapacity).
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: aggregate-decade, namespace: data, creationTimestamp: "2025-12-31T23:51:40Z"}
-spec: {runtime: python, resources: {requests: {memory: 64Gi}}}
+spec: {runtime: python, mode: {task: {}}, resources: {requests: {memory: 64Gi}}}
 ---
 # Asks for what no Pod of this runtime has (ResourceNotAdvertised).
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: transcode-intro, namespace: data, creationTimestamp: "2025-12-31T23:51:45Z"}
-spec: {runtime: python, resources: {requests: {gpu: "1"}}}
+spec: {runtime: python, mode: {task: {}}, resources: {requests: {gpu: "1"}}}
 ---
 # Required affinity: all three join feature-cache on python-4.
 apiVersion: kruntimes.io/v1alpha1
@@ -602,6 +603,7 @@ metadata: {name: feature-reader-1, namespace: data, creationTimestamp: "2025-12-
   labels: {app: feature-reader}}
 spec:
   runtime: python
+  mode: {task: {}}
   affinity:
     runAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
@@ -614,6 +616,7 @@ metadata: {name: feature-reader-2, namespace: data, creationTimestamp: "2025-12-
   labels: {app: feature-reader}}
 spec:
   runtime: python
+  mode: {task: {}}
   affinity:
     runAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
@@ -626,6 +629,7 @@ metadata: {name: feature-reader-3, namespace: data, creationTimestamp: "2025-12-
   labels: {app: feature-reader}}
 spec:
   runtime: python
+  mode: {task: {}}
   affinity:
     runAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
@@ -639,6 +643,7 @@ kind: Run
 metadata: {name: sweep-1, namespace: data, creationTimestamp: "2025-12-31T23:52:05Z", labels: {cohort: sweep}}
 spec:
   runtime: python
+  mode: {task: {}}
   resources: {requests: {memory: 1Gi}}
   affinity:
     runAffinity:
@@ -651,6 +656,7 @@ kind: Run
 metadata: {name: sweep-2, namespace: data, creationTimestamp: "2025-12-31T23:52:10Z", labels: {cohort: sweep}}
 spec:
   runtime: python
+  mode: {task: {}}
   resources: {requests: {memory: 1Gi}}
   affinity:
     runAffinity:
@@ -663,6 +669,7 @@ kind: Run
 metadata: {name: sweep-3, namespace: data, creationTimestamp: "2025-12-31T23:52:15Z", labels: {cohort: sweep}}
 spec:
   runtime: python
+  mode: {task: {}}
   resources: {requests: {memory: 1Gi}}
   affinity:
     runAffinity:
@@ -676,6 +683,7 @@ kind: Run
 metadata: {name: cache-warmer, namespace: data, creationTimestamp: "2025-12-31T23:52:20Z", labels: {app: cache-warmer}}
 spec:
   runtime: python
+  mode: {task: {}}
   affinity:
     runAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
@@ -688,6 +696,7 @@ kind: Run
 metadata: {name: replica-1, namespace: data, creationTimestamp: "2025-12-31T23:52:25Z", labels: {app: replica}}
 spec:
   runtime: python
+  mode: {task: {}}
   affinity:
     runAntiAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
@@ -699,6 +708,7 @@ kind: Run
 metadata: {name: replica-2, namespace: data, creationTimestamp: "2025-12-31T23:52:30Z", labels: {app: replica}}
 spec:
   runtime: python
+  mode: {task: {}}
   affinity:
     runAntiAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
@@ -710,6 +720,7 @@ kind: Run
 metadata: {name: replica-3, namespace: data, creationTimestamp: "2025-12-31T23:52:35Z", labels: {app: replica}}
 spec:
   runtime: python
+  mode: {task: {}}
   affinity:
     runAntiAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
@@ -721,6 +732,7 @@ kind: Run
 metadata: {name: replica-4, namespace: data, creationTimestamp: "2025-12-31T23:52:40Z", labels: {app: replica}}
 spec:
   runtime: python
+  mode: {task: {}}
   affinity:
     runAntiAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
@@ -731,7 +743,7 @@ spec:
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: ingest-follower, namespace: data, creationTimestamp: "2025-12-31T23:52:45Z", labels: {app: ingest}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 ---
 # Preferred affinity: better with a replica than without, which counts beside the load of the Pods.
 apiVersion: kruntimes.io/v1alpha1
@@ -739,6 +751,7 @@ kind: Run
 metadata: {name: scorer-near, namespace: data, creationTimestamp: "2025-12-31T23:52:50Z"}
 spec:
   runtime: python
+  mode: {task: {}}
   affinity:
     runAffinity:
       preferredDuringSchedulingIgnoredDuringExecution:
@@ -753,6 +766,7 @@ kind: Run
 metadata: {name: scorer-alone, namespace: data, creationTimestamp: "2025-12-31T23:52:55Z"}
 spec:
   runtime: python
+  mode: {task: {}}
   affinity:
     runAntiAffinity:
       preferredDuringSchedulingIgnoredDuringExecution:
@@ -765,78 +779,81 @@ spec:
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: notebook-alice, namespace: data, creationTimestamp: "2025-12-31T23:53:00Z"}
-spec: {runtime: python, workspace: {name: alice, kind: PersistentWorkspace, apiGroup: kruntimes.io/v1alpha1}}
+spec: {runtime: python, mode: {task: {}}, workspace: {name: alice}}
 ---
 # Its workspace was on a Pod that is gone (WorkspaceLost).
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: notebook-bob, namespace: data, creationTimestamp: "2025-12-31T23:53:05Z"}
-spec: {runtime: python, workspace: {name: bob, kind: PersistentWorkspace, apiGroup: kruntimes.io/v1alpha1}}
+spec: {runtime: python, mode: {task: {}}, workspace: {name: bob}}
 ---
 # Its workspace is not bound, and does not hold it back.
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: notebook-carol, namespace: data, creationTimestamp: "2025-12-31T23:53:10Z"}
-spec: {runtime: python, workspace: {name: carol, kind: PersistentWorkspace, apiGroup: kruntimes.io/v1alpha1}}
+spec: {runtime: python, mode: {task: {}}, workspace: {name: carol}}
 ---
 # Its workspace belongs to the runtime gpu (WorkspaceMismatch).
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: notebook-dave, namespace: data, creationTimestamp: "2025-12-31T23:53:15Z"}
-spec: {runtime: python, workspace: {name: dave, kind: PersistentWorkspace, apiGroup: kruntimes.io/v1alpha1}}
+spec: {runtime: python, mode: {task: {}}, workspace: {name: dave}}
 ---
 # Its first attempt failed 5 s ago. It is tried again after its backoff of 30 s, not before.
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: import-flaky, namespace: data, creationTimestamp: "2025-12-31T23:53:20Z"}
-spec: {runtime: python, retryPolicy: {maxAttempts: 5, backoff: 30s}}
+spec: {runtime: python, mode: {task: {}}, retryPolicy: {maxAttempts: 5, backoff: 30s}}
 status:
   phase: Pending
   attempt: 2
   conditions:
-    - {type: Running, status: "False", reason: Failed, lastTransitionTime: "2025-12-31T23:59:55Z"}
+    - {type: Running, status: "False", reason: Failed, message: exit 1, lastTransitionTime: "2025-12-31T23:59:55Z"}
 ---
 # Cancelled before it was placed: Berth ends it.
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: changed-my-mind, namespace: data, creationTimestamp: "2025-12-31T23:53:25Z"}
-spec: {runtime: python, cancelRequested: true}
+spec: {runtime: python, mode: {task: {}}, cancelRequested: true}
 ---
 # Wrong by every rule, so it fails at once with a message that says what to mend: a fraction ...
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: half-a-run, namespace: data, creationTimestamp: "2025-12-31T23:53:30Z"}
-spec: {runtime: python, resources: {requests: {runs: "1.5"}}}
+spec: {runtime: python, mode: {task: {}}, resources: {requests: {runs: "1.5"}}}
 ---
-# ... an operator without values ...
+# ... and an operator without values.
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: in-nothing, namespace: data, creationTimestamp: "2025-12-31T23:53:35Z"}
 spec:
   runtime: python
+  mode: {task: {}}
   affinity:
     runAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
         - labelSelector: {matchExpressions: [{key: app, operator: In, values: []}]}
           topologyKey: kruntimes.io/runtime-pod
 ---
-# ... and a reference without a name.
+# The label leaves it to your own program, as in the README.
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
-metadata: {name: workspace-no-name, namespace: data, creationTimestamp: "2025-12-31T23:53:40Z"}
-spec: {runtime: python, workspace: {name: ""}}
+metadata: {name: my-task, namespace: data, creationTimestamp: "2025-12-31T23:53:40Z",
+  labels: {berth.dev/placed-by: your-program}}
+spec: {runtime: python, mode: {task: {}}}
 ---
-# Not wrong, but more than this version knows: another topology. It waits for a newer Berth (UnsupportedField).
+# This version does not know the operator, so the Run waits for a newer Berth (UnsupportedField).
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
-metadata: {name: one-per-zone, namespace: data, creationTimestamp: "2025-12-31T23:53:45Z"}
+metadata: {name: new-operator, namespace: data, creationTimestamp: "2025-12-31T23:53:45Z"}
 spec:
   runtime: python
+  mode: {task: {}}
   affinity:
     runAntiAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
-        - labelSelector: {matchLabels: {app: replica}}
-          topologyKey: topology.kubernetes.io/zone
+        - labelSelector: {matchExpressions: [{key: shard, operator: Gt, values: ["3"]}]}
+          topologyKey: kruntimes.io/runtime-pod
 ---
 
 # --- Runs of data/gpu that wait ---------------------------------------------------------------------------------------
@@ -845,35 +862,35 @@ spec:
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: train-vision-1, namespace: data, creationTimestamp: "2025-12-31T23:53:50Z"}
-spec: {runtime: gpu, resources: {requests: {gpu: "1", memory: 8Gi}}, timeout: 30m}
+spec: {runtime: gpu, mode: {task: {}}, resources: {requests: {gpu: "1", memory: 8Gi}}, timeout: 30m}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: train-vision-2, namespace: data, creationTimestamp: "2025-12-31T23:53:55Z"}
-spec: {runtime: gpu, resources: {requests: {gpu: "1", memory: 8Gi}}, timeout: 30m}
+spec: {runtime: gpu, mode: {task: {}}, resources: {requests: {gpu: "1", memory: 8Gi}}, timeout: 30m}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: train-vision-3, namespace: data, creationTimestamp: "2025-12-31T23:54:00Z"}
-spec: {runtime: gpu, resources: {requests: {gpu: "1", memory: 8Gi}}, timeout: 30m}
+spec: {runtime: gpu, mode: {task: {}}, resources: {requests: {gpu: "1", memory: 8Gi}}, timeout: 30m}
 ---
 # All four of one Pod: waits until a Pod is empty (InsufficientCapacity).
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: finetune-large, namespace: data, creationTimestamp: "2025-12-31T23:54:05Z"}
-spec: {runtime: gpu, resources: {requests: {gpu: "4", memory: 32Gi}}}
+spec: {runtime: gpu, mode: {task: {}}, resources: {requests: {gpu: "4", memory: 32Gi}}}
 ---
 # Would fit gpu-4 alone, if that were ready.
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: pretrain-giant, namespace: data, creationTimestamp: "2025-12-31T23:54:10Z"}
-spec: {runtime: gpu, resources: {requests: {gpu: "8", memory: 96Gi}}}
+spec: {runtime: gpu, mode: {task: {}}, resources: {requests: {gpu: "8", memory: 96Gi}}}
 ---
 # Little gpu and much memory: only gpu-3 has that much left.
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: infer-batch, namespace: data, creationTimestamp: "2025-12-31T23:54:15Z"}
-spec: {runtime: gpu, resources: {requests: {gpu: "1", memory: 44Gi}}}
+spec: {runtime: gpu, mode: {task: {}}, resources: {requests: {gpu: "1", memory: 44Gi}}}
 ---
 
 # --- Runs of web that are under way -----------------------------------------------------------------------------------
@@ -882,28 +899,28 @@ apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: ssr-home, namespace: web, creationTimestamp: "2025-12-31T23:54:20Z",
   annotations: {berth.dev/play-duration: 2m}}
-spec: {runtime: nodejs}
+spec: {runtime: nodejs, mode: {task: {}}}
 status: {phase: Running, attempt: 1, assignedPod: nodejs-1, assignedPodUID: web-nodejs-1}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: ssr-shop, namespace: web, creationTimestamp: "2025-12-31T23:54:25Z",
   annotations: {berth.dev/play-duration: 2m}}
-spec: {runtime: nodejs}
+spec: {runtime: nodejs, mode: {task: {}}}
 status: {phase: Running, attempt: 1, assignedPod: nodejs-2, assignedPodUID: web-nodejs-2}
 ---
 # Serves until it is stopped: Ready holds capacity as Running does.
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: preview-server, namespace: web, creationTimestamp: "2025-12-31T23:54:30Z"}
-spec: {runtime: nodejs}
+spec: {runtime: nodejs, mode: {task: {}}}
 status: {phase: Ready, attempt: 1, assignedPod: nodejs-3, assignedPodUID: web-nodejs-3}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: mailer-bulk, namespace: web, creationTimestamp: "2025-12-31T23:54:35Z", labels: {app: mailer},
   annotations: {berth.dev/play-duration: 1m}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 status: {phase: Running, attempt: 1, assignedPod: python-1, assignedPodUID: web-python-1}
 ---
 
@@ -914,43 +931,43 @@ apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: render-news, namespace: web, creationTimestamp: "2025-12-31T23:54:40Z",
   annotations: {berth.dev/play-duration: 15s}}
-spec: {runtime: nodejs}
+spec: {runtime: nodejs, mode: {task: {}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: render-sport, namespace: web, creationTimestamp: "2025-12-31T23:54:45Z",
   annotations: {berth.dev/play-duration: 15s}}
-spec: {runtime: nodejs}
+spec: {runtime: nodejs, mode: {task: {}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: render-weather, namespace: web, creationTimestamp: "2025-12-31T23:54:50Z",
   annotations: {berth.dev/play-duration: 15s}}
-spec: {runtime: nodejs}
+spec: {runtime: nodejs, mode: {task: {}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: render-market, namespace: web, creationTimestamp: "2025-12-31T23:54:55Z",
   annotations: {berth.dev/play-duration: 15s}}
-spec: {runtime: nodejs}
+spec: {runtime: nodejs, mode: {task: {}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: render-opinion, namespace: web, creationTimestamp: "2025-12-31T23:55:00Z",
   annotations: {berth.dev/play-duration: 15s}}
-spec: {runtime: nodejs}
+spec: {runtime: nodejs, mode: {task: {}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: render-archive, namespace: web, creationTimestamp: "2025-12-31T23:55:05Z",
   annotations: {berth.dev/play-duration: 15s}}
-spec: {runtime: nodejs}
+spec: {runtime: nodejs, mode: {task: {}}}
 ---
 # A whole Pod for itself, and each has something on it: waits (InsufficientCapacity).
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: bundle-assets, namespace: web, creationTimestamp: "2025-12-31T23:55:10Z"}
-spec: {runtime: nodejs, resources: {requests: {runs: "3"}}, timeout: 5m}
+spec: {runtime: nodejs, mode: {task: {}}, resources: {requests: {runs: "3"}}, timeout: 5m}
 ---
 # Wants to be with a mailer, and mailers are on Pods of another runtime (UnsatisfiedRunAffinity).
 apiVersion: kruntimes.io/v1alpha1
@@ -958,6 +975,7 @@ kind: Run
 metadata: {name: cdn-warmer, namespace: web, creationTimestamp: "2025-12-31T23:55:15Z"}
 spec:
   runtime: nodejs
+  mode: {task: {}}
   affinity:
     runAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
@@ -967,18 +985,18 @@ spec:
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: mailer-receipts, namespace: web, creationTimestamp: "2025-12-31T23:55:20Z", labels: {app: mailer}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: mailer-alerts, namespace: web, creationTimestamp: "2025-12-31T23:55:25Z", labels: {app: mailer}}
-spec: {runtime: python}
+spec: {runtime: python, mode: {task: {}}}
 ---
 # A runtime without Pods (NoRuntimePods).
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: resize-images, namespace: web, creationTimestamp: "2025-12-31T23:55:30Z"}
-spec: {runtime: rust}
+spec: {runtime: rust, mode: {task: {}}}
 ---
 
 # --- Pods of shop that run --------------------------------------------------------------------------------------------
@@ -1134,7 +1152,7 @@ apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: calibrate, namespace: lab, creationTimestamp: "2025-12-31T23:56:40Z",
   annotations: {berth.dev/play-duration: 10s}}
-spec: {runtime: mpi, resources: {requests: {gpu: "2"}}}
+spec: {runtime: mpi, mode: {task: {}}, resources: {requests: {gpu: "2"}}}
 status: {phase: Running, attempt: 1, assignedPod: mpi-1, assignedPodUID: lab-mpi-1}
 ---
 apiVersion: scheduling.k8s.io/v1beta1
@@ -1148,25 +1166,25 @@ apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: solver-1, namespace: lab, creationTimestamp: "2025-12-31T23:57:00Z",
   annotations: {berth.dev/pod-group-name: solver}}
-spec: {runtime: mpi, resources: {requests: {gpu: "2"}}}
+spec: {runtime: mpi, mode: {task: {}}, resources: {requests: {gpu: "2"}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: solver-2, namespace: lab, creationTimestamp: "2025-12-31T23:57:00Z",
   annotations: {berth.dev/pod-group-name: solver}}
-spec: {runtime: mpi, resources: {requests: {gpu: "2"}}}
+spec: {runtime: mpi, mode: {task: {}}, resources: {requests: {gpu: "2"}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: solver-3, namespace: lab, creationTimestamp: "2025-12-31T23:57:00Z",
   annotations: {berth.dev/pod-group-name: solver}}
-spec: {runtime: mpi, resources: {requests: {gpu: "2"}}}
+spec: {runtime: mpi, mode: {task: {}}, resources: {requests: {gpu: "2"}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: solver-4, namespace: lab, creationTimestamp: "2025-12-31T23:57:00Z",
   annotations: {berth.dev/pod-group-name: solver}}
-spec: {runtime: mpi, resources: {requests: {gpu: "2"}}}
+spec: {runtime: mpi, mode: {task: {}}, resources: {requests: {gpu: "2"}}}
 ---
 
 # --- A gang in namespace studio that preempts. Three crawlers hold the memory of worker-5, which it needs -------------

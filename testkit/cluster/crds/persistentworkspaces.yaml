@@ -29,6 +29,6 @@ spec:
             status:
               type: object
               properties:
-                phase: {type: string, enum: [Pending, Bound, Lost, Released]}
+                phase: {type: string, enum: [Pending, Bound, Lost, Released], default: Pending}
                 boundPod: {type: string}
                 boundPodUID: {type: string}

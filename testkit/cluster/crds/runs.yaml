@@ -1,4 +1,5 @@
-# Runs of kruntimes, as far as placement is concerned: what a test must be refused by the API server is validated.
+# Runs of kruntimes, as far as placement is concerned: the fields that Berth reads or writes, with the rules that
+# kruntimes has for them. tests/cluster/test_kruntimes_crds.py compares the verdicts with those of the real CRD.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -19,9 +20,34 @@ spec:
           properties:
             spec:
               type: object
-              required: [runtime]
+              required: [runtime, mode]
+              x-kubernetes-validations:
+                - rule: self.?runtime == oldSelf.?runtime
+                  message: runtime is immutable
+                - rule: self.?mode == oldSelf.?mode
+                  message: mode is immutable
+                - rule: self.?timeout == oldSelf.?timeout
+                  message: timeout is immutable
+                - rule: self.?retryPolicy == oldSelf.?retryPolicy
+                  message: retryPolicy is immutable
+                - rule: self.?resources == oldSelf.?resources
+                  message: resources is immutable
+                - rule: self.?workspace == oldSelf.?workspace
+                  message: workspace is immutable
+                - rule: self.?affinity == oldSelf.?affinity
+                  message: affinity is immutable
+                - rule: self.?cancelRequested.orValue(false) || !oldSelf.?cancelRequested.orValue(false)
+                  message: a cancellation is final
               properties:
-                runtime: {type: string, minLength: 1, maxLength: 63}
+                runtime: {type: string, minLength: 1, maxLength: 63, pattern: '^[[:alnum:]]([-.\w]*[[:alnum:]])?$'}
+                mode:
+                  type: object
+                  minProperties: 1
+                  maxProperties: 1
+                  properties:
+                    task: &unread {type: object, x-kubernetes-preserve-unknown-fields: true}
+                    function: *unread
+                source: *unread
                 cancelRequested: {type: boolean}
                 timeout: {type: string}
                 resources:
@@ -29,18 +55,20 @@ spec:
                   properties:
                     requests:
                       type: object
-                      additionalProperties: {x-kubernetes-int-or-string: true}
+                      additionalProperties:
+                        x-kubernetes-int-or-string: true
+                        pattern: '^[-+]?(\d+\.?\d*|\.\d+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[.\d]+)?$'
                 workspace:
                   type: object
                   required: [name]
                   properties:
-                    name: {type: string}
-                    kind: {type: string}
-                    apiGroup: {type: string}
+                    name: {type: string, maxLength: 253, pattern: '^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$'}
+                    kind: {type: string, enum: [PersistentWorkspace], default: PersistentWorkspace}
+                    apiGroup: {type: string, enum: [kruntimes.io/v1alpha1], default: kruntimes.io/v1alpha1}
                 retryPolicy:
                   type: object
                   properties:
-                    maxAttempts: {type: integer, minimum: 1}
+                    maxAttempts: {type: integer, minimum: 1, maximum: 100}
                     backoff: {type: string}
                     retryableReasons: {type: array, items: {type: string}}
                 affinity:
@@ -54,10 +82,25 @@ spec:
                           maxItems: 32
                           items: &term
                             type: object
-                            required: [topologyKey]
+                            required: [topologyKey, labelSelector]
                             properties:
-                              topologyKey: {type: string}
-                              labelSelector: {type: object, x-kubernetes-preserve-unknown-fields: true}
+                              topologyKey: {type: string, enum: [kruntimes.io/runtime-pod]}
+                              labelSelector:
+                                type: object
+                                anyOf:  # it may not be empty
+                                  - {required: [matchLabels], properties: {matchLabels: {minProperties: 1}}}
+                                  - {required: [matchExpressions], properties: {matchExpressions: {minItems: 1}}}
+                                properties:
+                                  matchLabels: {type: object, additionalProperties: {type: string}}
+                                  matchExpressions:
+                                    type: array
+                                    items:
+                                      type: object
+                                      required: [key, operator]
+                                      properties:
+                                        key: {type: string}
+                                        operator: {type: string}
+                                        values: {type: array, items: {type: string}}
                         preferredDuringSchedulingIgnoredDuringExecution:
                           type: array
                           maxItems: 32
@@ -73,25 +116,27 @@ spec:
               properties:
                 phase:
                   type: string
-                  enum: ["", Pending, Scheduled, Running, Ready, Succeeded, Failed, Timeout, Cancelled]
+                  default: Pending
+                  enum: [Pending, Scheduled, Running, Ready, Succeeded, Failed, Timeout, Cancelled]
                 assignedPod: {type: string}
                 assignedPodUID: {type: string}
-                attempt: {type: integer, minimum: 1}
+                attempt: {type: integer}
                 message: {type: string, maxLength: 4096}
                 startTime: {type: string, format: date-time}
                 completionTime: {type: string, format: date-time}
                 conditions:
                   type: array
+                  maxItems: 16
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
                   items:
                     type: object
-                    required: [type, status]
+                    required: [type, status, reason, message, lastTransitionTime]
                     # Another component's newer field must survive our writes, so it must be storable.
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       type: {type: string, maxLength: 316}
                       status: {type: string, enum: ["True", "False", Unknown]}
-                      reason: {type: string, maxLength: 1024}
+                      reason: {type: string, maxLength: 1024, pattern: '^[[:alpha:]]([\w,:]*\w)?$'}
                       message: {type: string, maxLength: 32768}
                       lastTransitionTime: {type: string, format: date-time}

@@ -109,7 +109,7 @@ def test_every_word_about_a_run_itself_is_described() -> None:
     words = [row[0] for row in markdown.table(_read(DOCS / "concepts" / "runs.md"), "word", "means", "fix")]
     # Plan returns an error for a group member; the queue reports it as MemberOfGroup.
     faults = {UNSUPPORTED_FIELD, INVALID_AFFINITY, INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE}
-    want = {each.value for each in IneligibleReason} - OF_PODS | faults
+    want = {each.value for each in IneligibleReason} - OF_PODS | faults | {IneligibleReason.OTHER_SCHEDULER.value}
     assert sorted(words) == sorted(want | {MESSAGES.none, WaitReason.RESERVED_FOR_OTHER.value, "MemberOfGroup"})
 
 

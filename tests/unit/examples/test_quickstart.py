@@ -36,8 +36,7 @@ WANT_INELIGIBLE = {
     "data/changed-my-mind": "Cancelled",
     "data/half-a-run": "InvalidResources",
     "data/in-nothing": "InvalidAffinity",
-    "data/workspace-no-name": "InvalidWorkspaceReference",
-    "data/one-per-zone": "UnsupportedField",
+    "data/new-operator": "UnsupportedField",
     **{f"lab/solver-{number}": "MemberOfGroup" for number in range(1, 5)},
 }
 

@@ -90,7 +90,7 @@ async def test_it_tells_where_everything_is_and_why_the_rest_waits() -> None:
     assert "data/gpu-1      runs 1/4, gpu 4/4, memory 48Gi/64Gi   train-llm" in lines
     assert "data/python-8   runs 0/8, memory 0/16Gi               (StaleHeartbeat)" in lines
     assert "web/resize-images       0/0 runtime pods: NoRuntimePods" in lines
-    assert "data/workspace-no-name   spec.workspace.name: a workspace needs a name" in lines
+    assert any(line.startswith("data/half-a-run ") and "spec.resources.requests" in line for line in lines)
     assert "data/etl-orders" not in text, "it is placed"
     assert "more\n" in text, "not all names of a busy Pod fit"
 
@@ -172,7 +172,7 @@ async def test_a_long_list_ends_with_what_was_left_out(monkeypatch: pytest.Monke
         lines = await picture(parts)
     start = next(number for number, line in enumerate(lines) if line.startswith("WAITING RUN"))
     assert lines[start + 1].startswith("data/aggregate-decade ")
-    assert lines[start + 3] == "and 13 more"
+    assert lines[start + 3] == "and 14 more"
     assert "and 21 more" in lines, "Pods"
 
 
