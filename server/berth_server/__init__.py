@@ -24,6 +24,7 @@ Scheduling:
 Everything else:
 
 - `inspection`: lists, explanations, simulations, dumps and replays.
+- `gate`: the dry runs of a Helm upgrade.
 - `kube`: the Kubernetes client, the watches and leader election.
 - `objects`: decoded objects, quantities and selectors.
 - `observability`: logs, metrics and traces.

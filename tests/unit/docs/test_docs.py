@@ -13,7 +13,7 @@ import yaml
 from berth_server.__main__ import serve
 from berth_server.api.errors import Reason
 from berth_server.app.components import build_kinds, groups_of
-from berth_server.app.embedded import helm_rules, routing
+from berth_server.app.embedded import routing
 from berth_server.app.needs import needed_rights
 from berth_server.config.file import Config
 from berth_server.config.file_parser import parse_config
@@ -24,6 +24,7 @@ from berth_server.config.settings import FILE_SETTINGS, Settings
 from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
+from berth_server.gate import rules as gate_rules
 from berth_server.inspection.explain.reason import FitReason
 from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE, MESSAGES
 from berth_server.kinds.run.plugins import PLUGINS
@@ -245,7 +246,7 @@ def test_the_role_for_why_lists_what_a_snapshot_reads() -> None:
     assert {api.name for api in on_demand} == LIMITATIONS.keys()  # whatever is read on demand needs an entry there
     apis = [*(kind.api for kind in followed), *on_demand, routing.POLICIES]
     lists = {(api.group, api.plural, "list") for api in apis}
-    of_gate = {(helm_rules.GROUP, resource, "list") for resource in helm_rules.RESOURCES.values()}
+    of_gate = {(gate_rules.GROUP, resource, "list") for resource in gate_rules.RESOURCES.values()}
     of_cluster_uid = ("", "namespaces", "get")
     assert granted == {*lists, *of_gate, of_cluster_uid}
 

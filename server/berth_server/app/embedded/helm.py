@@ -1,19 +1,15 @@
-"""Tries a Helm upgrade with dry runs, for `berth simulate --helm`.
-
-Helm's own dry run renders the chart, but sends none of its objects. Only the API server can merge and validate them. So
-Berth sends each object as a dry run, and then one Pod of each workload that gets new Pods.
-"""
+"""Connects the gate to a real cluster, for `berth simulate --helm`."""
 
 from collections.abc import Callable, Sequence
 
 from berth.application.helm import HelmRelease
 from berth.application.helm_objects import TriedObject
 from berth_server.api.ports import KubeError
-from berth_server.app.embedded.helm_history import read_last_revision
-from berth_server.app.embedded.helm_pods import PodChecks
-from berth_server.app.embedded.helm_upgrade import HelmUpgrade
 from berth_server.app.embedded.kubernetes import USER_AGENT
 from berth_server.app.errors import StartError
+from berth_server.gate.history import HistoryError, read_last_revision
+from berth_server.gate.pods import PodChecks
+from berth_server.gate.upgrade import HelmUpgrade
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.retrying import RetryingConnection
 from berth_server.kube.dry_run import DryRunClient
@@ -43,7 +39,7 @@ async def try_release(
             last_revision = await read_last_revision(client, release, cluster_name)
             tried_objects = await HelmUpgrade(client, release, last_revision, force=force).run()
             return await PodChecks(client, tried_objects, release.namespace).run()
-    except CredentialsError as error:
+    except (CredentialsError, HistoryError) as error:
         raise StartError(str(error)) from None
     except KubeError as error:
         raise StartError(f"cannot try release {release.name}: {error}; --helm needs the access that Helm has") from None

@@ -9,7 +9,7 @@ from typing import Final
 
 from berth.application.helm_objects import TriedObject
 from berth.application.values import sequence, text
-from berth_server.app.embedded.helm_rules import AdmissionStage
+from berth_server.gate.rules import AdmissionStage
 from berth_server.kube.client.api_errors import status_of
 from berth_server.kube.client.exchange import Response
 

@@ -13,8 +13,8 @@ from typing import Final
 
 from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, put, sequence, text
-from berth_server.app.embedded import helm_messages
-from berth_server.app.embedded.helm_rules import POD_SECURITY_LABEL
+from berth_server.gate import messages
+from berth_server.gate.rules import POD_SECURITY_LABEL
 
 _POLICIES: Final = ("ValidatingAdmissionPolicy", "MutatingAdmissionPolicy")
 _BINDINGS: Final = ("ValidatingAdmissionPolicyBinding", "MutatingAdmissionPolicyBinding")
@@ -47,7 +47,7 @@ def may_lift_refusal(change: TriedObject, message: str, namespace: str) -> bool:
     kind = change.body["kind"]
     if kind in ("LimitRange", "ResourceQuota"):  # the forecast applies the new ones
         is_in_namespace = not change.namespace or change.namespace == namespace
-        return is_in_namespace and helm_messages.is_about_limits(message)
+        return is_in_namespace and messages.is_about_limits(message)
     if kind.startswith("Mutating") and _changes_rules_for_pods(change):  # it may repair the Pod
         return True
     if kind in _POLICIES or kind in _BINDINGS:
@@ -55,8 +55,8 @@ def may_lift_refusal(change: TriedObject, message: str, namespace: str) -> bool:
         return f"'{name}'" in message
     if kind in _WEBHOOK_CONFIGURATIONS:
         is_changed = change.is_dropped or _has_other_rules(change)
-        return is_changed and helm_messages.is_from_webhook_of(change, message)
-    return helm_messages.is_from_pod_security(message) and _changes_security_level(change, namespace)
+        return is_changed and messages.is_from_webhook_of(change, message)
+    return messages.is_from_pod_security(message) and _changes_security_level(change, namespace)
 
 
 def _changes_security_level(change: TriedObject, namespace: str) -> bool:

@@ -21,19 +21,19 @@ from urllib.parse import quote
 from berth.application.helm_needs import required_configuration
 from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, sequence
-from berth_server.app.embedded.helm_changes import changes_among, may_refuse_more_pods
-from berth_server.app.embedded.helm_daemons import daemon_selects_node
-from berth_server.app.embedded.helm_defaults import without_old_defaults
-from berth_server.app.embedded.helm_pod_refusal import RefusedPod
-from berth_server.app.embedded.helm_pod_requests import (
+from berth_server.gate.changes import changes_among, may_refuse_more_pods
+from berth_server.gate.daemons import daemon_selects_node
+from berth_server.gate.defaults import without_old_defaults
+from berth_server.gate.pod_refusal import RefusedPod
+from berth_server.gate.pod_requests import (
     build_first_pod,
     build_stand_in,
     dry_run_pod,
     is_refusal,
     titles_of_new_objects,
 )
-from berth_server.app.embedded.helm_rules import AdmissionStage
-from berth_server.app.embedded.helm_unchecked import GapReporter
+from berth_server.gate.rules import AdmissionStage
+from berth_server.gate.unchecked import GapReporter
 from berth_server.kube.client.about import decode_json_response
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects import admitted_pods

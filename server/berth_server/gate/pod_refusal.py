@@ -22,16 +22,16 @@ from http import HTTPStatus
 from berth.application.helm_needs import NAMED_BY, needs
 from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, get, mapping, pod_count, text
-from berth_server.app.embedded import helm_messages
-from berth_server.app.embedded.helm_changes import changes_among, may_lift_refusal
-from berth_server.app.embedded.helm_pod_requests import (
+from berth_server.gate import messages
+from berth_server.gate.changes import changes_among, may_lift_refusal
+from berth_server.gate.pod_requests import (
     dry_run_pod,
     is_refusal,
     titles_of_new_objects,
     without_resources,
 )
-from berth_server.app.embedded.helm_rules import AdmissionStage
-from berth_server.app.embedded.helm_unchecked import GapReporter
+from berth_server.gate.rules import AdmissionStage
+from berth_server.gate.unchecked import GapReporter
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects.frozen import Frozen
@@ -57,12 +57,12 @@ class RefusedPod(Frozen):
 
     async def interpret(self, response: Response) -> TriedObject:
         """Return the workload with the refusal, doubt or notes that follow from the response. Raises KubeError."""
-        message = helm_messages.message_of(response)
-        if helm_messages.is_missing_right(message):
+        message = messages.message_of(response)
+        if messages.is_missing_right(message):
             return self._report_missing_right()
-        if helm_messages.is_full_quota(message):
+        if messages.is_full_quota(message):
             return await self._report_full_quota()
-        if helm_messages.is_missing_namespace(message, self._namespace):
+        if messages.is_missing_namespace(message, self._namespace):
             return await self._report_new_namespace()
 
         lifting_title = await self._find_lifting_object(message)
@@ -111,8 +111,8 @@ class RefusedPod(Frozen):
         return None
 
     async def _report_lifted_refusal(self, message: str, lifting_title: str) -> TriedObject:
-        hidden_stages = _stages_hidden_by(helm_messages.refusing_stage(message, self.changes))
-        limits_hide_security = AdmissionStage.POD_SECURITY in hidden_stages and helm_messages.is_about_limits(message)
+        hidden_stages = _stages_hidden_by(messages.refusing_stage(message, self.changes))
+        limits_hide_security = AdmissionStage.POD_SECURITY in hidden_stages and messages.is_about_limits(message)
         if limits_hide_security:
             return await self._report_after_asking_pod_security(message, lifting_title, hidden_stages)
         return await self._add_note_and_gap(message, lifting_title, hidden_stages)
@@ -122,7 +122,7 @@ class RefusedPod(Frozen):
     ) -> TriedObject:
         """Send the Pod again without resources, which gets it past the LimitRange. Pod Security ignores resources."""
         retry = await dry_run_pod(self.client, without_resources(self.pod))
-        if is_refusal(retry) and helm_messages.is_from_pod_security(helm_messages.message_of(retry)):
+        if is_refusal(retry) and messages.is_from_pod_security(messages.message_of(retry)):
             # This refusal replaces the lifted one. It does not hide Pod Security, so no third Pod is sent.
             return await self.interpret(retry)
 
@@ -143,13 +143,13 @@ class RefusedPod(Frozen):
     def _has_passed_pod_security(self, response: Response) -> bool:
         if not is_refusal(response):
             return True
-        stage = helm_messages.refusing_stage(helm_messages.message_of(response), self.changes)
+        stage = messages.refusing_stage(messages.message_of(response), self.changes)
         return stage > AdmissionStage.POD_SECURITY
 
     def _report_lasting_refusal(self, message: str, code: int) -> TriedObject:
         problem = _describe_refusal(message)
         # A policy may have refused only the stand-in. Pod Security would refuse the real Pod too.
-        if self.is_stand_in and not helm_messages.is_from_pod_security(message):
+        if self.is_stand_in and not messages.is_from_pod_security(message):
             return self.workload.with_doubt(f"without the release's new ServiceAccount or class, {problem}")
 
         may_be_unreachable_webhook = code == HTTPStatus.INTERNAL_SERVER_ERROR
@@ -180,14 +180,14 @@ class RefusedPod(Frozen):
         if not change.is_new or not is_account_or_class:
             return False
         # Pod Security never misses an object, but its message may have the same name, as that of a container.
-        if helm_messages.is_from_pod_security(problem):
+        if messages.is_from_pod_security(problem):
             return False
         name = text(change.body, "metadata", "name")
         return name in problem and needs(self.workload.body, change.body, self._namespace)
 
 
 def _describe_refusal(message: str) -> str:
-    return f"the API server refuses its Pods: {helm_messages.without_pod_name(message)}"
+    return f"the API server refuses its Pods: {messages.without_pod_name(message)}"
 
 
 def _stages_hidden_by(refusing_stage: AdmissionStage) -> list[AdmissionStage]:

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, mapping, sequence, text
-from berth_server.app.embedded.helm_rules import POD_SECURITY_LABEL, AdmissionStage, ClusterRules, Rule, Write
+from berth_server.gate.rules import POD_SECURITY_LABEL, AdmissionStage, ClusterRules, Rule, Write
 from berth_server.kube.dry_run import DryRunClient
 
 _NAME_LABEL: Final = "kubernetes.io/metadata.name"

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from berth.application.values import put
-from berth_server.app.embedded.helm_rules import RESOURCES
+from berth_server.gate.rules import RESOURCES
 from berth_server.kube.client.exchange import Response
 from berth_server.objects.admitted_pods import admitted_spec
 from testkit.fakes.helm import HelmCluster, app, failure, refusing, revision, thing

@@ -15,24 +15,27 @@ import msgspec
 
 from berth.application.helm import HelmRelease
 from berth.application.values import JSON, mapping, sequence, text
-from berth_server.app.errors import StartError
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects.timestamps import micros
 
 _ONLY_SECRETS: Final = "--helm supports only HELM_DRIVER=secret; with another driver, use helm template and --update"
 
 
+class HistoryError(Exception):
+    """The release's history is unreadable, or is not the one that Helm saw. The message is for the user."""
+
+
 async def read_last_revision(client: DryRunClient, release: HelmRelease, cluster: str) -> HelmRelease | None:
     """Return the revision from which Helm upgrades: the deployed one, or else the newest. None for an install.
 
     `release` is the output of Helm's dry run, so its version is the revision that Helm would create. `cluster` names
-    the cluster for messages. Raises StartError if the cluster's history is not the one that Helm saw.
+    the cluster for messages. Raises HistoryError if the cluster's history is not the one that Helm saw.
     """
     if release.version == 1:
         await _check_not_installed(client, release, cluster)
         return None
     if not _helm_uses_secrets():
-        raise StartError(_ONLY_SECRETS)
+        raise HistoryError(_ONLY_SECRETS)
 
     statuses = await _list_statuses_by_version(client, release)
     _check_newest_version(statuses, release, cluster)
@@ -43,7 +46,7 @@ async def read_last_revision(client: DryRunClient, release: HelmRelease, cluster
 
     _check_same_installation(last, release, cluster)
     if release.is_server_side and not last.is_server_side:
-        raise StartError("a dry run cannot switch a release to server-side apply; leave out --server-side")
+        raise HistoryError("a dry run cannot switch a release to server-side apply; leave out --server-side")
     return last
 
 
@@ -85,7 +88,7 @@ async def _check_not_installed(client: DryRunClient, release: HelmRelease, clust
 def _check_newest_version(statuses: dict[int, str], release: HelmRelease, cluster: str) -> None:
     if not statuses:
         error = _wrong_cluster_error(release, cluster, "has no Secret")
-        raise StartError(f"{error}. {_ONLY_SECRETS}")
+        raise HistoryError(f"{error}. {_ONLY_SECRETS}")
     newest = max(statuses)
     seen_by_helm = release.version - 1
     if newest != seen_by_helm:
@@ -99,9 +102,9 @@ def _check_same_installation(last: HelmRelease, release: HelmRelease, cluster: s
         raise _wrong_cluster_error(release, cluster, difference)
 
 
-def _wrong_cluster_error(release: HelmRelease, cluster: str, difference: str) -> StartError:
+def _wrong_cluster_error(release: HelmRelease, cluster: str, difference: str) -> HistoryError:
     fix = "give Berth the context of Helm with --context, and use a fresh dry run"
-    return StartError(f"in {cluster}, release {release.namespace}/{release.name} {difference}; {fix}")
+    return HistoryError(f"in {cluster}, release {release.namespace}/{release.name} {difference}; {fix}")
 
 
 def _decode_revision(secret: JSON) -> HelmRelease:
@@ -111,4 +114,6 @@ def _decode_revision(secret: JSON) -> HelmRelease:
         return msgspec.json.decode(gzip.decompress(packed), type=HelmRelease)
     except (ValueError, OSError, EOFError, zlib.error, msgspec.DecodeError):
         name = f"{text(secret, 'metadata', 'namespace')}/{text(secret, 'metadata', 'name')}"
-        raise StartError(f"Secret {name}: data.release is no readable Helm release; restore it from a backup") from None
+        raise HistoryError(
+            f"Secret {name}: data.release is no readable Helm release; restore it from a backup"
+        ) from None

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from berth.application.helm import HelmRelease
 from berth.application.helm_objects import HOOK, TriedObject
 from berth.application.values import JSON, api_group, put, sequence, text
-from berth_server.app.embedded.helm_responses import (
+from berth_server.gate.responses import (
     INVALID_CODES,
     NOT_ADMITTED_CODES,
     add_warnings,
