@@ -125,6 +125,10 @@ async def test_every_reason_and_event(reason: str, objects: list[dict[str, Any]]
         await EVENTS[event](harness)
     harness.pump()
     hints = {cure for word in row.reasons for cure in engine.profile.hints.get(word, {ADDED})}
+    if row.reasons != ("NoRuntimePods",):  # the loss of a Pod changes the Run's message
+        hints |= {
+            QueueingHint(kind, Scope.POOL) for kind in (ChangeKind.CANDIDATE_UNAVAILABLE, ChangeKind.CANDIDATE_REMOVED)
+        }
     wants = [each for each in listening.told if _reaches(each, row.key.pool, hints)]
     assert (queue.state_of("ns/a") is not KeyState.UNSCHEDULABLE) is bool(wants), (listening.told, row.reasons)
 

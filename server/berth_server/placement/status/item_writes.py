@@ -1,8 +1,9 @@
 """Remembers the status that each pending item should show, until the reconciler has written it.
 
 An urgent change goes before other texts, and waits only a second after the item's last write. Any other message is
-written at most once a minute per item. Much can happen during that time: the item may be reserved or bound. So before
-each try, `needed_write` checks that the status is still true and still new.
+written at most once a minute per item, unless a Runtime Pod has become unavailable or available. Much can happen during
+that time: the item may be reserved or bound. So before each try,
+`needed_write` checks that the status is still true and still new.
 """
 
 from dataclasses import replace
@@ -64,6 +65,9 @@ class ItemStatusWrites:
         """Write the item's wanted status once the pause after its last message is over."""
         if self._comparer.is_urgent(item, self.wanted[item.uid]):
             lane = Lane.CONDITION
+            pause = _URGENT_PAUSE_SECONDS
+        elif self._comparer.reports_other_availability(item, self.wanted[item.uid]):
+            lane = Lane.STATUS  # one unready Pod can change thousands of messages, which must not delay a first one
             pause = _URGENT_PAUSE_SECONDS
         else:
             lane = Lane.STATUS

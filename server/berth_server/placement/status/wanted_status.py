@@ -82,15 +82,12 @@ class StatusComparer:
         if _CLAIM_NOT_FOUND in item.message and _CLAIM_NOT_FOUND not in wanted.message:
             return True
 
-        if self._reports_other_availability(item, wanted):
-            return True
-
         # The ending NO_CALLER tells a new leader that no caller waits in line for the item.
         shows_no_caller = item.message.endswith(NO_CALLER)
         will_show_no_caller = self.full_message(item, wanted).endswith(NO_CALLER)
         return shows_no_caller != will_show_no_caller
 
-    def _reports_other_availability(self, item: Item, wanted: WantedStatus) -> bool:
+    def reports_other_availability(self, item: Item, wanted: WantedStatus) -> bool:
         """Whether a reason such as RuntimePodNotReady has come or gone, for a kind that shows this at once."""
         messages = self._reader.kind(item).messages
         if not messages.follows_availability:

@@ -71,8 +71,8 @@ async def test_once_a_minute() -> None:
     harness = await Harness(run("a", requests={"gpu": 1}), FULL).start()
     await quiet(harness)
     first = harness.item("a").message
-    for change in ({"gpu": 0}, {"gpu": "x"}):
-        await harness.set_capacity("p1", "ns", **change)
+    for name in ("p2", "p3"):
+        harness.put(runtime_pod(name, capacity={"gpu": 0}))
         harness.pump()
         await harness.advance(11.0)
         await quiet(harness)
@@ -81,19 +81,18 @@ async def test_once_a_minute() -> None:
     await harness.advance(60.0)
     await quiet(harness)
     assert harness.store.written == written + 1
-    assert harness.item("a").message == "0/1 runtime pods: 1 InvalidCapacity"
+    assert harness.item("a").message == "0/3 runtime pods: 2 InsufficientCapacity, 1 ResourceNotAdvertised"
 
 
 async def test_no_message_over_an_assignment() -> None:
     """A message that is due when its Run is reserved or bound is not sent."""
-    harness = await Harness(run("a"), FULL).start()
+    harness = await Harness(run("a", requests={"gpu": 1}), FULL).start()
     await quiet(harness)
     written = harness.store.written
-    await harness.set_ready("p1", "False")
+    await harness.set_capacity("p1", "ns", gpu=1)
     harness.pump()
     await harness.advance(11.0)
     await quiet(harness)
-    await harness.set_ready("p1")
     await harness.set_capacity("p1", "ns", runs=1)
     harness.pump()
     await harness.plan("a", owner="client", hold=120.0)
