@@ -22,19 +22,19 @@ spec:
               type: object
               required: [runtime, mode]
               x-kubernetes-validations:
-                - rule: self.?runtime == oldSelf.?runtime
+                - rule: 'has(self.runtime) ? has(oldSelf.runtime) && self.runtime == oldSelf.runtime : !has(oldSelf.runtime)'
                   message: runtime is immutable
-                - rule: self.?mode == oldSelf.?mode
+                - rule: 'has(self.mode) ? has(oldSelf.mode) && self.mode == oldSelf.mode : !has(oldSelf.mode)'
                   message: mode is immutable
-                - rule: self.?timeout == oldSelf.?timeout
+                - rule: 'has(self.timeout) ? has(oldSelf.timeout) && self.timeout == oldSelf.timeout : !has(oldSelf.timeout)'
                   message: timeout is immutable
-                - rule: self.?retryPolicy == oldSelf.?retryPolicy
+                - rule: 'has(self.retryPolicy) ? has(oldSelf.retryPolicy) && self.retryPolicy == oldSelf.retryPolicy : !has(oldSelf.retryPolicy)'
                   message: retryPolicy is immutable
-                - rule: self.?resources == oldSelf.?resources
+                - rule: 'has(self.resources) ? has(oldSelf.resources) && self.resources == oldSelf.resources : !has(oldSelf.resources)'
                   message: resources is immutable
-                - rule: self.?workspace == oldSelf.?workspace
+                - rule: 'has(self.workspace) ? has(oldSelf.workspace) && self.workspace == oldSelf.workspace : !has(oldSelf.workspace)'
                   message: workspace is immutable
-                - rule: self.?affinity == oldSelf.?affinity
+                - rule: 'has(self.affinity) ? has(oldSelf.affinity) && self.affinity == oldSelf.affinity : !has(oldSelf.affinity)'
                   message: affinity is immutable
                 - rule: self.?cancelRequested.orValue(false) || !oldSelf.?cancelRequested.orValue(false)
                   message: a cancellation is final
