@@ -5,6 +5,7 @@ In the order in which a call meets them:
 - `callers`: the identity of the current caller.
 - `access`: authenticates a caller, and checks one right.
 - `review_cache`: caches the API server's answers for `access`.
+- `rechecks`: ends an open call whose caller has lost its access.
 - `rate_limiter`: limits the calls per second of each caller.
 - `audit`: logs each write that a caller requests.
 - `rights`: the RBAC verbs and resources.

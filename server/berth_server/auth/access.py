@@ -5,10 +5,12 @@ A caller on a Unix socket is trusted, because the file mode controls access. Oth
 
 import hashlib
 from collections.abc import Mapping
+from functools import partial
 from typing import Final, NamedTuple, Protocol
 
-from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.errors import PASSING, PlacementError, Reason
 from berth_server.auth.callers import CERTIFICATE, UNIX_IDENTITY, USER, Caller, calling
+from berth_server.auth.rechecks import used_rights
 from berth_server.auth.review_cache import ReviewCache
 from berth_server.objects.access import API_GROUP, Right, User
 from berth_server.objects.clock import Clock
@@ -74,15 +76,27 @@ class Authenticator:
         return caller
 
     async def _remote_caller(self, peer: str, token: str, stale_seconds: float) -> Caller:
-        user = None
-        if token:
-            key = hashlib.sha256(token.encode()).digest()  # the cache must not hold tokens
-            user = await self._users.ask(key, lambda: self._reviewer.authenticate(token), stale_seconds=stale_seconds)
-        elif peer.startswith(CERTIFICATE):
-            user = self._certificates.get(peer.removeprefix(CERTIFICATE))
+        user = await self._find_user(peer, token, stale_seconds, is_recheck=False)
         if user is None:
             raise PlacementError(Reason.UNAUTHENTICATED, self._refusal)
-        return Caller(USER + user.name, user)
+
+        async def recheck() -> None:
+            if await self._find_user(peer, token, stale_seconds, is_recheck=True) != user:
+                # The token may only have expired during a long wait. The caller then has a newer one.
+                message = "The token of this call is no longer valid. Repeat the call with a current token."
+                raise PlacementError(Reason.UNAUTHENTICATED, message, metadata={PASSING: "true"})
+
+        return Caller(USER + user.name, user, recheck)
+
+    async def _find_user(self, peer: str, token: str, stale_seconds: float, *, is_recheck: bool) -> User | None:
+        if token:
+            key = hashlib.sha256(token.encode()).digest()  # the cache must not hold tokens
+            return await self._users.ask(
+                key, lambda: self._reviewer.authenticate(token), stale_seconds=stale_seconds, is_recheck=is_recheck
+            )
+        if peer.startswith(CERTIFICATE):
+            return self._certificates.get(peer.removeprefix(CERTIFICATE))
+        return None
 
 
 class Authorizer:
@@ -97,7 +111,15 @@ class Authorizer:
         user = _current_user()
         if user is None:  # a trusted caller
             return
-        if not await self.allows(right, is_renewal=is_renewal):
+        await self._require(user, right, is_renewal=is_renewal)
+
+        # A renewal does not wait, and a denial in one namespace must not end a whole batch.
+        rights_of_call = used_rights.get()
+        if rights_of_call is not None and not is_renewal:
+            rights_of_call[right] = partial(self._require, user, right, is_recheck=True)
+
+    async def _require(self, user: User, right: Right, *, is_renewal: bool = False, is_recheck: bool = False) -> None:
+        if not await self._has_right(user, right, is_renewal=is_renewal, is_recheck=is_recheck):
             raise PlacementError(
                 Reason.PERMISSION_DENIED,
                 f'{right.resource}.{API_GROUP} is forbidden: User "{user.name}" cannot {right}',
@@ -109,9 +131,15 @@ class Authorizer:
         user = _current_user()
         if user is None:
             return True
+        return await self._has_right(user, right, is_renewal=is_renewal, is_recheck=False)
+
+    async def _has_right(self, user: User, right: Right, *, is_renewal: bool, is_recheck: bool) -> bool:
         stale_seconds = STALE_SECONDS if is_renewal or right.verb in _READS else 0.0
         return await self._rights.ask(
-            (user, right), lambda: self._reviewer.allows(user, right), stale_seconds=stale_seconds
+            (user, right),
+            lambda: self._reviewer.allows(user, right),
+            stale_seconds=stale_seconds,
+            is_recheck=is_recheck,
         )
 
 

@@ -4,6 +4,7 @@ An identity is `unix` on a Unix socket, `user:NAME` if the caller is a Kubernete
 certificate, and otherwise `local`.
 """
 
+from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from typing import Final
 
@@ -14,6 +15,8 @@ UNIX_IDENTITY: Final = "unix"
 LOCAL_IDENTITY: Final = "local"
 CERTIFICATE: Final = "cert:"
 USER: Final = "user:"
+Recheck = Callable[[], Awaitable[None]]
+"""Repeats a check for a call that is still open. Raises PlacementError if the call must end."""
 
 
 class Caller(Frozen):
@@ -21,6 +24,8 @@ class Caller(Frozen):
 
     identity: str
     user: User | None = None
+    recheck: Recheck | None = None
+    """Checks the identity again. None for a trusted caller."""
 
 
 calling: Final[ContextVar[Caller | None]] = ContextVar("calling", default=None)

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Hashable
 from typing import Final, Generic, TypeVar
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.ports import KubeError
+from berth_server.api.ports import KubeError, NotFoundError, RefusedError
 from berth_server.objects.clock import Clock
 from berth_server.objects.frozen import Frozen
 from berth_server.observability.logging import Log
@@ -23,6 +23,10 @@ MAX_PENDING: Final = 256
 """The most requests that are in flight or wait for a slot. A lookup beyond that fails at once."""
 RETRY_SECONDS: Final = 1.0
 """The pause after a failed request. Lookups fail at once during it, instead of each waiting for the API server."""
+RECHECK_SECONDS: Final = 1.0
+"""How often an open call looks up its reviews again."""
+_AHEAD_SECONDS: Final = RECHECK_SECONDS + 3.0
+"""How long before its expiry the review of an open call is repeated. A request may take 3 s."""
 Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
 
@@ -55,21 +59,40 @@ class ReviewCache(Generic[Key, Value]):
         self._request_slots = asyncio.Semaphore(MAX_IN_FLIGHT)
         self._last_failure: _FailedReview | None = None
 
-    async def ask(self, key: Key, send_review: Callable[[], Awaitable[Value]], *, stale_seconds: float = 0.0) -> Value:
+    async def ask(
+        self,
+        key: Key,
+        send_review: Callable[[], Awaitable[Value]],
+        *,
+        stale_seconds: float = 0.0,
+        is_recheck: bool = False,
+    ) -> Value:
         """Return the cached review, or call `send_review` if it is missing or has expired.
 
-        If `send_review` fails, return a review up to `stale_seconds` old, or raise PlacementError ACCESS_UNKNOWN.
+        While the API server is unavailable, return a review up to `stale_seconds` old. Without a review, raise
+        PlacementError ACCESS_UNKNOWN. A recheck asks early, because its call goes on during the request.
         """
-        cached = self._cached_within(key, self._fresh_seconds)
+        seconds_ahead = _AHEAD_SECONDS if is_recheck else 0.0
+        cached = self._cached_within(key, self._fresh_seconds - seconds_ahead)
         if cached is not None:
             return cached.verdict
         try:
             return await self._request_or_join(key, send_review)
         except KubeError as error:
-            expired = self._cached_within(key, stale_seconds)
-            if expired is None:
+            # After an early request, the last review may still last until the next recheck.
+            cached = self._cached_within(key, self._fresh_seconds - RECHECK_SECONDS)
+            if cached is None and self._is_api_server_unavailable():
+                cached = self._cached_within(key, stale_seconds)
+            if cached is None:
                 raise self._unavailable(error) from None
-            return expired.verdict
+            return cached.verdict
+
+    def _is_api_server_unavailable(self) -> bool:
+        """Whether the last request has met an outage. A 403 is none, and neither is a flood of pending requests."""
+        if self._last_failure is None:
+            return False
+        error = self._last_failure.error
+        return error.is_unreachable or not isinstance(error, RefusedError | NotFoundError)
 
     def _unavailable(self, error: KubeError) -> PlacementError:
         """Return the error for the caller. Log the API server's error, unless it repeats the one logged last."""
@@ -78,9 +101,8 @@ class ReviewCache(Generic[Key, Value]):
             self._log.warning(
                 "cannot review callers: check that Berth has the ClusterRole system:auth-delegator", reason=str(error)
             )
-        return PlacementError(
-            Reason.ACCESS_UNKNOWN, "Cannot authorize the call: the API server is unavailable. Try again."
-        )
+        problem = "is unavailable" if self._is_api_server_unavailable() else "has not reviewed the caller"
+        return PlacementError(Reason.ACCESS_UNKNOWN, f"Cannot authorize the call: the API server {problem}. Try again.")
 
     async def _request_or_join(self, key: Key, send_review: Callable[[], Awaitable[Value]]) -> Value:
         request = self._pending.get(key)
@@ -105,6 +127,7 @@ class ReviewCache(Generic[Key, Value]):
             # Count the TTL from the request, not from the response.
             requested_at = self._clock.monotonic()
             verdict = await send_review()
+        self._last_failure = None
         self._known[key] = _CachedReview(verdict, requested_at)
         self._known.move_to_end(key)
         while len(self._known) > MAX_ENTRIES:

@@ -7,6 +7,7 @@ A unary call passes these steps, from the outside in:
 3. The caller is authenticated, and the caller's rate limit is applied.
 4. The call takes a slot of its concurrency limit, and a read waits for the `ReadThrottle`.
 5. The request is decoded, and the servicer runs. After NOT_LEADER, a standby tries to forward the call.
+   If the caller loses its access meanwhile, `auth.rechecks` ends the call.
 
 Each handler is wrapped once, and the wrapper is reused. A gRPC interceptor would wrap the handler again for every call,
 which would add a third to the cost of a call.
@@ -28,6 +29,7 @@ import grpc.aio
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.auth.access import Authenticator
 from berth_server.auth.rate_limiter import RateLimiter
+from berth_server.auth.rechecks import run_while_allowed
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc.admission import CallLimiter
@@ -189,7 +191,7 @@ class CallGuard:
                 await self.read_throttle.wait_or_reject()
             elif method.path == SERVER_INFO:
                 await self.read_throttle.wait()
-            return await self._respond_or_forward(method, request, context)
+            return await run_while_allowed(self._respond_or_forward(method, request, context), self._deadlines.clock)
 
     async def _respond_or_forward(self, method: _GuardedMethod, request: Any, context: Context) -> Any:
         """Run the servicer. If only the leader can respond, try to get the response from the leader."""
@@ -209,7 +211,8 @@ class CallGuard:
         """Serve a stream. It has no default deadline, but `drain` ends it."""
         await self._check_caller(method, request, context)
         with method.concurrency_limit:
-            await self._long_lived_calls.run(self._forward_or_stream(method, request, context))
+            stream = self._forward_or_stream(method, request, context)
+            await self._long_lived_calls.run(run_while_allowed(stream, self._deadlines.clock))
 
     async def _forward_or_stream(self, method: _GuardedMethod, request: Any, context: Context) -> None:
         # Each of Berth's streams is about the leader's state, so a standby forwards it without trying it first.

@@ -75,7 +75,7 @@ class RemotePlacing(Placing):
     async def _back_off_or_raise(self, error: berth.BerthError, earlier_failures: int) -> None:
         """Pause after a failed Pop. Raises PlacementError if a retry cannot help."""
         failure = _as_placement_error(error)
-        if failure.reason in _PERMANENT:
+        if failure.reason in _PERMANENT and not error.passing:
             raise failure from None
 
         if earlier_failures == 0:

@@ -24,6 +24,7 @@ from typing import Final
 from berth.v1 import queue_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import Service
+from berth_server.auth.rechecks import run_while_allowed
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
 from berth_server.rpc.stream.backlog import CallBacklog
@@ -199,7 +200,7 @@ class StreamSession:
         try:
             with self._rules.admission:
                 await call.wait_for_turn(self._rules.read_throttle)
-                call.result = await self._verbs[call.verb].execute(call.request)
+                call.result = await run_while_allowed(self._verbs[call.verb].execute(call.request), self._clock)
         except Exception as error:  # noqa: BLE001 - see Call.fail
             call.fail(error)
             return
