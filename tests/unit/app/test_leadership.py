@@ -16,6 +16,7 @@ from berth_server.kube.election.election import Election, LeaderState, LeaseReco
 from berth_server.kube.election.elector import Elector
 from berth_server.objects.followed import Absence
 from berth_server.placement.context.ingest import OPTIONAL_SECONDS
+from berth_server.state.reservation_records import State
 from testkit.builders import run, runtime_pod
 from testkit.fakes.clock import rest
 from testkit.fakes.lease import FakeLease
@@ -225,7 +226,8 @@ async def test_a_replica_never_redirects_to_itself(address, want) -> None:
     assert raised.value.reason is want
 
 
-async def test_a_lease_is_kept_while_a_write_may_still_land() -> None:
+@pytest.mark.parametrize("has_timed_out", [False, True], ids=["in flight", "of unknown outcome"])
+async def test_a_lease_is_kept_while_a_write_may_still_land(has_timed_out) -> None:
     """The Lease is left to expire instead, which takes longer than any write."""
     harness, store = await started()
     await harness.delete("Run", "a")
@@ -237,6 +239,11 @@ async def test_a_lease_is_kept_while_a_write_may_still_land() -> None:
         reservation = await harness.reserve("b")
         binding = asyncio.create_task(harness.bind(reservation.id))
         await rest()
+        if has_timed_out:
+            harness.store.read_failures = [UnavailableError("away")] * 10
+            harness.store.lose(harness.store.writes[0])
+            await rest()
+        assert [held.state for held in harness.reservations] == [State.UNCONFIRMED if has_timed_out else State.BINDING]
         await candidacy.release(harness.service)
         assert lease.record is not None
         assert lease.record.holder == "me"

@@ -65,10 +65,12 @@ class _ElectionLog:
         self._last_error = ""
         self._log.answered("Lease")
 
-    def record_error(self, error: KubeError) -> None:
+    def record_error(self, error: KubeError, *, is_last_try: bool) -> None:
         reason = str(error)
         if is_outage(error):
-            self._log.unanswered("Lease", reason)
+            # The renew deadline cuts the last try short. After refusals, such as a 401, that is no sign of an outage.
+            if not (is_last_try and self._last_error):
+                self._log.unanswered("Lease", reason)
             return
         self._log.answered("Lease")
         if reason != self._last_error and not self._log.in_outage:
@@ -257,9 +259,9 @@ class Elector:
     def _handle_failure(self, error: KubeError) -> float:
         """Log the error unless it repeats, and return the retry delay, which never passes the renew deadline."""
         self._has_current_lease = False
-        self._log.record_error(error)
         retry_delay = self.election.timing.again
         seconds_left = self.election.request_timeout(self._clock.monotonic())
+        self._log.record_error(error, is_last_try=seconds_left < retry_delay)
         return min(retry_delay, seconds_left)
 
     async def _read(self) -> LeaseRecord | None:

@@ -51,6 +51,8 @@ class ResourceEndpoint:
         self._silence = silence
         self.older: OlderApi | None = None
         """How an older cluster serves the resource, or None if the cluster serves it as Berth declares it."""
+        self.is_inside_event = False
+        """Whether the latest watch has delivered only a part of its last event."""
 
     # --- discovery ------------------------------------------------------------------------------------------------
 
@@ -128,6 +130,7 @@ class ResourceEndpoint:
             await _raise_for_status(response)
             if feeds_view:
                 self._health.record_success()
+                self.is_inside_event = False
 
             splitter = LineSplitter()
             yield_to_other_tasks = ShortSteps(self._clock)
@@ -140,6 +143,8 @@ class ResourceEndpoint:
                 for line in splitter.feed(chunk):
                     yield event_of(self._kind, line, self._decoder)
                     await yield_to_other_tasks()  # `readany` never yields while it has data
+                if feeds_view:
+                    self.is_inside_event = splitter.has_unfinished_line
 
                 # `moderation` is in seconds: both the gap below which a watch is busy, and the length of its pause.
                 is_busy = arrived_at - previous_chunk_done_at < self._followed.moderation

@@ -12,6 +12,9 @@ A restore of etcd from a backup takes the versions back. A watch that resumed at
 at 700 would miss the next changes. So before it resumes, the informer compares its version with the API server's,
 unless the last watch has advanced and has run until its timeout.
 
+An HTTP 200 does not prove that a watch works. For example, a damaged record in etcd ends every watch from before it
+with an error. A watch that fails without advancing does not make the data younger, and a second one causes a new list.
+
 The last section serves code that waits for the watch to catch up, such as a new leader. It finds the version that the
 watch must reach, with requests of its own that do not disturb the watch.
 """
@@ -72,6 +75,8 @@ class Informer:
         self._metrics = metrics
         self._monotonic = clock.monotonic
         self._backoff = RequestBackoff()
+        self._has_failed_without_advancing = False
+        """Whether that is true of the last watch that the API server has accepted."""
         self._health = ResourceHealth(followed, log, clock)
         self._endpoint = ResourceEndpoint(followed, decoder, connection, self._health, clock, silence)
         metrics.watch_last_event_age[followed.kind].set_function(self.age)
@@ -142,8 +147,8 @@ class Informer:
     async def watch(self, since: int) -> AsyncIterator[WatchEvent]:
         """Yield all changes after `since`, over any number of watches.
 
-        Raises GoneError when the server no longer has those changes, or when the resource becomes absent or stops being
-        absent.
+        Raises GoneError when the server no longer has those changes or fails to send them, or when the resource becomes
+        absent or stops being absent.
         """
         if self._health.absence:
             await self._poll_while_absent()
@@ -155,6 +160,7 @@ class Informer:
             await self._wait_out(self._backoff)
             opened_at = self._monotonic()
             version_at_open = version
+            data_at_open = self._health.last_data_at
             try:
                 if must_check_for_restore:
                     await self._check_can_resume(version)
@@ -170,12 +176,27 @@ class Informer:
                 raise
             except KubeError as error:
                 must_check_for_restore = True
-                self._record_watch_end("error", error, opened_at)
+                has_failed = self._record_watch_end("error", error, opened_at)
             else:
                 # Only a watch that has advanced and has run until its timeout proves that etcd was not restored.
                 ran_normally = version > version_at_open and self._monotonic() - opened_at >= _FULL_WATCH_SECONDS
                 must_check_for_restore = not ran_normally
-                self._record_watch_end("closed", None, opened_at)
+                has_failed = self._record_watch_end("closed", None, opened_at)
+
+            self._record_progress(data_at_open, is_stuck=has_failed and version == version_at_open)
+
+    def _record_progress(self, data_at_open: float, *, is_stuck: bool) -> None:
+        """Restore the age from before a watch that has failed without advancing. Raises GoneError if that repeats."""
+        if not is_stuck:
+            self._has_failed_without_advancing = False
+            return
+        if self._health.last_data_at == data_at_open:
+            return  # the API server has not accepted the watch, as in an outage
+
+        self._health.last_data_at = data_at_open
+        if self._has_failed_without_advancing:
+            raise GoneError(f"the watches of {self._followed.api.resource} fail without advancing")
+        self._has_failed_without_advancing = True
 
     async def _poll_while_absent(self) -> None:
         """Poll until the resource is available, or absent for another reason. The interval grows to ten seconds."""
@@ -213,8 +234,8 @@ class Informer:
         if newest < version:
             raise GoneError(f"the API server is at version {newest}, older than {version}, which was seen")
 
-    def _record_watch_end(self, metric_label: str, error: KubeError | None, opened_at: float) -> None:
-        """Count the end of a watch, and set the backoff for the next one."""
+    def _record_watch_end(self, metric_label: str, error: KubeError | None, opened_at: float) -> bool:
+        """Count the end of a watch, and set the backoff for the next one. Return whether the watch has failed."""
         self._metrics.watch_restarts[self._kind, metric_label].inc()
 
         now = self._monotonic()
@@ -224,10 +245,12 @@ class Informer:
         was_cut_while_idle = has_worked and isinstance(error, DisconnectedError)
         if error is None or was_cut_while_idle:
             self._backoff.record_closed_watch(now, chance=random_chance(), lived=lived)
-        elif isinstance(error, GoneError):
+            return not has_worked or self._endpoint.is_inside_event
+        if isinstance(error, GoneError):
             self._backoff.record_expired_version(now, chance=random_chance(), lived=lived)  # normal, so not logged
         else:
             self._record_failure(error, lived=lived)
+        return True
 
     # --- how far a watch must catch up ----------------------------------------------------------------------------
 

@@ -50,6 +50,11 @@ class LineSplitter:
         """The pieces of the line that the next chunk continues."""
         self._unfinished_bytes = 0
 
+    @property
+    def has_unfinished_line(self) -> bool:
+        """Whether the last chunk has ended inside a line."""
+        return bool(self._unfinished_line)
+
     def feed(self, chunk: bytes) -> Iterator[bytes]:
         """Yield the complete, non-empty lines without their line ends.
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from berth_server.api.ports import ConflictError, KubeError, NotFoundError
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError, RefusedError
 from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
 from berth_server.kube.election.elector import Elector
 from berth_server.objects.lease_timing import Timing
@@ -259,3 +259,16 @@ async def test_the_renew_deadline_decides_which_outage_ends_a_leader(timing, out
     assert (first.leads, second.leads) == (want_leads, not want_leads)
     await first.kill()
     await second.kill()
+
+
+@pytest.mark.parametrize("latency", [0.01, 0.2])
+async def test_a_refused_leader_logs_no_outage_when_its_last_try_runs_out_of_time(latency):
+    lease, clock = FakeLease(), FakeClock()
+    first = Replica("a", lease, clock)
+    await clock.run_for(1)
+    first.way.there = latency
+    lease.refuses = RefusedError("Unauthorized (401)", code=401, reason="Unauthorized")
+    await clock.run_for(20)
+    assert not first.leads
+    assert [event for event, _ in first.log.lines] == ["cannot read or write the lease"]
+    await first.kill()

@@ -165,6 +165,7 @@ async def test_an_idle_timeout_causes_no_warning_and_no_backoff(monkeypatch, wat
     following = asyncio.ensure_future(anext(informer.watch(SEEN)))
     await clock.run_for(5 * watch.lives)
     following.cancel()
+    await asyncio.gather(following, return_exceptions=True)
     has_backed_off = server.asked.count(str(SEEN)) < 6
     assert (bool(log.lines), has_backed_off) == (want_warning, want_warning)
 
@@ -180,3 +181,42 @@ async def test_a_busy_watch_yields_by_elapsed_time(cost, want_yields):
             asyncio.get_running_loop().call_soon(turns.append, None)
             clock.advance(cost)
     assert len(seen) - 1 == want_yields
+
+
+ERROR = b'{"type":"ERROR","object":{"code":500}}\n'
+FAILING = Watch([ERROR])
+
+
+@pytest.mark.parametrize(
+    ("watches", "want_list"),
+    [
+        pytest.param([FAILING] * 2, True, id="an error"),
+        pytest.param([Watch([bookmark(SEEN), ERROR])] * 2, True, id="an error after an old bookmark"),
+        pytest.param([Watch([b"<html>\n"])] * 2, True, id="no event"),
+        pytest.param([Watch(lives=0.1)] * 2, True, id="closed at once"),
+        pytest.param([Watch(lives=0.1, lost=True)] * 2, True, id="cut at once"),
+        pytest.param([Watch([modified(9)[:20]], 4.0, lost=True)] * 2, True, id="cut inside an event"),
+        pytest.param([FAILING, Watch(lives=1, lost=True, is_answered=False), FAILING], True, id="beside an outage"),
+        pytest.param([FAILING, Watch(), FAILING], False, id="single errors"),
+        pytest.param([Watch([modified(8), ERROR]), Watch([modified(9), ERROR])], False, id="errors after progress"),
+        pytest.param([Watch(lives=4.0, lost=True)] * 3, False, id="an idle timeout"),
+        pytest.param([Watch(lives=1, lost=True, is_answered=False)] * 3, False, id="an outage"),
+    ],
+)
+async def test_watches_that_fail_without_advancing_keep_the_age_and_cause_a_list(monkeypatch, watches, want_list):
+    clock = FakeClock()
+    monkeypatch.setattr("berth_server.kube.informer.informer.asyncio", SimpleNamespace(sleep=clock.sleep))
+    informer = Informer(
+        SCHEME.followed["Run"], SCHEME.decoder, Server(clock, [*watches], 9), new_metrics(), NullLog(), clock
+    )
+
+    async def follow():
+        with suppress(GoneError):
+            async for _ in informer.watch(SEEN):
+                pass
+
+    clock.advance(100)
+    following = asyncio.create_task(follow())
+    await clock.run_for(2 * FULL)
+    assert (following.done(), informer.age() > 100) == (want_list, want_list)
+    following.cancel()
