@@ -39,7 +39,6 @@ USUAL: Final = {
     "Deployment",
     "PodDisruptionBudget",
     "Pod",
-    "Lease",
     "FlowSchema",
 }
 
@@ -49,9 +48,8 @@ USUAL: Final = {
     [
         pytest.param({}, set(), set(), id="defaults"),
         pytest.param(ALL, {"ServiceMonitor", "PrometheusRule", "NetworkPolicy", "Job"}, set(), id="everything"),
-        pytest.param({"role": "reader"}, set(), {"Lease", "FlowSchema"}, id="readers write no Lease"),
+        pytest.param({"role": "reader"}, set(), {"FlowSchema"}, id="readers write no Lease"),
         pytest.param({"leaderElection": {"flowSchema": False}}, set(), {"FlowSchema"}, id="no FlowSchema"),
-        pytest.param({"leaderElection": {"leaseName": "theirs"}}, set(), {"Lease"}, id="a shared Lease stays"),
         pytest.param({"replicaCount": 1}, set(), {"PodDisruptionBudget"}, id="one replica"),
         pytest.param(
             {"rbac": {"create": False}, "serviceAccount": {"create": False, "name": "theirs"}},

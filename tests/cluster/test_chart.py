@@ -70,6 +70,19 @@ async def test_the_api_server_takes_every_object(
     assert yaml.safe_load(rendered.config)["leaseNamespace"] == namespace
 
 
+@pytest.mark.parametrize(
+    ("values", "want_hook"),
+    [
+        pytest.param({}, True, id="its own Lease"),
+        pytest.param({"role": "reader"}, False, id="readers write no Lease"),
+        pytest.param({"leaderElection": {"leaseName": "theirs"}}, False, id="a shared Lease stays"),
+    ],
+)
+def test_helm_deletes_only_the_lease_of_the_release(shared_cluster, chart, values, want_hook):
+    flags = ("--dry-run=server", "--kubeconfig", str(shared_cluster.kubeconfig()))
+    assert bool(chart.render(values, flags=flags, operator=False).all("Lease")) is want_hook
+
+
 # --- helm install on a cluster without CRDs. No kubelet runs, so the tests start what the Pods would. ----------------
 
 LEASE = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases/berth"
@@ -81,6 +94,7 @@ def test_a_default_install_explains_pods_and_binds_none(bare_cluster_of, release
     """The server has the chart's configuration, certificate and account. The caller is the chart's viewer."""
     cluster = bare_cluster_of(release)
     rendered = chart.install(cluster.kubeconfig(), NAMESPACE)
+    assert rendered["Lease"]["metadata"]["annotations"]["helm.sh/hook"] == "post-delete"
     resources = {"cpu": "4", "memory": "8Gi", "pods": "110"}
     status = {"allocatable": resources, "conditions": [{"type": "Ready", "status": "True"}]}
     node = cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": "node"}, "status": status})
