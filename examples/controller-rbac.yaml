@@ -19,7 +19,7 @@ rules:
   # The controller finds its work in the Kubernetes API.
   - apiGroups: ["", kruntimes.io]
     resources: [pods, runs]
-    verbs: [list]
+    verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

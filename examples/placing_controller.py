@@ -92,7 +92,7 @@ async def main(server: str, namespace: str, ca: str, token_file: str, prepare: P
     else:
         await config.load_kube_config()
     credentials = berth.tls_credentials(ca, token_file=token_file) if ca or token_file else None
-    client = berth.Client(server, credentials=credentials, deadline=30)  # long enough for a failover
+    client = berth.Client(server, credentials=credentials, deadline=60)  # long enough for a failover
     placing: dict[str, asyncio.Task[None]] = {}
     async with ApiClient() as api, client, asyncio.TaskGroup() as tasks:
         while True:

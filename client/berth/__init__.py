@@ -12,6 +12,7 @@ Calling a server:
 - `channel`, `tokens`: the gRPC channel, and its credentials. `in_cluster` finds both from inside a Pod.
 - `items`, `whatif`: build the arguments of calls and of simulations.
 - `outcomes`, `listing`, `errors`: read results, paginated lists and failures.
+- `notices`: why a client waits, for its log and its callback.
 - `v1`: the generated protobuf messages and stubs.
 
 Extending Berth, and testing against it:
@@ -46,6 +47,7 @@ if TYPE_CHECKING:
     from berth.client import Client
     from berth.errors import BerthError, FieldViolation
     from berth.items import composite_pod_group, inline_group, manifest, pod, pod_group, ref, run
+    from berth.notices import Notice
     from berth.offline import OfflineClient, SyncOfflineClient
     from berth.outcomes import (
         AlreadyAssigned,
@@ -73,6 +75,7 @@ __all__ = [
     "Fits",
     "Ineligible",
     "Invalid",
+    "Notice",
     "OfflineClient",
     "Outcome",
     "Reserved",
@@ -102,6 +105,7 @@ _EXPORTS_BY_MODULE = {
     "client": ("Client",),
     "errors": ("BerthError", "FieldViolation"),
     "items": ("composite_pod_group", "inline_group", "manifest", "pod", "pod_group", "ref", "run"),
+    "notices": ("Notice",),
     "offline": ("OfflineClient", "SyncOfflineClient"),
     "outcomes": (
         "AlreadyAssigned",

@@ -39,7 +39,7 @@ class BerthError(Exception):
     Attributes:
         code: The gRPC status code.
         reason: Berth's reason from a closed list, such as UNKNOWN_ITEM. Empty for transport failures, such as a lost
-            connection or a timeout.
+            connection or a timeout, except that a hold gives these the name of their code, such as UNAVAILABLE.
         metadata: The values that the message mentions.
         violations: Every invalid field of the request.
         retry_after: Seconds to wait before a retry, if the server suggests a delay.
@@ -78,6 +78,11 @@ class BerthError(Exception):
         """Why the reservation of this call has ended, such as Expired or Revoked. Empty if no end is known."""
         return self.metadata.get("cause", "")
 
+    @property
+    def already_bound(self) -> bool:
+        """True if nothing was reserved because the item or the gang is bound, as in a controller's second pass."""
+        return self.metadata.get("why") in ("Assigned", "AlreadyAssigned")  # the words of a verdict and of an error
+
     def __reduce__(self) -> tuple[Any, ...]:
         # Exception.__reduce__ would call the constructor with only the message.
         return type(self), (self.code, self.message), vars(self)
@@ -86,7 +91,11 @@ class BerthError(Exception):
     def from_rpc_error(cls, error: grpc.aio.AioRpcError) -> "BerthError":
         """Convert a gRPC error. Missing or unreadable details leave their attributes empty."""
         message = error.details() or error.code().name
-        return cls._with_details(error.code(), message, _serialized_status(error))
+        failure = cls._with_details(error.code(), message, _serialized_status(error))
+        # A proxy resets a call that is idle for too long. gRPC reports that as INTERNAL, and only the text tells.
+        if not failure.reason and "rst_stream" in message.lower():
+            failure.passing = True
+        return failure
 
     @classmethod
     def from_status(cls, code: int, message: str, details: bytes) -> "BerthError":

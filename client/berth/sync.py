@@ -25,6 +25,7 @@ from berth.durations import DurationLike
 from berth.errors import client_closed
 from berth.items import GroupLike, ItemLike
 from berth.loop_thread import LoopThread, NotOpenError
+from berth.notices import OnNotice
 from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import history_pb2 as history_pb
 from berth.v1 import placement_service_pb2 as placement_pb
@@ -61,20 +62,28 @@ class SyncClient:
         deadline: float = DEFAULT_DEADLINE,
         credentials: grpc.ChannelCredentials | None = None,
         options: Sequence[tuple[str, Any]] = (),
+        on_notice: OnNotice | None = None,
     ) -> None:
         """The arguments are those of `Client`."""
         self.target = target
-        self._client = Client(target, deadline=deadline, credentials=credentials, options=options)
+        self._client = Client(target, deadline=deadline, credentials=credentials, options=options, on_notice=on_notice)
         self._loop: LoopThread | None = None
         self._pid = os.getpid()
 
     @classmethod
-    def in_cluster(cls, namespace: str, *, name: str = "berth", deadline: float = DEFAULT_DEADLINE) -> Self:
+    def in_cluster(
+        cls,
+        namespace: str,
+        *,
+        name: str = "berth",
+        deadline: float = DEFAULT_DEADLINE,
+        on_notice: OnNotice | None = None,
+    ) -> Self:
         """Connect from inside a Pod, as `Client.in_cluster` does."""
         from berth.in_cluster import find_server  # noqa: PLC0415 - the command line needs no HTTP client
 
         target, credentials = find_server(namespace, name, deadline)
-        return cls(target, deadline=deadline, credentials=credentials)
+        return cls(target, deadline=deadline, credentials=credentials, on_notice=on_notice)
 
     def __enter__(self) -> Self:
         self._loop = LoopThread("berth client")
@@ -225,14 +234,15 @@ class SyncHeld(Generic[R]):
     def __enter__(self) -> Self:
         try:
             self._client.ask(lambda _: self._held.acquire())
-        except BaseException:
-            self.__exit__()  # Ctrl-C can arrive just after the reservation, which would then be renewed for ever
+        except BaseException as error:
+            # Ctrl-C can arrive just after the reservation, which would then be renewed for ever.
+            self.__exit__(type(error), error)
             raise
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _kind: object = None, error: BaseException | None = None, *_: object) -> None:
         with suppress(NotOpenError):  # closing the client has released the reservation
-            self._client.ask(lambda _: self._held.release())
+            self._client.ask(lambda _: self._held.release(after=error))
 
     def _run(self, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run a call of the hold. If the client is closed, raise the error that ended the hold."""

@@ -39,6 +39,8 @@ class _Token(grpc.AuthMetadataPlugin):
         if self._now() - self._read_at >= READ_AGAIN_SECONDS:
             # Update the time only after a successful read, so that the next call retries a failed read.
             self._token = read_utf8(self._path).decode(errors="replace").strip()
+            if not self._token:  # as while a sidecar writes the file
+                raise OSError(f"the token file {self._path} is empty")
             self._read_at = self._now()
         return self._token
 
@@ -48,8 +50,8 @@ def with_token_file(
 ) -> grpc.ChannelCredentials:
     """Return TLS credentials that also send a bearer token with each call. The token file is reread every minute.
 
-    Pass the result to `Client(credentials=...)`. The token is never sent without TLS. If the file cannot be read, the
-    call fails with UNAVAILABLE. Raises OSError at once if it is too large.
+    Pass the result to `Client(credentials=...)`. The token is never sent without TLS. If the file is empty or
+    unreadable, the call fails with UNAVAILABLE. Raises OSError at once if it is too large.
     """
     token = _Token(Path(path), now)
     try:

@@ -1,7 +1,7 @@
 // Package berth connects a controller to Berth, and holds a place for a Pod, a Run or a gang while the controller
 // prepares it.
 //
-//	hold, err := client.Hold(ctx, berth.Pod("ml", "model", uid), berth.HoldOptions{Wait: 10 * time.Minute})
+//	hold, err := client.Hold(ctx, berth.PodOf(pod), berth.HoldOptions{Wait: 10 * time.Minute})
 //	if err != nil {
 //		return err
 //	}
@@ -20,17 +20,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/status"
 
 	"berth.dev/go/berthv1"
 )
@@ -52,9 +56,14 @@ type Config struct {
 	// Timeout limits a call with all its tries, unless its context has a deadline. The default is one minute.
 	Timeout time.Duration
 	// TryTimeout is how long a hold waits for an answer before it sends the request again. The default is 10 s.
+	// It doubles each time that it runs out, so that a slow server can still answer.
 	TryTimeout time.Duration
 	// DialOptions override those of this package, for example to present a client certificate.
 	DialOptions []grpc.DialOption
+	// Logger gets each [Notice]. The default is [slog.Default].
+	Logger *slog.Logger
+	// OnNotice gets each [Notice] too. It must be safe for concurrent use, and must not block.
+	OnNotice func(Notice)
 }
 
 // Client is a connection to Berth. It is safe for concurrent use.
@@ -71,6 +80,11 @@ type Client struct {
 	// open is cancelled with ErrClosed as soon as Close begins.
 	open       context.Context
 	beginClose context.CancelCauseFunc
+
+	// hasReachedServer is false until a server has accepted a connection.
+	hasReachedServer atomic.Bool
+	// These troubles were reported, and still last.
+	isUnavailable, areRenewalsFailing atomic.Bool
 
 	mu       sync.Mutex
 	holds    map[*Hold]struct{}
@@ -143,6 +157,10 @@ func (c *Client) toLeader(redirect *Error) (*grpc.ClientConn, error) {
 	}
 	leader, err := c.config.dial(address, grpc.WithAuthority(cmp.Or(name, hostOf(address))))
 	if err != nil {
+		// gRPC refuses an authority beside a ServerName in the caller's own credentials. That name then applies.
+		leader, err = c.config.dial(address)
+	}
+	if err != nil {
 		return nil, err
 	}
 	if c.leader != nil {
@@ -195,8 +213,16 @@ func hostOf(target string) string {
 type tokenFile string
 
 func (path tokenFile) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
-	token, err := os.ReadFile(string(path))
-	return map[string]string{"authorization": "Bearer " + strings.TrimSpace(string(token))}, err
+	// Both errors are passing, because a sidecar may be writing the file.
+	content, err := os.ReadFile(string(path))
+	if err != nil {
+		return nil, status.Errorf(codes.Unavailable, "cannot read the token file: %v", err)
+	}
+	token := strings.TrimSpace(string(content))
+	if token == "" {
+		return nil, status.Errorf(codes.Unavailable, "the token file %s is empty", path)
+	}
+	return map[string]string{"authorization": "Bearer " + token}, nil
 }
 
 func (tokenFile) RequireTransportSecurity() bool { return true }

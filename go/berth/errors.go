@@ -3,8 +3,11 @@ package berth
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 
+	"google.golang.org/genproto/googleapis/rpc/code"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -17,6 +20,24 @@ var (
 	ErrClosed = errors.New("the client of Berth is closed")
 	// ErrReleased ends the context of a hold at [Hold.Release].
 	ErrReleased = errors.New("the hold was released")
+	// ErrAlreadyBound matches, with [errors.Is], the error of a hold whose item or gang is bound. That is normal in a
+	// controller's second pass.
+	ErrAlreadyBound = errors.New("it is already bound")
+)
+
+// The values of [Error.Cause], which say why a reservation has ended.
+const (
+	CauseExpired       = "Expired"       // it was not renewed in time
+	CauseRevoked       = "Revoked"       // a preemptor of higher priority needs the place
+	CauseCandidateGone = "CandidateGone" // the Node or Runtime Pod is gone
+	CauseTaken         = "Taken"         // another scheduler or a resize has taken the place
+	CauseNewLeader     = "NewLeader"     // it did not pass to the new leader
+	CauseNoLongerFits  = "NoLongerFits"  // a filter now rejects the place
+	CauseItemChanged   = "ItemChanged"   // the item or its group was deleted or has changed
+	CauseBindFailed    = "BindFailed"    // the bind has failed for good
+	CauseReleased      = "Released"      // its owner or an administrator has released it
+	CauseTransferred   = "Transferred"   // it was passed to another item
+	CauseBound         = "Bound"         // its item is bound
 )
 
 // ReasonNotPlaced is the [Error.Reason] of a hold that got no place. The metadata "why" has the reason in one word.
@@ -27,23 +48,37 @@ const reasonUnknownReservation = "UNKNOWN_RESERVATION"
 // Error is a failed call, or the loss of a reservation. Find it with [errors.As].
 type Error struct {
 	Code codes.Code
-	// Reason is one of Berth's reasons, such as UNKNOWN_ITEM. It is empty if the error is gRPC's own, such as a timeout.
+	// Reason is one of Berth's reasons, such as UNKNOWN_ITEM. It is empty if the error is gRPC's own, such as a timeout,
+	// except that a hold gives such an error the name of its code, such as UNAVAILABLE.
 	Reason string
 	// Message is a sentence for the user.
 	Message string
-	// Cause says why the reservation has ended, such as Revoked or Expired. It is empty if none is known to have ended.
+	// Cause says why the reservation has ended, such as [CauseRevoked]. It is empty if none is known to have ended.
 	Cause string
-	// Passing is true if the same call may succeed later. The client has then repeated the call until its deadline.
-	// Any other error is final.
+	// Passing is true if the same call may succeed later. The client has then repeated the call until its deadline,
+	// unless it has never reached a server. Any other error is final.
 	Passing bool
 	// Metadata has the values that the message mentions.
 	Metadata map[string]string
 
 	retryAfter time.Duration
 	status     *status.Status
+	wrapped    error
+	// isBeforeContact is true if the client had never reached a server. A wrong address or CA is then more likely
+	// than a failover, so the call is not repeated.
+	isBeforeContact bool
 }
 
 func (e *Error) Error() string { return e.Message }
+
+// Unwrap lets [errors.Is] find what is behind the error, such as [context.DeadlineExceeded].
+func (e *Error) Unwrap() error { return e.wrapped }
+
+// Is lets [errors.Is] match [ErrAlreadyBound]. A verdict and an error have different words for that.
+func (e *Error) Is(target error) bool {
+	why := e.Metadata["why"]
+	return target == ErrAlreadyBound && (why == "Assigned" || why == "AlreadyAssigned")
+}
 
 // GRPCStatus lets [status.Code] and [status.FromError] read the error, with the server's details.
 func (e *Error) GRPCStatus() *status.Status {
@@ -95,12 +130,34 @@ func asError(err error) *Error {
 	converted := newError(received.Code(), info.GetReason(), received.Message(), info.GetMetadata())
 	converted.retryAfter = retry.GetRetryDelay().AsDuration()
 	converted.status = received
+	// A proxy resets a call that is idle for too long. gRPC reports that as Internal, and only the text tells.
+	if converted.Reason == "" && strings.Contains(converted.Message, "RST_STREAM") {
+		converted.Passing = true
+	}
 	return converted
 }
 
 // failureError converts an error that is part of an answer, as for one member of a group.
 func failureError(failure *berthv1.Failure) *Error {
 	return newError(codes.Code(failure.GetCode()), failure.GetReason(), failure.GetMessage(), failure.GetMetadata())
+}
+
+// withReason gives a reason and a sentence to a failure of a hold that does not come from the server.
+// The ends that the caller has chosen, such as ErrClosed, stay as they are.
+func (c *Client) withReason(err error) error {
+	failure, ok := errors.AsType[*Error](err)
+	if !ok || failure.Reason != "" {
+		return err
+	}
+	named := *failure
+	named.Reason = code.Code(failure.Code).String()
+	named.Message = fmt.Sprintf("the call to Berth at %s has failed: %s", c.config.Target, failure.Message)
+	named.wrapped = err
+	return &named
+}
+
+func invalid(format string, arguments ...any) error {
+	return newError(codes.InvalidArgument, "INVALID_FIELD", fmt.Sprintf(format, arguments...), nil)
 }
 
 func notPlaced(why, message string) *Error {
@@ -112,6 +169,8 @@ func mayHaveWorked(ctx context.Context, err error) bool {
 	failure := asError(err)
 	return ctx.Err() != nil || failure.Passing || failure.Reason == ""
 }
+
+func (e *Error) isWorthRepeating() bool { return e.Passing && !e.isBeforeContact }
 
 // hasEnded reports whether the error says that a reservation no longer exists.
 func (e *Error) hasEnded() bool {

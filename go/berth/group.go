@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -28,6 +27,16 @@ func PodGroup(namespace, name, uid string) Group {
 // CompositePodGroup refers to a CompositePodGroup of the Workload API. The UID is required.
 func CompositePodGroup(namespace, name, uid string) Group {
 	return Group{field: "composite_pod_group", name: objectKey(namespace, name, uid)}
+}
+
+// PodGroupOf is like [PodOf], for a PodGroup.
+func PodGroupOf[UID ~string](group Object[UID]) Group {
+	return Group{field: "pod_group", name: objectKeyOf(group)}
+}
+
+// CompositePodGroupOf is like [PodOf], for a CompositePodGroup.
+func CompositePodGroupOf[UID ~string](group Object[UID]) Group {
+	return Group{field: "composite_pod_group", name: objectKeyOf(group)}
 }
 
 // GroupOf refers to the group of a member. Use it for a gang that only a label declares.
@@ -55,6 +64,13 @@ func (s *groupSubject) current(h *Hold) Group {
 	return s.group
 }
 
+func (s *groupSubject) name() string {
+	if member, ok := s.group.name.(*berthv1.Item); ok {
+		return nameOfItem(member)
+	}
+	return nameOf(s.group.name.(*berthv1.ObjectKey))
+}
+
 func (s *groupSubject) nameIn(request *berthv1.WaitForReservationRequest) {
 	request.Scope = berthv1.WaitScope_WAIT_SCOPE_GROUP
 	if member, ok := s.group.name.(*berthv1.Item); ok {
@@ -75,10 +91,14 @@ func (s *groupSubject) reserve(ctx context.Context, h *Hold) ([]*berthv1.Reserva
 	if err != nil {
 		return nil, err
 	}
-	if len(answer.GetReservations()) == 0 {
-		return nil, notPlaced(answer.GetPlan().GetVerdict().GetReason(), answer.GetPlan().GetMessage())
+	if len(answer.GetReservations()) > 0 {
+		return answer.GetReservations(), nil
 	}
-	return answer.GetReservations(), nil
+	verdict := answer.GetPlan().GetVerdict()
+	if verdict.GetCode() == berthv1.VerdictCode_VERDICT_CODE_PLACED {
+		return nil, notPlaced("AlreadyAssigned", fmt.Sprintf("the group of %s is already placed.", s.name()))
+	}
+	return nil, notPlaced(verdict.GetReason(), answer.GetPlan().GetMessage())
 }
 
 // bind repeats BindGroup while a member's error is passing, and while each answer shows further members as bound.
@@ -119,17 +139,17 @@ func noteMembers(h *Hold, answer *berthv1.BindGroupResponse) (passing, final err
 		} else if failure := failureError(member.GetFailure()); failure.Passing {
 			passing = cmp.Or[error](passing, failure)
 		} else {
-			failure.Cause = cmp.Or(failure.Cause, "BindFailed") // a final failure always ends the member's reservation
+			failure.Cause = cmp.Or(failure.Cause, CauseBindFailed) // a final failure always ends the member's reservation
 			final = cmp.Or[error](final, failure)
 		}
 	}
 	return passing, final
 }
 
-func (s *groupSubject) release(ctx context.Context, h *Hold, try grpc.CallOption) error {
+func (s *groupSubject) release(ctx context.Context, h *Hold) error {
 	// Without OnlyOwn, the cancelled hold of an administrator would release that of another owner.
 	request := &berthv1.ReleaseGroupRequest{OwnerToken: h.options.OwnerToken, OnlyOwn: true}
 	s.current(h).setIn(request)
-	_, err := h.client.groups.ReleaseGroup(ctx, request, try)
+	_, err := h.client.groups.ReleaseGroup(ctx, request, h.try())
 	return err
 }

@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"slices"
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"berth.dev/go/berthv1"
@@ -23,8 +21,7 @@ const (
 	defaultTerm  = 30 * time.Second
 	shortestTerm = 3 * renewEvery
 	// Close waits for the releases, and must not keep a process from stopping while the server is away.
-	releaseTimeout    = 5 * time.Second
-	releaseTryTimeout = time.Second
+	releaseTimeout = 5 * time.Second
 )
 
 // HoldOptions are the optional arguments of [Client.Hold] and [Client.HoldGroup].
@@ -46,17 +43,19 @@ type HoldOptions struct {
 func (o HoldOptions) check() error {
 	switch {
 	case o.Term < shortestTerm:
-		return fmt.Errorf("a Term of %v is too short to renew: use at least %v", o.Term, shortestTerm)
+		return invalid("a Term of %v is too short to renew: use at least %v", o.Term, shortestTerm)
 	case o.Wait > 0 && o.Candidate != nil:
-		return errors.New("Wait cannot be used with Candidate: give the Pod a nodeSelector instead")
+		return invalid("Wait cannot be used with Candidate: give the Pod a nodeSelector instead")
 	case o.Wait > 0 && o.Profile != "":
-		return errors.New("Wait cannot be used with Profile: the queue uses the profile of the scheduler name")
+		return invalid("Wait cannot be used with Profile: the queue uses the profile of the scheduler name")
 	}
 	return nil
 }
 
 // subject has the calls in which the hold of an item differs from that of a group.
 type subject interface {
+	// name returns NAMESPACE/NAME.
+	name() string
 	// nameIn says in a request what to wait for.
 	nameIn(request *berthv1.WaitForReservationRequest)
 	// reserve takes what is free now. If the hold had reservations before, it asks for those places.
@@ -64,7 +63,7 @@ type subject interface {
 	// bind assigns what is reserved, and marks it as bound.
 	bind(ctx context.Context, h *Hold) error
 	// release gives up all that the server may have for the hold.
-	release(ctx context.Context, h *Hold, try grpc.CallOption) error
+	release(ctx context.Context, h *Hold) error
 }
 
 // Hold is the reservation of an item, or those of a group's members. The client renews it until it is bound, lost or
@@ -72,6 +71,8 @@ type subject interface {
 type Hold struct {
 	client  *Client
 	options HoldOptions
+	// waitReason is the reason for the wait that was reported last.
+	waitReason string
 
 	ctx context.Context
 	end context.CancelCauseFunc
@@ -106,10 +107,10 @@ func (c *Client) Hold(ctx context.Context, item *berthv1.Item, options HoldOptio
 // HoldGroup is like [Client.Hold], for the whole tree of groups that contains group.
 func (c *Client) HoldGroup(ctx context.Context, group Group, options HoldOptions) (*Hold, error) {
 	if group.name == nil {
-		return nil, errors.New("the Group is empty: use PodGroup, CompositePodGroup or GroupOf")
+		return nil, invalid("the Group is empty: use PodGroup, CompositePodGroup or GroupOf")
 	}
 	if options.Candidate != nil {
-		return nil, errors.New("Candidate cannot be used for a group: Berth chooses the place of each member")
+		return nil, invalid("Candidate cannot be used for a group: Berth chooses the place of each member")
 	}
 	return c.hold(ctx, &groupSubject{group: group}, options)
 }
@@ -136,10 +137,10 @@ func (c *Client) hold(ctx context.Context, what subject, options HoldOptions) (*
 	stopFollowingClient := context.AfterFunc(c.open, func() { h.end(ErrClosed) })
 	context.AfterFunc(h.ctx, func() { stopFollowingClient() })
 
-	if err := h.acquire(); err != nil {
+	if err := repeatUntilSeen(h.ctx, h.acquire); err != nil {
 		h.end(err)
 		h.finish()
-		return nil, err
+		return nil, c.withReason(err)
 	}
 	go func() {
 		h.watch()
@@ -188,11 +189,12 @@ func (h *Hold) Bind(ctx context.Context) error {
 	if len(h.Unbound()) == 0 {
 		return nil // also if only the answer was lost
 	}
-	return err
+	return h.client.withReason(err)
 }
 
-// Release ends the hold, and frees what is not bound. If that fails for 5 s, Release returns the error, and the
-// reservation expires at the end of its term. Further calls return the same result.
+// Release ends the hold, and frees what is not bound. If that fails for [Config.TryTimeout], or for 5 s if the hold had
+// ended before, Release returns the error, and the reservation expires at the end of its term.
+// Further calls return the same result.
 func (h *Hold) Release() error {
 	h.end(ErrReleased)
 	<-h.done
@@ -242,13 +244,26 @@ func (h *Hold) endTurn() { <-h.turn }
 func (h *Hold) finish() {
 	h.turn <- struct{}{} // a call in progress is being cancelled
 	if len(h.reserved()) > 0 || h.mayHaveMore {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(h.ctx), releaseTimeout)
-		h.releaseErr = h.subject.release(ctx, h, eachTry{timeout: min(releaseTryTimeout, h.client.config.TryTimeout)})
-		cancel()
+		h.releaseErr = h.client.withReason(h.releaseInTime())
 	}
 	h.endTurn()
 	h.client.unregister(h)
 	close(h.done)
+}
+
+// releaseInTime gives a busy server the time of a whole try, unless the process may be stopping.
+func (h *Hold) releaseInTime() error {
+	timeout := releaseTimeout
+	if errors.Is(context.Cause(h.ctx), ErrReleased) {
+		timeout = max(timeout, h.client.config.TryTimeout)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.ctx), timeout)
+	defer cancel()
+	if timeout > releaseTimeout {
+		stopFollowingClient := context.AfterFunc(h.client.open, func() { time.AfterFunc(releaseTimeout, cancel) })
+		defer stopFollowingClient()
+	}
+	return h.subject.release(ctx, h)
 }
 
 // reserved returns the reservations that the server is believed to have. The caller must have the turn.

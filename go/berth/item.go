@@ -1,16 +1,35 @@
 package berth
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 
-	"google.golang.org/grpc"
-
 	"berth.dev/go/berthv1"
 )
 
+// Object is an object that the API server has returned, such as a *corev1.Pod or an *unstructured.Unstructured.
+// The type of its UID is a parameter, so that this module needs no Kubernetes library. Go infers it.
+type Object[UID ~string] interface {
+	GetNamespace() string
+	GetName() string
+	GetUID() UID
+	GetResourceVersion() string
+}
+
+// PodOf refers to a Pod that the API server has returned. A call waits until Berth has seen that version of the Pod.
+func PodOf[UID ~string](pod Object[UID]) *berthv1.Item {
+	return &berthv1.Item{Item: &berthv1.Item_Pod{Pod: objectKeyOf(pod)}}
+}
+
+// RunOf is like [PodOf], for a Run of kruntimes.
+func RunOf[UID ~string](run Object[UID]) *berthv1.Item {
+	return &berthv1.Item{Item: &berthv1.Item_Run{Run: objectKeyOf(run)}}
+}
+
 // Pod refers to a Pod. A hold requires the UID, so that it never means a later Pod of the same name.
+// A hold waits only a second for a Pod that Berth has not seen yet, so prefer [PodOf].
 func Pod(namespace, name, uid string) *berthv1.Item {
 	return &berthv1.Item{Item: &berthv1.Item_Pod{Pod: objectKey(namespace, name, uid)}}
 }
@@ -24,6 +43,18 @@ func objectKey(namespace, name, uid string) *berthv1.ObjectKey {
 	return &berthv1.ObjectKey{Namespace: namespace, Name: name, Uid: uid}
 }
 
+func objectKeyOf[UID ~string](object Object[UID]) *berthv1.ObjectKey {
+	key := objectKey(object.GetNamespace(), object.GetName(), string(object.GetUID()))
+	key.MinResourceVersion = object.GetResourceVersion()
+	return key
+}
+
+func nameOf(key *berthv1.ObjectKey) string {
+	return cmp.Or(key.GetNamespace(), "default") + "/" + key.GetName()
+}
+
+func nameOfItem(item *berthv1.Item) string { return nameOf(cmp.Or(item.GetPod(), item.GetRun())) }
+
 func itemOf(reservation *berthv1.Reservation) *berthv1.Item {
 	if reservation.GetKind() == "Pod" {
 		return &berthv1.Item{Item: &berthv1.Item_Pod{Pod: reservation.GetItem()}}
@@ -34,16 +65,17 @@ func itemOf(reservation *berthv1.Reservation) *berthv1.Item {
 // Transfer gives the place to another item, which Bind then assigns. If that item does not fit there, the first one
 // keeps the place. After a passing error, or if ctx ends, either may have it: call Transfer again before Bind.
 func (h *Hold) Transfer(ctx context.Context, to *berthv1.Item) error {
-	return h.change(ctx, func(ctx context.Context) error {
+	err := h.change(ctx, func(ctx context.Context) error {
 		item, ok := h.subject.(*itemSubject)
 		if !ok {
-			return errors.New("the hold of a group cannot be transferred")
+			return invalid("the hold of a group cannot be transferred")
 		}
 		if len(h.Unbound()) == 0 {
-			return errors.New("the hold cannot be transferred, because its item is bound")
+			return invalid("the hold cannot be transferred, because its item is bound")
 		}
-		return item.transfer(ctx, h, to)
+		return repeatUntilSeen(ctx, func() error { return item.transfer(ctx, h, to) })
 	})
+	return h.client.withReason(err)
 }
 
 // itemSubject is one Pod or Run.
@@ -52,6 +84,8 @@ type itemSubject struct {
 	// successors are the items of the transfers that got no answer. One of them may have the place now.
 	successors []*berthv1.Item
 }
+
+func (s *itemSubject) name() string { return nameOfItem(s.item) }
 
 func (s *itemSubject) nameIn(request *berthv1.WaitForReservationRequest) {
 	request.What = &berthv1.WaitForReservationRequest_Item{Item: s.item}
@@ -121,7 +155,7 @@ func (s *itemSubject) followTransfer(ctx context.Context, h *Hold, loss *Error) 
 		if err == nil || mayHaveWorked(ctx, err) {
 			return err
 		}
-		if loss.Cause == "Transferred" && asError(err).hasEnded() {
+		if loss.Cause == CauseTransferred && asError(err).hasEnded() {
 			loss = asError(err) // the new reservation has ended too, for example because its Node was deleted
 		}
 	}
@@ -140,7 +174,7 @@ func (s *itemSubject) bind(ctx context.Context, h *Hold) error {
 	return err
 }
 
-func (s *itemSubject) release(ctx context.Context, h *Hold, try grpc.CallOption) error {
+func (s *itemSubject) release(ctx context.Context, h *Hold) error {
 	var requests []*berthv1.ReleaseRequest
 	for _, reservation := range h.reserved() {
 		requests = append(requests, &berthv1.ReleaseRequest{ReservationId: reservation.GetId()})
@@ -155,7 +189,7 @@ func (s *itemSubject) release(ctx context.Context, h *Hold, try grpc.CallOption)
 	var errs []error
 	for _, request := range requests {
 		request.OwnerToken = h.options.OwnerToken
-		_, err := h.client.placement.Release(ctx, request, try)
+		_, err := h.client.placement.Release(ctx, request, h.try())
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)

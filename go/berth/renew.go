@@ -62,14 +62,12 @@ func (c *Client) keepRenewing() {
 func (c *Client) renew(holds []*Hold) {
 	request := &berthv1.RenewReservationsRequest{}
 	ids := map[*Hold]string{}
-	timeout := c.config.TryTimeout
 	for _, h := range holds {
 		unbound := h.Unbound()
 		if len(unbound) == 0 {
 			continue // it still waits in line, or is bound
 		}
 		ids[h] = unbound[0].GetId() // the ID of any member stands for its group
-		timeout = min(timeout, h.tryWithinTerm().timeout)
 		renewal := &berthv1.Renewal{ReservationIds: []string{ids[h]}, Hold: h.term(), OwnerToken: h.options.OwnerToken}
 		request.Renewals = append(request.Renewals, renewal)
 	}
@@ -77,9 +75,10 @@ func (c *Client) renew(holds []*Hold) {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(c.open, timeout)
+	ctx, cancel := context.WithTimeout(c.open, c.config.TryTimeout)
 	defer cancel()
 	answer, err := c.placement.RenewReservations(ctx, request)
+	var trouble *Error
 	for h, id := range ids {
 		var result *Error
 		if err != nil {
@@ -87,10 +86,18 @@ func (c *Client) renew(holds []*Hold) {
 		} else if failure := answer.GetFailures()[id]; failure != nil {
 			result = failureError(failure)
 		}
+		if result != nil && !result.hasEnded() { // a hold reports the end of its reservation itself
+			trouble = result
+		}
 		select {
 		case h.renewals <- result:
 		default: // the hold is busy, and gets the next result
 		}
+	}
+	if trouble == nil {
+		c.areRenewalsFailing.Store(false)
+	} else {
+		c.reportTrouble(&c.areRenewalsFailing, NoticeRenewalFailed, "a reservation could not be renewed: "+trouble.Message)
 	}
 }
 
@@ -168,23 +175,23 @@ func (h *Hold) recover(ctx context.Context, ended *Error) error {
 		ended = asError(err)
 	}
 
-	if ended.Cause == "Bound" { // an earlier try has succeeded, and only its answer was lost
+	if ended.Cause == CauseBound { // an earlier try has succeeded, and only its answer was lost
 		for _, reservation := range h.Unbound() {
 			h.markBound(reservation.GetItem())
 		}
 		return nil
 	}
 	var err error = ended
-	if item, ok := h.subject.(*itemSubject); ok && (ended.Cause == "Transferred" || ended.Cause == "NewLeader") {
+	if item, ok := h.subject.(*itemSubject); ok && (ended.Cause == CauseTransferred || ended.Cause == CauseNewLeader) {
 		err = item.followTransfer(ctx, h, ended)
 	}
-	if err == ended && ended.Cause == "NewLeader" {
+	if err == ended && ended.Cause == CauseNewLeader {
 		err = h.reserveAgain(ctx, ended)
 	}
 	if err == nil || asError(err).Passing || ctx.Err() != nil {
 		return err
 	}
-	if ended.Cause == "Transferred" && asError(err).hasEnded() {
+	if ended.Cause == CauseTransferred && asError(err).hasEnded() {
 		ended = asError(err)
 	}
 	h.isLost = true
@@ -221,5 +228,5 @@ func (h *Hold) reserveAgain(ctx context.Context, loss *Error) error {
 
 func notRenewed(patience time.Duration, last *Error) *Error {
 	message := fmt.Sprintf("the reservation could not be renewed for %v: %v", patience, last)
-	return newError(codes.NotFound, reasonUnknownReservation, message, map[string]string{"cause": "Expired"})
+	return newError(codes.NotFound, reasonUnknownReservation, message, map[string]string{"cause": CauseExpired})
 }

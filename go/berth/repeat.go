@@ -9,11 +9,15 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/peer"
 )
 
 const (
 	firstPause   = 100 * time.Millisecond
 	longestPause = 2 * time.Second
+	// watchLag is how long the server's watch may need to show an object that was created a moment ago.
+	watchLag = time.Second
 )
 
 // eachTry is the call option that limits one try. Without it, a lost request would use up the whole deadline.
@@ -26,20 +30,52 @@ type eachTry struct {
 func (c *Client) Invoke(ctx context.Context, method string, request, reply any, options ...grpc.CallOption) error {
 	ctx, cancel := c.withDeadline(ctx)
 	defer cancel()
+	deadline, _ := ctx.Deadline()
+	timeout := time.Until(deadline)
+	for _, option := range options {
+		if try, ok := option.(eachTry); ok {
+			timeout = try.timeout
+		}
+	}
 	return repeat(ctx, func() error {
-		return c.invokeOnce(ctx, method, request, reply, options...)
+		began := time.Now()
+		err := c.invokeOnce(ctx, timeout, method, request, reply, options...)
+		// The server's own timer may end the try a moment early.
+		if time.Since(began) > timeout/2 {
+			timeout *= 2 // the server may be slow, and would then never finish a try of the same length
+		}
+		return err
 	})
 }
 
-// invokeOnce sends a request to the target, and then to the leader if the target names it.
-func (c *Client) invokeOnce(ctx context.Context, method string, request, reply any, options ...grpc.CallOption) error {
-	for _, option := range options {
-		if try, ok := option.(eachTry); ok {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, try.timeout)
-			defer cancel()
-		}
+// invokeOnce makes one try, and records whether Berth can be reached.
+func (c *Client) invokeOnce(
+	ctx context.Context, timeout time.Duration, method string, request, reply any, options ...grpc.CallOption,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var server peer.Peer
+	err := c.send(ctx, method, request, reply, append([]grpc.CallOption{grpc.Peer(&server)}, options...)...)
+	if server.Addr != nil || c.target.GetState() == connectivity.Ready {
+		c.hasReachedServer.Store(true)
 	}
+	if err == nil {
+		c.isUnavailable.Store(false)
+		return nil
+	}
+
+	failure := asError(err)
+	if !c.hasReachedServer.Load() {
+		failure.isBeforeContact = failure.Code == codes.Unavailable
+	} else if failure.Code == codes.Unavailable || failure.Code == codes.DeadlineExceeded {
+		message := fmt.Sprintf("Berth at %s is unavailable: %v", c.config.Target, failure)
+		c.reportTrouble(&c.isUnavailable, NoticeUnavailable, message)
+	}
+	return err
+}
+
+// send sends a request to the target, and then to the leader if the target names it.
+func (c *Client) send(ctx context.Context, method string, request, reply any, options ...grpc.CallOption) error {
 	err := c.target.Invoke(ctx, method, request, reply, options...)
 	if err == nil {
 		return nil
@@ -78,7 +114,7 @@ func repeat(ctx context.Context, try func() error) error {
 			return nil
 		}
 		failure := asError(err)
-		if !failure.Passing {
+		if !failure.isWorthRepeating() {
 			return err
 		}
 		// A try that the deadline has cut short says less than the one before it, such as "no leader is known".
@@ -88,6 +124,25 @@ func repeat(ctx context.Context, try func() error) error {
 		// The random share keeps the calls of a burst from returning all at once.
 		if !sleep(ctx, max(pause, failure.retryAfter)+rand.N(pause/2)) {
 			return gaveUp(ctx, last)
+		}
+	}
+}
+
+// repeatUntilSeen repeats a call for a moment while the server knows no object of that name, or only an earlier one.
+func repeatUntilSeen(ctx context.Context, call func() error) error {
+	began := time.Now()
+	for {
+		err := call()
+		if err == nil {
+			return nil
+		}
+		failure := asError(err)
+		isUnseen := failure.Reason == "UNKNOWN_ITEM" || failure.Reason == "STALE_ITEM"
+		if !isUnseen || time.Since(began) > watchLag {
+			return err
+		}
+		if !sleep(ctx, firstPause) {
+			return gaveUp(ctx, failure)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package berth
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -32,14 +33,23 @@ func (h *Hold) acquire() error {
 		// After a refusal there is nothing to give up, and trying it could release another hold of the same owner.
 		hasTurn := failure.Reason == ReasonNotPlaced && h.options.Wait > 0
 		h.mayHaveMore = hasTurn || mayHaveWorked(h.ctx, err)
-		canGoOn := failure.Reason == ReasonNotPlaced || failure.Passing
+		isNotPlaced := failure.Reason == ReasonNotPlaced && !errors.Is(err, ErrAlreadyBound)
+		canGoOn := isNotPlaced || failure.isWorthRepeating()
 		if !canGoOn || timeLeft() <= 0 {
 			return err
+		}
+		if why := failure.Metadata["why"]; isNotPlaced && why != h.waitReason {
+			h.reportWait(why, failure.Message)
 		}
 		if !sleep(h.ctx, min(pollEvery, timeLeft())) {
 			return gaveUp(h.ctx, failure)
 		}
 	}
+}
+
+func (h *Hold) reportWait(reason, message string) {
+	h.waitReason = reason
+	h.client.report(Notice{Subject: h.subject.name(), Reason: reason, Message: message})
 }
 
 // ask waits in line if the hold has a wait and the server has a line. Otherwise it takes what is free now.
@@ -58,19 +68,29 @@ func (h *Hold) ask(timeLeft func() time.Duration) ([]*berthv1.Reservation, error
 
 func (h *Hold) waitInLine(timeLeft func() time.Duration) ([]*berthv1.Reservation, error) {
 	request := &berthv1.WaitForReservationRequest{Hold: h.term(), OwnerToken: h.options.OwnerToken}
+	request.UntilReasonChanges = true
 	h.subject.nameIn(request)
 	nextWait := func() time.Duration { return min(max(timeLeft(), shortestWait), longestWait) }
 	ctx, cancel := context.WithTimeout(h.ctx, nextWait()+h.client.config.Timeout)
 	defer cancel()
 
 	answer := &berthv1.WaitForReservationResponse{}
-	err := repeat(ctx, func() error {
+	try := func() error {
 		// Unlike other requests, this one changes from try to try.
 		wait := nextWait()
 		request.Wait = durationpb.New(wait)
-		try := eachTry{timeout: wait + h.client.config.TryTimeout}
-		return h.client.invokeOnce(ctx, berthv1.PlacementService_WaitForReservation_FullMethodName, request, answer, try)
-	})
+		request.KnownReason = h.waitReason
+		if h.client.isUnavailable.Load() {
+			request.KnownReason = "" // the early answer shows that the server is back
+		}
+		const method = berthv1.PlacementService_WaitForReservation_FullMethodName
+		return h.client.invokeOnce(ctx, wait+h.client.config.TryTimeout, method, request, answer)
+	}
+	err := repeat(ctx, try)
+	for err == nil && answer.GetReasonChanged() {
+		h.reportWait(answer.GetReason(), answer.GetMessage())
+		err = repeat(ctx, try)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -2019,7 +2019,11 @@ type WaitForReservationRequest struct {
 	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
 	OwnerToken string `protobuf:"bytes,6,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
 	// Whether `item` must be alone, or a member of a group. By default it may be either.
-	Scope         WaitScope `protobuf:"varint,7,opt,name=scope,proto3,enum=berth.v1.WaitScope" json:"scope,omitempty"`
+	Scope WaitScope `protobuf:"varint,7,opt,name=scope,proto3,enum=berth.v1.WaitScope" json:"scope,omitempty"`
+	// Also answer when the reason for the wait is no longer `known_reason`. The server compares them every 2 s.
+	UntilReasonChanges bool `protobuf:"varint,8,opt,name=until_reason_changes,json=untilReasonChanges,proto3" json:"until_reason_changes,omitempty"`
+	// The `reason` of the last answer, if any.
+	KnownReason   string `protobuf:"bytes,9,opt,name=known_reason,json=knownReason,proto3" json:"known_reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2116,6 +2120,20 @@ func (x *WaitForReservationRequest) GetScope() WaitScope {
 	return WaitScope_WAIT_SCOPE_UNSPECIFIED
 }
 
+func (x *WaitForReservationRequest) GetUntilReasonChanges() bool {
+	if x != nil {
+		return x.UntilReasonChanges
+	}
+	return false
+}
+
+func (x *WaitForReservationRequest) GetKnownReason() string {
+	if x != nil {
+		return x.KnownReason
+	}
+	return ""
+}
+
 type isWaitForReservationRequest_What interface {
 	isWaitForReservationRequest_What()
 }
@@ -2146,7 +2164,9 @@ type WaitForReservationResponse struct {
 	// Without reservations: why it still waited, in one word, such as Unschedulable or Preempting.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The same as a sentence.
-	Message       string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	// The answer is early because of `until_reason_changes`. Repeat the call at once; the turn is kept for 10 s.
+	ReasonChanged bool `protobuf:"varint,4,opt,name=reason_changed,json=reasonChanged,proto3" json:"reason_changed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2200,6 +2220,13 @@ func (x *WaitForReservationResponse) GetMessage() string {
 		return x.Message
 	}
 	return ""
+}
+
+func (x *WaitForReservationResponse) GetReasonChanged() bool {
+	if x != nil {
+		return x.ReasonChanged
+	}
+	return false
 }
 
 // Names a reservation, and the item that takes its place. Neither item may be in a group.
@@ -2793,7 +2820,7 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\bfailures\x18\x01 \x03(\v21.berth.v1.RenewReservationsResponse.FailuresEntryR\bfailures\x1aN\n" +
 	"\rFailuresEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
-	"\x05value\x18\x02 \x01(\v2\x11.berth.v1.FailureR\x05value:\x028\x01\"\xee\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.berth.v1.FailureR\x05value:\x028\x01\"\xc3\x03\n" +
 	"\x19WaitForReservationRequest\x12$\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemH\x00R\x04item\x122\n" +
 	"\tpod_group\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\bpodGroup\x12E\n" +
@@ -2802,12 +2829,15 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\x04hold\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x04hold\x12\x1f\n" +
 	"\vowner_token\x18\x06 \x01(\tR\n" +
 	"ownerToken\x12)\n" +
-	"\x05scope\x18\a \x01(\x0e2\x13.berth.v1.WaitScopeR\x05scopeB\x06\n" +
-	"\x04what\"\x89\x01\n" +
+	"\x05scope\x18\a \x01(\x0e2\x13.berth.v1.WaitScopeR\x05scope\x120\n" +
+	"\x14until_reason_changes\x18\b \x01(\bR\x12untilReasonChanges\x12!\n" +
+	"\fknown_reason\x18\t \x01(\tR\vknownReasonB\x06\n" +
+	"\x04what\"\xb0\x01\n" +
 	"\x1aWaitForReservationResponse\x129\n" +
 	"\freservations\x18\x01 \x03(\v2\x15.berth.v1.ReservationR\freservations\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
-	"\amessage\x18\x03 \x01(\tR\amessage\"\xb7\x01\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\x12%\n" +
+	"\x0ereason_changed\x18\x04 \x01(\bR\rreasonChanged\"\xb7\x01\n" +
 	"\x1aTransferReservationRequest\x12%\n" +
 	"\x0ereservation_id\x18\x01 \x01(\tR\rreservationId\x12\"\n" +
 	"\x04item\x18\x02 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12-\n" +

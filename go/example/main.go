@@ -56,6 +56,8 @@ func run(names []string) error {
 		result, err := place(ctx, client, name)
 		switch failure, _ := errors.AsType[*berth.Error](err); {
 		case err == nil:
+		case errors.Is(err, berth.ErrAlreadyBound):
+			result = "already bound"
 		case failure == nil || failure.Passing || failure.Reason == "":
 			return err
 		case failure.Cause != "":
@@ -91,7 +93,7 @@ func place(ctx context.Context, client *berth.Client, name string) (string, erro
 	return "bound to " + hold.Candidate().GetName(), hold.Bind(ctx)
 }
 
-// find returns the item for NAME or pod/NAME. A hold needs its UID, which a controller has from its own informer.
+// find returns the item for NAME or pod/NAME. A controller has the object from its informer, and calls berth.PodOf.
 func find(ctx context.Context, inspection berthv1.InspectionServiceClient, name string) (*berthv1.Item, error) {
 	if name, isPod := strings.CutPrefix(name, "pod/"); isPod {
 		listed, err := inspection.ListPods(ctx, &berthv1.ListPodsRequest{Namespace: *namespace, Names: []string{name}})

@@ -85,7 +85,7 @@ class Cell:
             else:
                 self._thread.run(self._hold())
         except berth.BerthError as error:
-            return error.cause if error.cause and error.reason else error.reason or error.code.name
+            return error.reason if error.reason == "CANCELLED" else error.cause or error.reason
         except (asyncio.CancelledError, _Interrupt):
             return "cancelled"
         return "left" if self.life.want == "left" else "bound"

@@ -147,7 +147,7 @@ def bind(
         _print_bind(answer, _format_item(item), output_format)
     elif item is None and candidate is None and reservation is not None:
         reservation_id = reservation.removeprefix("reservation/")
-        answer = session.call(lambda client: client.bind(reservation_id, owner_token=owner_token))
+        answer = session.call(lambda client: _bind_by_id(client, reservation_id, owner_token))
         _print_bind(answer, f"reservation/{reservation_id}", output_format)
     else:
         raise click.UsageError("name an item and a candidate, or a --reservation")
@@ -161,6 +161,19 @@ async def _bind_by_names(
     return await client.bind((item_ref, candidate_ref), owner_token=owner_token)
 
 
+async def _bind_by_id(client: "Client", reservation_id: str, owner_token: str) -> "placement_pb.BindResponse":
+    from berth.errors import NotFoundError  # noqa: PLC0415 - imports gRPC
+    from berth.v1 import placement_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
+
+    try:
+        return await client.bind(reservation_id, owner_token=owner_token)
+    except NotFoundError as error:
+        if error.cause != "Bound":
+            raise
+        # The reservation has ended with an earlier bind, and the server no longer knows its candidate.
+        return messages.BindResponse(outcome=messages.BIND_OUTCOME_ALREADY_BOUND)
+
+
 def _print_bind(answer: "placement_pb.BindResponse", subject: str, output_format: str) -> None:
     from berth.v1 import placement_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
@@ -169,7 +182,8 @@ def _print_bind(answer: "placement_pb.BindResponse", subject: str, output_format
         return
     words = {messages.BIND_OUTCOME_BOUND: "bound", messages.BIND_OUTCOME_ALREADY_BOUND: "already bound"}
     outcome = words.get(answer.outcome, f"unknown outcome {answer.outcome} of the bind")
-    click.echo(f"{subject}: {outcome} to {answer.candidate.name}")
+    place = f" to {answer.candidate.name}" if answer.candidate.name else ""
+    click.echo(f"{subject}: {outcome}{place}")
 
 
 def _format_item(item: tuple[str, str]) -> str:

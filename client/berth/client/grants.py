@@ -34,10 +34,11 @@ import grpc
 
 from berth.client.groups import NEW_LEADER, GroupCalls, is_kept
 from berth.client.placement import PlacementCalls
-from berth.client.uids import item_with_uid
+from berth.client.uids import item_with_uid, repeat_until_seen
 from berth.durations import DurationLike, to_seconds
 from berth.errors import BerthError, DeadlineExceededError, NotFoundError, NotPlacedError
 from berth.items import ItemLike
+from berth.notices import Notice
 from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
@@ -111,6 +112,10 @@ class Grant(ABC, Generic[Bound]):
     _may_hold_unknown_ids: bool = field(default=False, init=False)
     """True if the server may keep something whose ID is unknown: a turn in line, or an unanswered reservation."""
     _transfers: _TransferLog = field(default_factory=_TransferLog, init=False)
+    _name: str = field(default="", init=False)
+    """The item or group as NAMESPACE/NAME. `_identify` sets it."""
+    _wait_reason: str = field(default="", init=False)
+    """The reason for the wait that was reported last."""
 
     @property
     def term_seconds(self) -> float:
@@ -125,6 +130,9 @@ class Grant(ABC, Generic[Bound]):
         if wait and self.profile:
             raise ValueError("`wait` cannot be used with `profile`: the queue uses the profile of the scheduler name")
         await repeat_after_deadline(lambda: self._identify(will_wait=bool(wait)))
+        await repeat_until_seen(lambda: self._reserve_or_wait(wait))
+
+    async def _reserve_or_wait(self, wait: float) -> None:
         if wait:
             await self._wait_until_granted(wait)
         else:
@@ -138,37 +146,46 @@ class Grant(ABC, Generic[Bound]):
     async def _wait_until_granted(self, seconds: float) -> None:
         """Ask for the reservations again and again, until they are granted or `seconds` have passed.
 
-        A server with a line keeps one call open for the whole wait. A server without a line answers at once, and is
-        polled.
+        A server with a line keeps a call open until the reason for the wait changes. A server without a line answers at
+        once, and is polled.
         """
         until = time.monotonic() + seconds
 
-        async def wait_for_the_time_left() -> Sequence[pb.Reservation]:
-            return await self._wait_in_line(max(until - time.monotonic(), 0.0))
-
         while True:
             try:
-                reservations = await repeat_after_deadline(wait_for_the_time_left)
+                reservations = await repeat_after_deadline(lambda: self._wait_in_line(until))
             except BerthError as error:
                 if not self._may_keep_waiting_after(error) or time.monotonic() >= until:
                     raise
+                if isinstance(error, NotPlacedError) and error.metadata["why"] != self._wait_reason:
+                    self._report_wait(error.metadata["why"], error.message)
                 await asyncio.sleep(min(_POLL_SECONDS, until - time.monotonic()))
             else:
                 self._accept(reservations)
                 return
 
+    def _report_wait(self, reason: str, message: str) -> None:
+        self._wait_reason = reason
+        self.client.notices.report(Notice(self._name, reason, message))
+
     def _may_keep_waiting_after(self, error: BerthError) -> bool:
+        if error.already_bound:
+            return False
         # Each poll has its own short deadline, which an outage of the server can outlast.
         return isinstance(error, NotPlacedError) or self.client._is_worth_repeating(error)  # noqa: SLF001
 
-    async def _wait_in_line(self, seconds: float) -> Sequence[pb.Reservation]:
-        """Wait with one call of WaitForReservation. Raises NotPlacedError if the time runs out.
+    async def _wait_in_line(self, until: float) -> Sequence[pb.Reservation]:
+        """Wait with WaitForReservation until a monotonic time. Raises NotPlacedError if the time runs out.
 
         An older server, or a server without a driver, has no line. Such a server is asked for what is free now.
         """
         try:
-            with self._expecting_unknown_ids():
-                answer = await self._wait_for_reservation(seconds)
+            while True:
+                with self._expecting_unknown_ids():
+                    answer = await self._wait_for_reservation(max(until - time.monotonic(), 0.0))
+                if not answer.reason_changed:
+                    break
+                self._report_wait(answer.reason, answer.message)
         except BerthError as error:
             has_no_line = error.code is grpc.StatusCode.UNIMPLEMENTED or error.metadata.get("why") == "NoDriver"
             if not has_no_line:
@@ -281,7 +298,8 @@ class Grant(ABC, Generic[Bound]):
     async def transfer(self, item: ItemLike) -> None:
         """Give the place to another item."""
         successor = await repeat_after_deadline(lambda: item_with_uid(self.client, item))
-        await self._call_renewing_if_not_found(lambda: self._transfer_in_time(successor))
+        send = partial(self._transfer_in_time, successor)
+        await repeat_until_seen(lambda: self._call_renewing_if_not_found(send))
 
     async def _transfer_in_time(self, successor: pb.Item) -> None:
         """Transfer, and send the call again if its response takes longer than a share of the term.

@@ -8,7 +8,7 @@ import grpc
 from berth.client.grants import Grant, candidates_by_item, not_placed_error
 from berth.client.groups import NEW_LEADER, latest_of
 from berth.client.placement import item_of
-from berth.client.uids import group_with_uid
+from berth.client.uids import group_with_uid, name_of
 from berth.errors import BerthError
 from berth.items import GroupLike
 from berth.v1 import group_service_pb2 as group_pb
@@ -26,6 +26,7 @@ class GroupGrant(Grant[group_pb.BindGroupResponse]):
 
     async def _identify(self, *, will_wait: bool) -> None:  # noqa: ARG002 - a group can always wait
         self._group = await group_with_uid(self.client, self.named)
+        self._name = name_of(self._group)
 
     def _accept(self, reservations: Sequence[pb.Reservation]) -> None:
         super()._accept(reservations)
@@ -40,13 +41,21 @@ class GroupGrant(Grant[group_pb.BindGroupResponse]):
 
     async def _reserve(self) -> Sequence[pb.Reservation]:
         answer = await self.client.reserve_group(self._group, **self._reserve_options)
-        if not answer.held:  # the number of reserved members
-            raise not_placed_error(answer.plan.verdict.reason, answer.plan.message)
-        return list(answer.reservations)
+        if answer.held:  # the number of reserved members
+            return list(answer.reservations)
+        verdict = answer.plan.verdict
+        if verdict.code == pb.VERDICT_CODE_PLACED:
+            raise not_placed_error("AlreadyAssigned", f"the group of {self._name} is already placed.")
+        raise not_placed_error(verdict.reason, answer.plan.message)
 
     async def _wait_for_reservation(self, seconds: float) -> placement_pb.WaitForReservationResponse:
         return await self.client.wait_for_reservation(
-            self._group, wait=seconds, hold=self.hold, owner_token=self.owner_token, scope=placement_pb.WAIT_SCOPE_GROUP
+            self._group,
+            wait=seconds,
+            hold=self.hold,
+            owner_token=self.owner_token,
+            scope=placement_pb.WAIT_SCOPE_GROUP,
+            known_reason=self._wait_reason,
         )
 
     async def _bind(self) -> group_pb.BindGroupResponse:

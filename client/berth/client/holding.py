@@ -21,8 +21,8 @@ A lock lets only one of them make a call at a time. The renewals end in one of t
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
 from functools import cached_property
 from typing import Any, Final, Generic
 
@@ -34,7 +34,7 @@ from berth.client.item_grant import ItemGrant
 from berth.client.placement import CandidateLike
 from berth.client.renewing import RenewalState, Renewer
 from berth.durations import DurationLike, to_seconds
-from berth.errors import BerthError, NotFoundError
+from berth.errors import BerthError, InvalidArgumentError, NotFoundError
 from berth.items import GroupLike, ItemLike
 from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import placement_service_pb2 as placement_pb
@@ -46,6 +46,12 @@ FAILOVER_SECONDS: Final = 30.0
 """How long after the end of its term a hold that cannot renew gives up. A new leader starts the term again."""
 _LAST_RELEASE_SECONDS: Final = 2.0
 """The time limit of a release after a failure or at a close, when the server may be unreachable."""
+_INTERRUPTED_RELEASE_SECONDS: Final = 5.0
+"""The time limit of a release after Ctrl-C or a cancellation. It leaves time for a busy server."""
+
+
+class _ArgumentError(InvalidArgumentError, ValueError):
+    """An argument of a hold is wrong. Callers may catch either base class."""
 
 
 class HoldingCalls(GrantingCalls):
@@ -151,7 +157,8 @@ class Held(Generic[Bound]):
     async def bind(self) -> Bound:
         """Assign the item, or every member. The result is that of `Client.bind` or `Client.bind_group`."""
         async with self.until_lost(), self._call_lock:
-            bound = await self._grant.bind()
+            with self._errors_with_reasons():
+                bound = await self._grant.bind()
             if self._grant.is_bound:
                 self._stop_renewing()
             return bound
@@ -159,14 +166,30 @@ class Held(Generic[Bound]):
     async def transfer(self, item: ItemLike) -> None:
         """Give the place to `item`, which `bind` then assigns. If `item` does not fit, the current item keeps it."""
         async with self.until_lost(), self._call_lock:
-            await self._grant.transfer(item)
+            with self._errors_with_reasons():
+                await self._grant.transfer(item)
+
+    @contextmanager
+    def _errors_with_reasons(self) -> Iterator[None]:
+        """Give a reason and a sentence also to the failures that do not come from the server."""
+        try:
+            yield
+        except BerthError as error:
+            if not error.reason:
+                error.reason = error.code.name
+                error.message = f"the call to Berth at {self._client.target} has failed: {error.message}"
+                error.args = (error.message,)
+            raise
+        except ValueError as error:
+            raise _ArgumentError(grpc.StatusCode.INVALID_ARGUMENT, str(error), reason="INVALID_FIELD") from error
 
     # --- beginning and ending -------------------------------------------------------------------------------------
 
     async def acquire(self) -> None:
         """Reserve, and start renewing. If that fails or is cancelled, leave nothing on the server."""
-        wait = to_seconds(self._wait or 0, "wait")
-        term_seconds = self._grant.term_seconds
+        with self._errors_with_reasons():
+            wait = to_seconds(self._wait or 0, "wait")
+            term_seconds = self._grant.term_seconds
         if self._client._is_closing:  # noqa: SLF001 - the two classes work as one
             raise _client_closed_error(cause="")
         self._client._holds.add(self)  # noqa: SLF001
@@ -174,7 +197,8 @@ class Held(Generic[Bound]):
 
         try:
             async with self.until_lost(), self._call_lock:
-                await self._grant.acquire(wait)
+                with self._errors_with_reasons():
+                    await self._grant.acquire(wait)
                 self._raise_if_lost()  # the client may have been closed just as the answer arrived
         except BaseException:
             await self.release()
@@ -187,9 +211,11 @@ class Held(Generic[Bound]):
         self._client.renewer.add(self._renewal)
         self._watch_task = asyncio.create_task(self._watch_renewals(self._renewal), name="watch a reservation")
 
-    async def release(self) -> None:
-        """Stop renewing, and release what is not bound. The end of the block does this."""
-        await asyncio.shield(self._start_release())  # a cancellation must not leave the reservation behind
+    async def release(self, *, after: BaseException | None = None) -> None:
+        """Stop renewing, and release what is not bound. The end of the block does this, `after` its exception."""
+        is_interrupted = after is not None and not isinstance(after, Exception)
+        time_limit = _INTERRUPTED_RELEASE_SECONDS if is_interrupted else None
+        await asyncio.shield(self._start_release(time_limit))  # a cancellation must not leave the reservation behind
 
     def end_for_close(self) -> asyncio.Task[None]:
         """End the hold because its client is closing, and return the task that releases the reservation."""
@@ -200,14 +226,15 @@ class Held(Generic[Bound]):
             self._lose(_client_closed_error(cause="Released" if is_released else ""))
         return self._start_release()
 
-    def _start_release(self) -> asyncio.Task[None]:
+    def _start_release(self, time_limit: float | None = None) -> asyncio.Task[None]:
         """Start the task that releases the reservation, unless it has been started before, and return it."""
         if self._release_task is not None:
             return self._release_task
 
         # After a bind, a loss or a failed `acquire`, the release is only a clean-up, and must not take long.
         is_still_renewing = self._renewal is not None and self.lost is None
-        time_limit = None if is_still_renewing else _LAST_RELEASE_SECONDS
+        if not is_still_renewing:
+            time_limit = _LAST_RELEASE_SECONDS
         self._stop_renewing()
         self._release_task = asyncio.create_task(self._release(time_limit), name="release a reservation")
         return self._release_task
@@ -347,8 +374,10 @@ async def _hold_during_block(held: Held[Bound]) -> AsyncIterator[Held[Bound]]:
     try:
         async with held.until_lost():
             yield held
-    finally:
-        await held.release()
+    except BaseException as error:
+        await held.release(after=error)
+        raise
+    await held.release()
 
 
 def _seconds_until_giving_up(renewal: RenewalState) -> float:
@@ -365,10 +394,11 @@ def _not_renewed_error(renewal: RenewalState) -> BerthError:
     metadata = dict(last_error.metadata)
     metadata.pop("passing", None)  # the last error may have been marked as transient, but this one is final
     metadata["cause"] = "Expired"
-    return BerthError(last_error.code, message, reason=last_error.reason, metadata=metadata, passing=False)
+    reason = last_error.reason or last_error.code.name
+    return BerthError(last_error.code, message, reason=reason, metadata=metadata, passing=False)
 
 
 def _client_closed_error(*, cause: str) -> BerthError:
     metadata = {"cause": cause} if cause else {}
     message = "the client was closed during the hold"
-    return BerthError(grpc.StatusCode.CANCELLED, message, metadata=metadata, passing=False)
+    return BerthError(grpc.StatusCode.CANCELLED, message, reason="CANCELLED", metadata=metadata, passing=False)

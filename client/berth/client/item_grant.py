@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from berth.client.grants import Grant, not_placed_error
 from berth.client.placement import CandidateLike, item_of
-from berth.client.uids import item_with_uid
+from berth.client.uids import item_with_uid, name_of
 from berth.items import ItemLike
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
@@ -29,6 +29,7 @@ class ItemGrant(Grant[placement_pb.BindResponse]):
         if will_wait and self.candidate is not None:
             raise ValueError("`wait` cannot be used with a candidate: give the Pod a nodeSelector instead")
         self._item = await item_with_uid(self.client, self.named)
+        self._name = name_of(self._item)
 
     def _accept(self, reservations: Sequence[pb.Reservation]) -> None:
         super()._accept(reservations)
@@ -55,7 +56,12 @@ class ItemGrant(Grant[placement_pb.BindResponse]):
 
     async def _wait_for_reservation(self, seconds: float) -> placement_pb.WaitForReservationResponse:
         return await self.client.wait_for_reservation(
-            self._item, wait=seconds, hold=self.hold, owner_token=self.owner_token, scope=placement_pb.WAIT_SCOPE_ITEM
+            self._item,
+            wait=seconds,
+            hold=self.hold,
+            owner_token=self.owner_token,
+            scope=placement_pb.WAIT_SCOPE_ITEM,
+            known_reason=self._wait_reason,
         )
 
     async def _bind(self) -> placement_pb.BindResponse:

@@ -16,6 +16,7 @@ from berth.client.transport import Connection, Transport, read_options, set_dura
 from berth.durations import DurationLike, to_seconds
 from berth.errors import BerthError, NotFoundError
 from berth.items import ItemLike, to_group, to_item
+from berth.notices import UNAVAILABLE
 from berth.outcomes import AlreadyReserved, Reserved, outcome
 from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import placement_service_pb2 as placement_pb
@@ -178,13 +179,18 @@ class PlacementCalls(Transport):
         hold: DurationLike | None = None,
         owner_token: str = "",
         scope: "placement_pb.WaitScope.ValueType" = placement_pb.WAIT_SCOPE_UNSPECIFIED,
+        known_reason: str | None = None,
     ) -> placement_pb.WaitForReservationResponse:
         """Wait in the queue for up to `wait` seconds, until an item or a whole tree is reserved for you.
 
         `what` is an item, a member or the result of `berth.pod_group`, with its uid. If the time is up, `reservations`
-        is empty and `message` says why. `scope` can restrict the call to a single item, or to a group.
+        is empty and `message` says why. `scope` can restrict the call to a single item, or to a group. With
+        `known_reason`, which may be "", the call also returns once it waits for another reason: see `reason_changed`.
         """
         request = placement_pb.WaitForReservationRequest(**_name_waiter(what), owner_token=owner_token, scope=scope)
+        if known_reason is not None:
+            request.until_reason_changes = True
+            request.known_reason = known_reason
         if hold is not None:
             set_duration(request, "hold", hold)
 
@@ -194,6 +200,8 @@ class PlacementCalls(Transport):
         def for_the_time_left(stubs: Connection) -> Any:
             """Runs before each try, so that a repeated call waits only for the rest of the time."""
             set_duration(request, "wait", max(until - time.monotonic(), _SHORTEST_WAIT_SECONDS))
+            if UNAVAILABLE in self.notices.troubles:
+                request.known_reason = ""  # the early answer shows that the server is back
             return stubs.placement.WaitForReservation
 
         return await self._write(for_the_time_left, request, wait=seconds)

@@ -23,9 +23,11 @@ import grpc
 from berth.client.placement import PlacementCalls
 from berth.client.transport import set_duration
 from berth.errors import BerthError, NotFoundError
+from berth.notices import RENEWAL_FAILED
 from berth.v1 import placement_service_pb2 as placement_pb
 
 _MAX_BATCH_SIZE: Final = 1000
+_HANDLED_BY_HOLD: Final = (grpc.StatusCode.NOT_FOUND, grpc.StatusCode.UNIMPLEMENTED)
 
 
 @dataclass(eq=False)
@@ -117,6 +119,13 @@ class Renewer:
         states = list(self._states)
         for start in range(0, len(states), _MAX_BATCH_SIZE):
             await self._renew_batch(states[start : start + _MAX_BATCH_SIZE])
+
+        # A hold reports the end of its reservation itself, and renews alone if the server has no batches.
+        errors = [state.error for state in states if state.error and state.error.code not in _HANDLED_BY_HOLD]
+        if errors:
+            self._client.notices.report_trouble(RENEWAL_FAILED, f"a reservation could not be renewed: {errors[0]}")
+        else:
+            self._client.notices.troubles.discard(RENEWAL_FAILED)
 
     async def _renew_batch(self, states: Sequence[RenewalState]) -> None:
         """Renew one batch in one call, and record the result in each state."""

@@ -38,6 +38,7 @@ from berth.channel import DEFAULT_TARGET, NAME_OVERRIDE, host_of, open_channel
 from berth.durations import DurationLike, to_seconds
 from berth.errors import BerthError, client_closed
 from berth.io_log import IO_LOG
+from berth.notices import UNAVAILABLE, Notices, OnNotice
 from berth.v1 import resources_pb2 as pb
 from berth.v1.group_service_pb2_grpc import GroupServiceStub
 from berth.v1.inspection_service_pb2_grpc import InspectionServiceStub
@@ -50,6 +51,7 @@ LEADER_ADDRESS: Final = "leader_address"
 KEPT: Final = "kept"
 """The key in the metadata of a failed bind whose reservation stays."""
 _FAILOVER_REASONS: Final = frozenset({"NO_LEADER", "SHUTTING_DOWN"})
+_UNAVAILABLE_CODES: Final = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
 _RETRY_PAUSE_SECONDS: Final = 0.25
 """The pause before the first retry. In `pause_before_retry`, each further pause is longer by this much."""
 _LONGEST_PAUSE_SECONDS: Final = 2.0
@@ -104,6 +106,7 @@ class Transport:
         deadline: float = DEFAULT_DEADLINE,
         credentials: grpc.ChannelCredentials | None = None,
         options: Sequence[tuple[str, Any]] = (),
+        on_notice: OnNotice | None = None,
     ) -> None:
         """Store the connection settings. `async with` opens the connection.
 
@@ -113,8 +116,10 @@ class Transport:
             credentials: TLS credentials, with a client certificate if the server requires one. They are also used after
                 a redirect to the leader.
             options: gRPC channel arguments.
+            on_notice: Gets each `Notice` that the client logs. It runs on the client's event loop, and must not block.
         """
         self.target = target
+        self.notices = Notices(on_notice)
         self._deadline = deadline
         self._options = options
         self._credentials = credentials
@@ -133,7 +138,14 @@ class Transport:
         """Set by `close`, which thereby ends the pauses between retries."""
 
     @classmethod
-    def in_cluster(cls, namespace: str, *, name: str = "berth", deadline: float = DEFAULT_DEADLINE) -> Self:
+    def in_cluster(
+        cls,
+        namespace: str,
+        *,
+        name: str = "berth",
+        deadline: float = DEFAULT_DEADLINE,
+        on_notice: OnNotice | None = None,
+    ) -> Self:
         """Return a client for the Berth whose Service is `name` in `namespace`. It calls with this Pod's own token.
 
         The chart needs the values `askers` and `ordinaryTokens`. This blocks for one request to the API server, and
@@ -142,7 +154,7 @@ class Transport:
         from berth.in_cluster import find_server  # noqa: PLC0415 - the command line needs no HTTP client
 
         target, credentials = find_server(namespace, name, deadline)
-        return cls(target, deadline=deadline, credentials=credentials)
+        return cls(target, deadline=deadline, credentials=credentials, on_notice=on_notice)
 
     async def __aenter__(self) -> Self:
         self._connection = self._connect(self.target)
@@ -184,6 +196,7 @@ class Transport:
                 seconds_left = max(until - time.monotonic(), 0.0)
             else:
                 self._has_reached_server = True
+                self.notices.troubles.discard(UNAVAILABLE)
                 return response
 
     async def _call_until(self, method: "_Method[Request, Response]", request: Request, until: float) -> Response:
@@ -278,23 +291,27 @@ class Transport:
         """
         if error.reason:  # only a Berth server gives a reason
             self._has_reached_server = True
+        if error.code in _UNAVAILABLE_CODES and self.waits_for_leader and self._has_reached_server:
+            self.notices.report_trouble(UNAVAILABLE, f"Berth at {self.target} is unavailable: {error}")
 
         leader_address = _leader_named_by(error)
         if leader_address and failed is self._connection:
             self._leader_tls_name = error.metadata.get("leader_tls_name", "")
             return self._connect_to_leader(leader_address)
 
-        if not self._should_wait_for_next_leader(error, until):
+        if not self._should_call_target_again(error, until):
             raise error
         await asyncio.sleep(_RETRY_PAUSE_SECONDS)
         if self._connection is None:
             raise client_closed()
         return self._connection  # the target knows the next leader
 
-    def _should_wait_for_next_leader(self, error: BerthError, until: float) -> bool:
+    def _should_call_target_again(self, error: BerthError, until: float) -> bool:
         is_open = self._connection is not None
         has_time = until - time.monotonic() > _RETRY_PAUSE_SECONDS + _ATTEMPT_SECONDS
-        return is_open and has_time and self.waits_for_leader and self._is_failover(error)
+        # A stream or a long poll can outlast its token. The next call has the current one.
+        has_token_expired = error.reason == "UNAUTHENTICATED" and error.passing
+        return is_open and has_time and self.waits_for_leader and (self._is_failover(error) or has_token_expired)
 
     def _is_failover(self, error: BerthError) -> bool:
         """Return True if the error suggests that the leader is changing."""

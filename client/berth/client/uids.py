@@ -13,7 +13,7 @@ from typing import Final
 from berth.client.groups import GroupCalls, named_group
 from berth.client.placement import PlacementCalls
 from berth.client.transport import Transport
-from berth.errors import AbortedError, NotFoundError
+from berth.errors import AbortedError, BerthError
 from berth.items import GroupLike, ItemLike, to_group, to_item
 from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import resources_pb2 as pb
@@ -48,16 +48,34 @@ async def _fill_in_uid(client: Transport, key: pb.ObjectKey, dry_run: Callable[[
     if key.uid or not key.name:
         return
     key.uid = "unknown"  # wrong on purpose
-    until = time.monotonic() + _WATCH_LAG_SECONDS
-    while True:
+
+    async def read_uid() -> None:
         try:
             await client._repeat(dry_run)  # noqa: SLF001 - this read is a part of a call that reserves
         except AbortedError as error:  # the expected refusal
             key.uid = error.metadata["uid"]
-            return
-        except NotFoundError:
-            if time.monotonic() > until:
+
+    await repeat_until_seen(read_uid)
+
+
+async def repeat_until_seen(call: Callable[[], Awaitable[None]]) -> None:
+    """Repeat a call for a moment while the server knows no object of that name, or only an earlier one."""
+    until = time.monotonic() + _WATCH_LAG_SECONDS
+    while True:
+        try:
+            return await call()
+        except BerthError as error:
+            if error.reason not in ("UNKNOWN_ITEM", "STALE_ITEM") or time.monotonic() > until:
                 raise
-            await asyncio.sleep(_WATCH_LAG_SECONDS / 10)
-        else:
-            return
+        await asyncio.sleep(_WATCH_LAG_SECONDS / 10)
+
+
+def name_of(named: pb.Item | group_pb.PlanGroupRequest) -> str:
+    """Return NAMESPACE/NAME for an item, a group or a member."""
+    if isinstance(named, pb.Item):
+        key = _key_of(named)
+    elif named.HasField("member"):
+        key = _key_of(named.member)
+    else:
+        key = named.pod_group if named.HasField("pod_group") else named.composite_pod_group
+    return f"{key.namespace or 'default'}/{key.name}"

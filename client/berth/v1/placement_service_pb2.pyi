@@ -1013,10 +1013,16 @@ class WaitForReservationRequest(_message.Message):
     HOLD_FIELD_NUMBER: _builtins.int
     OWNER_TOKEN_FIELD_NUMBER: _builtins.int
     SCOPE_FIELD_NUMBER: _builtins.int
+    UNTIL_REASON_CHANGES_FIELD_NUMBER: _builtins.int
+    KNOWN_REASON_FIELD_NUMBER: _builtins.int
     owner_token: _builtins.str
     """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
     scope: Global___WaitScope.ValueType
     """Whether `item` must be alone, or a member of a group. By default it may be either."""
+    until_reason_changes: _builtins.bool
+    """Also answer when the reason for the wait is no longer `known_reason`. The server compares them every 2 s."""
+    known_reason: _builtins.str
+    """The `reason` of the last answer, if any."""
     @_builtins.property
     def item(self) -> _resources_pb2.Item: ...
     @_builtins.property
@@ -1041,10 +1047,12 @@ class WaitForReservationRequest(_message.Message):
         hold: _duration_pb2.Duration | None = ...,
         owner_token: _builtins.str = ...,
         scope: Global___WaitScope.ValueType = ...,
+        until_reason_changes: _builtins.bool = ...,
+        known_reason: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "hold", b"hold", "item", b"item", "pod_group", b"pod_group", "wait", b"wait", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "hold", b"hold", "item", b"item", "owner_token", b"owner_token", "pod_group", b"pod_group", "scope", b"scope", "wait", b"wait", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "hold", b"hold", "item", b"item", "known_reason", b"known_reason", "owner_token", b"owner_token", "pod_group", b"pod_group", "scope", b"scope", "until_reason_changes", b"until_reason_changes", "wait", b"wait", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["item", "pod_group", "composite_pod_group"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
@@ -1061,10 +1069,13 @@ class WaitForReservationResponse(_message.Message):
     RESERVATIONS_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
+    REASON_CHANGED_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
     """Without reservations: why it still waited, in one word, such as Unschedulable or Preempting."""
     message: _builtins.str
     """The same as a sentence."""
+    reason_changed: _builtins.bool
+    """The answer is early because of `until_reason_changes`. Repeat the call at once; the turn is kept for 10 s."""
     @_builtins.property
     def reservations(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Reservation]:
         """One for the item, or for each placed member. Empty if the time is up, or if a group of the tree does not exist yet."""
@@ -1075,10 +1086,11 @@ class WaitForReservationResponse(_message.Message):
         reservations: _abc.Iterable[_resources_pb2.Reservation] | None = ...,
         reason: _builtins.str = ...,
         message: _builtins.str = ...,
+        reason_changed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["message", b"message", "reason", b"reason", "reservations", b"reservations"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["message", b"message", "reason", b"reason", "reason_changed", b"reason_changed", "reservations", b"reservations"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,4 +1,4 @@
-// Command holder lives through one hold of the package berth, for tests/e2e/test_go.py.
+// Command holder lives through one hold of the package berth, for tests/e2e/test_both_sdks.py.
 //
 // It prints "held" once it has the place, and goes on at the next line of its input: "bind" or "release". At the end it
 // prints the result. SIGINT cancels its context, and SIGTERM closes its client.
@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 
 	"berth.dev/go/berth"
 	"berth.dev/go/berthv1"
@@ -26,17 +27,24 @@ import (
 
 var (
 	server    = flag.String("server", "", "the address of Berth")
-	pod       = flag.String("pod", "", "the Pod to hold, as NAMESPACE/NAME/UID")
+	pod       = flag.String("pod", "", "the Pod to hold, as NAMESPACE,NAME,UID,VERSION; the version may be empty")
 	isMember  = flag.Bool("group", false, "hold the group of the Pod")
 	successor = flag.String("transfer", "", "the Pod that gets the place before the bind")
 	wait      = flag.Duration("wait", 0, "how long to wait in line; negative for ever")
 	abandon   = flag.Bool("abandon", false, "let SIGUSR1 cancel the transfer, so that the hold must find out its result")
-	try       = flag.Duration("try", 0, "the TryTimeout")
+	timeout   = flag.Duration("timeout", 0, "the TryTimeout")
+	term      = flag.Duration("term", 0, "the Term")
+	profile   = flag.String("profile", "", "the Profile")
+	ca        = flag.String("ca", "", "the CAFile")
+	name      = flag.String("name", "", "the ServerName, in credentials of the program's own")
+	token     = flag.String("token", "", "the TokenFile")
 	idle      = flag.Duration("idle", 0, "hold nothing, but print how many connections two calls this far apart need")
 )
 
 func main() {
 	flag.Parse()
+	log.SetOutput(os.Stdout)
+	log.SetPrefix("log: ")
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	closing, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
@@ -48,7 +56,21 @@ func main() {
 		return new(net.Dialer).DialContext(ctx, "tcp", address)
 	}
 	options := []grpc.DialOption{grpc.WithContextDialer(dial)}
-	client, err := berth.NewClient(berth.Config{Target: *server, TryTimeout: *try, DialOptions: options})
+	if *name != "" {
+		own, err := credentials.NewClientTLSFromFile(*ca, *name)
+		if err != nil {
+			log.Fatal(err)
+		}
+		options = append(options, grpc.WithTransportCredentials(own))
+	}
+	client, err := berth.NewClient(berth.Config{
+		Target:      *server,
+		CAFile:      *ca,
+		TokenFile:   *token,
+		TryTimeout:  *timeout,
+		DialOptions: options,
+		OnNotice:    func(notice berth.Notice) { fmt.Println("notice:", notice.Subject, notice.Reason) },
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -61,6 +83,9 @@ func main() {
 		return
 	}
 	result, err := live(ctx, client)
+	if err != nil {
+		fmt.Println("message:", err)
+	}
 	fmt.Println(describe(result, err))
 }
 
@@ -74,7 +99,7 @@ func callTwice(ctx context.Context, client *berth.Client) {
 }
 
 func live(ctx context.Context, client *berth.Client) (string, error) {
-	options := berth.HoldOptions{Wait: *wait}
+	options := berth.HoldOptions{Wait: *wait, Term: *term, Profile: *profile}
 	if *wait < 0 {
 		options.Wait = berth.Forever
 	}
@@ -131,10 +156,18 @@ func transferUnanswered(ctx context.Context, hold *berth.Hold) error {
 	return nil
 }
 
-func itemOf(path string) *berthv1.Item {
-	parts := strings.SplitN(path, "/", 3)
-	return berth.Pod(parts[0], parts[1], parts[2])
-}
+// object has the methods of a Kubernetes object, whose UID has a type of its own.
+type (
+	object []string
+	uid    string
+)
+
+func (o object) GetNamespace() string       { return o[0] }
+func (o object) GetName() string            { return o[1] }
+func (o object) GetUID() uid                { return uid(o[2]) }
+func (o object) GetResourceVersion() string { return o[3] }
+
+func itemOf(path string) *berthv1.Item { return berth.PodOf(object(strings.Split(path, ","))) }
 
 func describe(result string, err error) string {
 	switch failure, _ := errors.AsType[*berth.Error](err); {
@@ -144,8 +177,12 @@ func describe(result string, err error) string {
 		return "closed"
 	case errors.Is(err, context.Canceled):
 		return "cancelled"
-	case failure == nil || failure.Passing:
-		return "failed: " + err.Error()
+	case errors.Is(err, berth.ErrAlreadyBound):
+		return "already bound"
+	case failure == nil:
+		return "not an error of the package"
+	case failure.Passing:
+		return "failed: " + failure.Reason
 	case failure.Cause != "":
 		return "lost: " + failure.Cause
 	default:

@@ -248,6 +248,8 @@ class WaitRequest(Frozen):
     hold: float = 30.0
     read: ReadOptions = _DEFAULT_READ
     scope: WaitScope = WaitScope.ANY
+    known_reason: str | None = None
+    """Unless None, the call ends as soon as it waits for another reason."""
 
 
 class TransferRequest(Frozen):

@@ -175,6 +175,7 @@ class WaitResult(Frozen):
     reservations: Sequence[ReservationInfo] = ()
     reason: str = ""
     message: str = ""
+    reason_changed: bool = False
 
 
 class Reserved(Frozen):

@@ -42,6 +42,8 @@ async def test_reserve_bind_release(terminal: Terminal) -> None:
     assert (await terminal("bind", "a", "p2")).stdout == "run/a: already bound to p2\n"
     taken = (await terminal("reserve", "b", "p1", "-o", "name")).stdout.strip()
     assert (await terminal("bind", "--reservation", taken)).stdout == f"{taken}: bound to p1\n"
+    repeated = await terminal("bind", "--reservation", taken)
+    assert (repeated.exit_code, repeated.stdout) == (0, f"{taken}: already bound\n")
 
 
 @pytest.mark.parametrize(

@@ -96,7 +96,7 @@ async def test_only_the_same_place_is_taken_from_a_new_leader(cluster, client, s
     try:
         async with getattr(client, method)(subject) as held:
             _ = cluster.client.release(held.reservation) if method == "hold" else cluster.client.release_group(subject)
-            held.reservation.id = "0" * 32
+            held.reservation.id = "0" * 8 + held.reservation.id[8:]  # the prefix of another process
             if not is_free:
                 cluster.create(pod_json("other", cpu="4", on="n1"))
                 cluster.add_node("n2")

@@ -12,12 +12,16 @@ Each call has a `Waiter`, through which other tasks wake it. How the call ends d
     an attempt has reserved               the turn ends as served, and the call returns the reservations
     an error, such as a full quota        the turn ends
     the time is up, or a cancellation     the turn is interrupted: `turns` may keep it for the caller's next call
+    the reason for the wait has changed   if the caller has asked for that, the call returns, and the turn is kept
     a second call of the same owner       that call takes the turn over, and the first one fails
 
 The last case happens when a connection breaks, and the caller repeats its call before the server notices.
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
+from math import inf
+from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import WaitRequest
@@ -25,7 +29,7 @@ from berth_server.api.results import WaitResult
 from berth_server.groups.model.assembly import IncompleteTree
 from berth_server.objects.group import Group
 from berth_server.placement.callers.turns import Turns, may_be_turn_of
-from berth_server.placement.callers.wait_reasons import WaitReasons, incomplete_tree_result
+from berth_server.placement.callers.wait_reasons import QUEUED, WaitReasons, incomplete_tree_result
 from berth_server.placement.callers.wait_subjects import WaitSubject, WaitSubjects
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import ANSWER_SECONDS
@@ -37,6 +41,9 @@ from berth_server.placement.groups.holds import taken_by_other_run
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.queueing.work_queue import WorkQueue
 from berth_server.state.reservation_records import Reservation
+
+REASON_SECONDS: Final = 2.0
+"""How often a call compares the reason for its wait with the one that its caller knows."""
 
 
 class Line:
@@ -68,9 +75,9 @@ class Line:
         # An earlier call of this owner may have been served already.
         reservations = self._subjects.reservations_for(subject, waiter)
         if not reservations:
-            reservations = await self._wait_in_line(subject, waiter, time_out_at)
+            reservations = await self._wait_in_line(subject, waiter, time_out_at, request.known_reason)
         if not reservations:
-            return self._reasons.explain(subject, waiter)
+            return replace(self._reasons.explain(subject, waiter), reason_changed=not waiter.is_timed_out)
         return self._grant(reservations, request.hold)
 
     def _end_of_wait(self, request: WaitRequest) -> float:
@@ -81,13 +88,15 @@ class Line:
         # End shortly before the call's deadline, so that the answer still reaches the caller.
         return min(requested_end, request.read.deadline - ANSWER_SECONDS)
 
-    async def _wait_in_line(self, subject: WaitSubject, waiter: Waiter, time_out_at: float) -> Sequence[Reservation]:
-        """Take a turn, and return the reservations that an attempt makes for it. There are none if the time is up."""
+    async def _wait_in_line(
+        self, subject: WaitSubject, waiter: Waiter, time_out_at: float, known_reason: str | None
+    ) -> Sequence[Reservation]:
+        """Take a turn, and return the reservations that an attempt makes for it, if any."""
         self._join_line(subject, waiter)
         timer = self._clock.call_at(time_out_at, waiter.time_out)
         reservations: Sequence[Reservation] = ()
         try:
-            reservations = await self._sleep_until_served(subject, waiter)
+            reservations = await self._sleep_until_served(subject, waiter, known_reason)
         except PlacementError as error:
             waiter.error = error  # `_leave_line` treats it like an error that another task has set
             raise
@@ -129,17 +138,33 @@ class Line:
         if isinstance(subject, Group) and self._subjects.is_for_other_run(open_call, new_call.member):
             raise taken_by_other_run(subject)
 
-    async def _sleep_until_served(self, subject: WaitSubject, waiter: Waiter) -> Sequence[Reservation]:
-        """Return the reservations once there are any, or none if the time is up. Raises the error of a failed wait."""
+    async def _sleep_until_served(
+        self, subject: WaitSubject, waiter: Waiter, known_reason: str | None
+    ) -> Sequence[Reservation]:
+        """Return the reservations, or none if the time is up or the reason is new. Raises the error of the wait."""
+        compare_at = inf if known_reason is None else self._clock.monotonic() + REASON_SECONDS
         while True:
-            await waiter.news.wait()
-            waiter.news.clear()
+            await self._wait_for_news(waiter, until=compare_at)
             if waiter.error is not None:
                 raise waiter.error
             reservations = self._subjects.reservations_for(subject, waiter)
             if reservations or waiter.is_timed_out:
                 return reservations
             self._admit_new_members(subject, waiter)
+
+            if self._clock.monotonic() >= compare_at:
+                compare_at = self._clock.monotonic() + REASON_SECONDS
+                reason = self._reasons.explain(subject, waiter).reason
+                if reason not in (known_reason, QUEUED) and self._turns.expect_repeat(subject.uid):
+                    return ()
+
+    async def _wait_for_news(self, waiter: Waiter, until: float) -> None:
+        timer = self._clock.call_at(until, waiter.news.set)
+        try:
+            await waiter.news.wait()
+        finally:
+            timer.cancel()
+        waiter.news.clear()
 
     def _admit_new_members(self, subject: WaitSubject, waiter: Waiter) -> None:
         """Raise PlacementError if the gang has grown beyond the caller's quota.
@@ -155,7 +180,7 @@ class Line:
     def _leave_line(self, uid: str, waiter: Waiter, *, is_served: bool) -> None:
         """Update the turn when its call ends. Without reservations or an error, the caller is expected back."""
         if self._waiters.present.get(uid) is not waiter:
-            return  # another call has replaced this one, or the caller has given up
+            return  # another call has replaced this one, or the caller has given up or is expected back
         if is_served:
             self._turns.end_served(uid)
         elif waiter.error is not None:

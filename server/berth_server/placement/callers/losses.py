@@ -12,8 +12,8 @@ member. So an end is also remembered under the root. For example, of a gang's me
 4. The caller renews with the ID of A. That stands for the rest of the tree, so the cause is `CandidateGone` too.
 
 This process has no memory of the reservations of an earlier leader. But a reservation's ID contains digits that stand
-for its item, its candidate and its owner (see `state.reservation_ids`). So the ID leads to the item, which is either
-bound as the ID says, or has the cause in its status. If neither is so, the cause is `NewLeader`.
+for its item, its candidate and its owner (see `state.reservation_ids`). So the ID leads to the item, which is gone,
+is bound as the ID says, or has the cause in its status. If none of these is so, the cause is `NewLeader`.
 """
 
 from collections import OrderedDict
@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.groups.model.rank import rank_of
+from berth_server.objects.item import is_waiting
 from berth_server.placement.callers.loss_messages import BIND_FAILED, BOUND, LOSSES, NEW_LEADER, Loss
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import unknown_reservation
@@ -151,7 +152,7 @@ class Losses:
         item_uid = self._item_uids_by_digits.get(digits_of_item, "")
         item = self._reader.state.items.get(item_uid)
         if item is None:
-            return _Ending(NEW_LEADER)
+            return _Ending(LOSSES[End.ITEM_GONE])
 
         is_bound_as_reserved = is_id_of(reservation_id, item.uid, item.assigned_name, owner)
         if is_bound_as_reserved:
@@ -162,6 +163,8 @@ class Losses:
         for loss in LOSSES.values():
             if item.message == loss.status_message(reservation_id):
                 return _Ending(loss)
+        if not item.assigned and not is_waiting(item):
+            return _Ending(LOSSES[End.ITEM_CHANGED])  # it is terminating, or has ended
         return _Ending(NEW_LEADER)
 
     @cached_property

@@ -10,9 +10,9 @@ While a caller is *expected*, its key keeps its position and all capacity that w
 nobody. That bridges a broken connection, a change of leader, and the gap between two short waits. A caller that gives
 up is gone at once.
 
-Only a key with the label `berth.dev/placed-by` waits for its caller to come back. While such a key has no turn, the
-status of its items ends with the words NO_CALLER, from which a new leader knows whom to expect. `line` handles the
-calls themselves.
+Only a key with the label `berth.dev/placed-by` waits for its caller to come back, except after `expect_repeat`. While
+such a key has no turn, the status of its items ends with the words NO_CALLER, from which a new leader knows whom to
+expect. `line` handles the calls themselves.
 """
 
 from collections.abc import Sequence
@@ -94,6 +94,17 @@ class Turns:
         # Replace the reservations by holds, which keep equal and lower priorities out until the caller is due back.
         keep_places(self._context, reserved_places or preempted_places, waiter.back_by)
         self._reservations.drop_all(undelivered, End.RELEASED)
+
+    def expect_repeat(self, uid: str) -> bool:
+        """Keep a turn, with or without the label, while its caller is told why it waits.
+
+        Return False if the call must stay open, because evictions are being sent for it.
+        """
+        preemption = self._preemption.ongoing(uid)
+        if preemption is not None and preemption.is_writing:
+            return False
+        self._expect_back(uid, self._waiters.present.pop(uid))
+        return True
 
     def end_served(self, uid: str) -> None:
         """End a turn whose caller has got its reservations."""

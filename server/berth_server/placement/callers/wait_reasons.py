@@ -1,10 +1,11 @@
-"""Tells a caller why its WaitForReservation has timed out without reservations.
+"""Tells a caller why its WaitForReservation has no reservations yet.
 
 No single place always knows the reason. So this module takes the first answer from three sources: the item or tree
 itself, its key in the queue, and the status of its items.
 """
 
 from collections.abc import Sequence
+from typing import Final
 
 from berth_server.api.results import WaitResult
 from berth_server.framework.eligibility import Ineligible
@@ -19,9 +20,12 @@ from berth_server.placement.cycle.left_to_callers import TOO_MANY_HELD
 from berth_server.placement.groups.trees import Trees
 from berth_server.queue.wait import WaitReason
 
+QUEUED: Final = "Queued"
+"""The reason while no obstacle is known."""
+
 
 class WaitReasons:
-    """Builds the result of a call whose time is up."""
+    """Builds the result of a call that ends without reservations."""
 
     def __init__(self, context: ContextParts, subjects: WaitSubjects) -> None:
         self._reader = context.reader
@@ -40,7 +44,7 @@ class WaitReasons:
         # In a busy cluster, an event has often woken the key. Only the status then has the result of the last attempt.
         if result := _reason_from_status(self._subjects.waiting_items(current, waiter.member)):
             return result
-        return WaitResult(reason="Queued", message=f"{subject.title} still waits for its next attempt")
+        return WaitResult(reason=QUEUED, message=f"{subject.title} still waits for its next attempt")
 
     def _reason_from_subject(self, subject: WaitSubject, named_member: Item | None) -> WaitResult | None:
         if isinstance(subject, Item):

@@ -10,7 +10,7 @@ from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ExistingItem, ReadOptions, WaitRequest, WaitScope
-from berth_server.framework.eligibility import Ineligible, IneligibleReason, Member
+from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Member
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, root_of
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import headcount
@@ -21,7 +21,7 @@ from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.descriptions import check_owner, not_eligible
 from berth_server.placement.groups.holds import GroupHolds, find_foreign_member_error
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservation_records import Reservation
+from berth_server.state.reservation_records import Reservation, State
 
 WaitSubject = Item | Group
 
@@ -120,11 +120,17 @@ class WaitSubjects:
         if reservation is None:
             return ()
         check_owner(reservation, owner)
+        if self._is_just_bound(item):
+            raise not_eligible(item, AlreadyAssigned(reservation.candidate.ref))
         return [reservation]
 
     def _reservations_of_tree(self, root: Group, waiter: Waiter) -> Sequence[Reservation]:
         waiting = self.waiting_items(root, waiter.member)
-        if not waiting and self._is_placed(root, waiter.member):
+        if waiting:
+            is_placed = all(map(self._is_just_bound, waiting)) and headcount(self._reader.state, root).may_bind
+        else:
+            is_placed = self._is_placed(root, waiter.member)
+        if is_placed:
             message = f"{root.title} is already placed."
             raise PlacementError(Reason.NOT_ELIGIBLE, message, metadata={"why": "AlreadyAssigned"})
         if error := find_foreign_member_error(self._reader, waiting):  # a member belongs to another scheduler
@@ -133,6 +139,11 @@ class WaitSubjects:
         if self._is_hold_still_to_come(root):
             return ()  # `checked_hold` would take the first reserved members for a bind in progress, and raise
         return self._holds.checked_hold(root, waiter.owner, waiter.member)
+
+    def _is_just_bound(self, item: Item) -> bool:
+        """Whether the item's bind has succeeded, and the watch has yet to show that."""
+        reservation = self._reservations.of_item(item.uid)
+        return reservation is not None and reservation.state is State.BOUND
 
     def _is_hold_still_to_come(self, root: Group) -> bool:
         """Whether a call is open for the tree, and no attempt has finished reserving for it.

@@ -175,8 +175,11 @@ def row_of(cycle: Cycle, candidate: CandidateRef, kind: Kind) -> int:
 def in_progress(reservation: Reservation) -> PlacementError:
     """Return the error for a call that needs a HELD reservation."""
     item = reservation.item
-    return PlacementError(
+    error = PlacementError(
         Reason.BIND_IN_PROGRESS,
         f"{item.title} is being bound to {reservation.candidate.name}: call Bind to wait for the result.",
         metadata={"candidate": reservation.candidate.name, "state": reservation.state.value},
     )
+    if reservation.state is State.BOUND:  # only the watch has yet to show it
+        error.metadata["why"] = "AlreadyAssigned"
+    return error

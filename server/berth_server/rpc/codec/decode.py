@@ -170,7 +170,10 @@ def wait_request(request: pb.WaitForReservationRequest, *, identity: str, deadli
     check.raise_if_any()
 
     subject = what if isinstance(what, GroupRef) else existing(what)
-    return WaitRequest(subject, owner, wait, hold, ReadOptions(deadline=deadline), _WAIT_SCOPES[request.scope])
+    known_reason = request.known_reason if request.until_reason_changes else None
+    return WaitRequest(
+        subject, owner, wait, hold, ReadOptions(deadline=deadline), _WAIT_SCOPES[request.scope], known_reason
+    )
 
 
 def _decode_waiting_item_or_group(request: pb.WaitForReservationRequest, check: Violations) -> GroupRef | ItemRef:

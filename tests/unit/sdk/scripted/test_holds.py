@@ -255,7 +255,7 @@ async def test_one_lost_hold_does_not_keep_the_others_from_being_renewed(server,
 @pytest.mark.parametrize(
     ("answer", "want_code", "want_reason", "want_last", "want_metadata"),
     [
-        pytest.param(Late(99), "DEADLINE_EXCEEDED", "", "Deadline Exceeded", {}, id="deadlines pass"),
+        pytest.param(Late(99), "DEADLINE_EXCEEDED", "DEADLINE_EXCEEDED", "Deadline Exceeded", {}, id="deadlines pass"),
         pytest.param(
             refusal("INTERNAL", "KUBE", retry_after=60, passing="true", why="slow"),
             "INTERNAL",
