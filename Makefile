@@ -369,6 +369,10 @@ soak-churn: apiserver ## Everything at once for DURATION seconds: real controlle
 soak-lives: apiserver ## 300 new histories of gangs under the real controllers; every wave must start whole
 	@$(BIN)/python -m testkit.lives 300 --seed $${BERTH_SEED:-$$RANDOM}
 
+.PHONY: soak-harm
+soak-harm: apiserver ## 150 new histories of gangs; whatever starts under the berth-server at the path EARLIER must start now
+	@$(BIN)/python -m testkit.lives 150 --rounds 6 --seed $${BERTH_SEED:-$$RANDOM} --earlier "$${EARLIER:?set it to the berth-server of a release}"
+
 .PHONY: agree-groups
 agree-groups: apiserver ## Compare WORLDS random worlds of groups with kube-scheduler 1.38
 	@$(NEW_SEED) BERTH_GROUP_WORLDS=$(WORLDS) $(BIN)/pytest -q -n 0 tests/cluster/test_group_agreement.py

@@ -43,7 +43,7 @@ _CONFIG: Final = {
 }
 _QUIET_SECONDS: Final = 1.5
 """The Job controller gathers the changes of Pods for a second."""
-_STUCK_SECONDS: Final = 45.0
+STUCK_SECONDS: Final = 45.0
 """What is overdue after this long without any write will not happen. It exceeds the backoffs of Jobs and of Berth."""
 
 
@@ -123,7 +123,7 @@ class _Rounds:
     async def _settle(self, probe: str) -> None:
         """Wait until nothing is overdue."""
         await self._catch_up(probe)
-        while (quiet := time.monotonic() - self._last_write) < _STUCK_SECONDS:
+        while (quiet := time.monotonic() - self._last_write) < STUCK_SECONDS:
             if quiet > _QUIET_SECONDS and not any(any(life.checker.overdue()) for life in self._sound()):
                 break
             await asyncio.sleep(0.25)
@@ -150,7 +150,7 @@ async def live(folder: Path, seeds: range, rounds: int, server: str = COMMAND) -
             Client(address, deadline=60) as client,
             asyncio.TaskGroup() as tasks,
         ):
-            objects, berth = Objects(api), _berth(cluster, server, address)
+            objects, berth = Objects(api), berth_process(cluster, server, address)
             await objects.discover()
             await objects.create(class_json() | {"metadata": {"name": "standard"}})
             lives = [life_of(seed, api, objects) for seed in seeds]
@@ -174,7 +174,7 @@ async def live(folder: Path, seeds: range, rounds: int, server: str = COMMAND) -
     return Report(problems, sum(life.checker.waves for life in lives), steps)
 
 
-def _berth(cluster: Cluster, server: str, address: str) -> Process:
+def berth_process(cluster: Cluster, server: str, address: str) -> Process:
     config = cluster.folder / "berth.json"
     config.write_text(json.dumps(_CONFIG))
     where = ("--cluster", "kubernetes", "--kubeconfig", str(cluster.kubeconfig()), "--config", str(config))

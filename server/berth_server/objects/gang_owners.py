@@ -12,8 +12,8 @@ from berth_server.objects.related import Referring, Related, RelatedKey
 from berth_server.objects.resources import BasePod
 
 JOB: Final = "Job"
-WATCHED_KINDS: Final = (JOB, "ReplicaSet", "StatefulSet")
-"""The controllers whose objects Berth follows for the sake of gangs."""
+WATCHED_KINDS: Final = (JOB, "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet")
+"""The controllers whose objects Berth follows for the sake of gangs: all of Kubernetes that create Pods."""
 NAMESAKE: Final = "namesake:"
 """Precedes the UID of a controller that only shares the name of a watched kind, as OpenKruise's StatefulSet does."""
 _JOB_SET_START: Final = ("jobset.sigs.k8s.io/jobset-uid", "jobset.sigs.k8s.io/restart-attempt")
@@ -77,10 +77,22 @@ class GangOwner(NamedTuple):
         """Whether Berth does not watch the controller's kind, such as RayCluster. Only its Pods then show its size."""
         return bool(self.titles) and (self.kind not in WATCHED_KINDS or self.uid.startswith(NAMESAKE))
 
+    @property
+    def shows_pods_before_size(self) -> bool:
+        """Whether Pods may come before any object says how many will. A DaemonSet writes its status after its Pods."""
+        return self.is_custom or self.kind == "DaemonSet"
+
     def replicas(self, related: Mapping[RelatedKey, Related], namespace: str) -> int:
-        """Return how many Pods a ReplicaSet or a StatefulSet wants, or 0 for a controller that does not say."""
+        """Return how many Pods the controller creates even if none of them starts, or 0 if it does not say."""
         found = self.stored(related, namespace)
-        return 0 if found is None else found.replicas
+        if found is None:
+            return 0
+        return min(found.replicas, 1) if found.creates_in_order else found.replicas
+
+    def creates_in_order(self, related: Mapping[RelatedKey, Related], namespace: str) -> bool:
+        """Whether the controller creates each Pod only once the earlier ones are ready."""
+        found = self.stored(related, namespace)
+        return found is not None and found.creates_in_order
 
     def stored(self, related: Mapping[RelatedKey, Related], namespace: str) -> Related | None:
         """Return the controller's object, if Berth has it."""

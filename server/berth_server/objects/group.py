@@ -90,6 +90,11 @@ class Group:
     """Why a derived group that lacks members may never get them, with the fix."""
 
     @property
+    def is_declared_gang(self) -> bool:
+        """Whether labels or another project's PodGroup declare the group. If not, it is one of the Workload API."""
+        return bool(self.source)
+
+    @property
     def title(self) -> str:
         """The name for messages: `PodGroup data/train`."""
         return f"{self.kind} {self.namespace}/{self.name}"

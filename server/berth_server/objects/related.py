@@ -72,11 +72,13 @@ class Related:
     controller: bytes = field(default=b"", kw_only=True, compare=False, repr=False, metadata=OMITTED)
     """For a controller: the JSON from which a forecast builds its model of that controller. No decision reads it."""
     gang: Declaration | None = field(default=None, kw_only=True)
-    """The gang that the template of a ReplicaSet or a StatefulSet describes."""
+    """The gang that the template of a controller other than a Job describes."""
     parent: ParentRef | None = field(default=None, kw_only=True)
     """The owner of a ReplicaSet, a StatefulSet or a DaemonSet."""
     replicas: int = field(default=0, kw_only=True)
-    """How many Pods a ReplicaSet or a StatefulSet wants."""
+    """How many Pods a controller other than a Job wants."""
+    creates_in_order: bool = field(default=False, kw_only=True)
+    """True for a StatefulSet that creates each Pod only once the earlier ones are ready."""
 
     @property
     def key(self) -> RelatedKey:

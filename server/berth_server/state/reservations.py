@@ -433,8 +433,7 @@ class Reservations:
         root = self._state.groups.get(reservation.group)
         if root is None:
             return
-        is_declared_gang = bool(root.source)  # only a group that Berth derives from a declaration has a `source`
-        if is_declared_gang and root.name == group_name:
+        if root.is_declared_gang and root.name == group_name:
             reservation.item = replace(reservation.item, group=group_name)
 
     def _end_if_item_stopped_waiting(self, reservation: Reservation, item: Item) -> None:

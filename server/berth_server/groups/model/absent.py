@@ -9,7 +9,8 @@ How many Pods Berth expects depends on their controller:
 | controller | Pods that Berth expects |
 |---|---|
 | a Job | the Pods that it will run at once (`owed`) |
-| a StatefulSet or a ReplicaSet | its `replicas` |
+| a StatefulSet with `OrderedReady` | the Pods that exist, because the next comes only after those have started |
+| another controller of Kubernetes | the Pods that it wants, such as its `replicas` |
 | any other ("custom") | the Pods that exist. The queue waits until they stop arriving: see `Wave.may_grow` |
 
 While a Pod of a Job waits, nobody is absent: that Pod needs the whole minimum, and `wave.py` has the rules for it.

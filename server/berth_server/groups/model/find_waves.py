@@ -107,7 +107,7 @@ def _waves_of_controllers(state: ClusterState, group: Group, all_pods: _MemberPo
 
     if not _has_jobs(state, group, memberships):
         return [_wave_without_jobs(state, group, pods, follows_deleted_run=is_new_run)]
-    if _is_declared_gang(group):  # such a group is one run already
+    if group.is_declared_gang:  # such a group is one run already
         return [_wave_of_run(state, group, pods, jobs_of_declared_gang(state, group), owns_record=True)]
     return _waves_of_job_runs(state, group, pods, memberships)
 
@@ -141,14 +141,9 @@ def _sample_memberships(pods: _MemberPods) -> list[Membership]:
 def _has_jobs(state: ClusterState, group: Group, memberships: Sequence[Membership]) -> bool:
     if any(member.owner.is_job for member in memberships):
         return True
-    if _is_declared_gang(group):
+    if group.is_declared_gang:
         return bool(group.jobs)
     return _is_named_by_job(state, group)
-
-
-def _is_declared_gang(group: Group) -> bool:
-    """Whether labels or another project's PodGroup declare the group. If not, it is a PodGroup of the Workload API."""
-    return bool(group.source)
 
 
 def _uids_left_by_finished_runs(group: Group, pods: _MemberPods) -> set[str]:
@@ -158,7 +153,7 @@ def _uids_left_by_finished_runs(group: Group, pods: _MemberPods) -> set[str]:
     if pods.live[0].kind != BasePod.kind:
         return set()  # only Pods are divided into runs
     finished = uids_of_finished_runs([*pods.live, *pods.ended], group.minimum)
-    if _is_declared_gang(group) or not finished:
+    if group.is_declared_gang or not finished:
         return finished
 
     # A PodGroup of the Workload API is one run for as long as it and its workload exist, so that a short last wave can

@@ -85,7 +85,7 @@ class GangRun(Mutable):
     size: int = 0
     """The number of Pods that the run's Jobs run at once."""
     replicas: int = 0
-    """The number of Pods that its other controllers want. For a controller that does not say, its live Pods count."""
+    """The number of Pods that its other controllers create at once. If one does not say, its live Pods count."""
     minimum: int = 0
     """The highest minimum that the run's controllers or the gang's PodGroup state, or 0 if none states one."""
     wants_all: bool = False

@@ -3,23 +3,23 @@
 A *part* is one execution of a workload, such as one Job of a CronJob, described as if it were a run by itself. A
 *custom* workload is of a kind that Berth does not watch, such as a RayCluster, so only its Pods show how large it is.
 
-The first row that applies decides. In the examples, the minimum is 4.
+The first row that applies decides. In the examples, the minimum is 4. A StatefulSet with `OrderedReady` creates one Pod
+at a time, so it never has the minimum at once, whatever its `replicas`.
 
 | | the part | example | result |
 |---|---|---|---|
 | 0 | runs in another topology domain than the run | a shrunk RayCluster in one rack, its twin in the next | new run |
 | 1 | starts a workload of the run again | the next Job of a CronJob; a recreated StatefulSet | new run |
 |   | ... but only a service is left of the run | that Job, beside a parameter server | read on |
-| 2 | is a Job; part and run each have the minimum | a Job of 4 Pods beside another; any two JobSets | new run |
-| 3 | is no Job; part and run each have the minimum | a StatefulSet of 4 Pods beside another | new run |
-| 4 | is a later copy of the run's custom workload | the first Pod of a second RayCluster | new run |
+| 2 | creates the minimum at once, as does the run | a Job or Deployment of 4 beside another; two JobSets | new run |
+| 3 | is a later copy of the run's custom workload | the first Pod of a second RayCluster | new run |
 |   | ... but a Pod has another size, role or label | an evaluator beside four trainers | read on |
-|   | ... but, for 2 to 4, a minimum is 1 or a task is new | Volcano's "master" beside its "worker"s | read on |
-| 5 | is a Job, and the run's Jobs are deleted | a Job whose predecessor has left Pods behind | new run |
-| 6 | comes while the run has not ended | a launcher after its workers; two workloads of 2 Pods | joins |
-| 7 | was created with the run, or before its last Job ended | a launcher that outlasts its workers | joins |
-| 8 | has a placed Pod, and is not the run's successor | a Job that outlasts the Pods of an MPIJob | joins |
-| 9 | came after the end of the run | a PyTorchJob after one that has finished | new run |
+|   | ... but, for 2 and 3, a minimum is 1 or a task is new | Volcano's "master" beside its "worker"s | read on |
+| 4 | is a Job, and the run's Jobs are deleted | a Job whose predecessor has left Pods behind | new run |
+| 5 | comes while the run has not ended | a launcher after its workers; two workloads of 2 Pods | joins |
+| 6 | was created with the run, or before its last Job ended | a launcher that outlasts its workers | joins |
+| 7 | has a placed Pod, and is not the run's successor | a Job that outlasts the Pods of an MPIJob | joins |
+| 8 | came after the end of the run | a PyTorchJob after one that has finished | new run |
 """
 
 from typing import Final
@@ -37,22 +37,22 @@ def joins_run(part: GangRun, run: GangRun) -> bool:
     if _starts_workload_again(part, run):
         return False  # rule 1
     if _can_start_apart(part, run) and not _must_stay_together(part, run):
-        return False  # rules 2 to 4
+        return False  # rules 2 and 3
     if part.jobs and run.has_only_unseen_jobs:
-        return False  # rule 5
+        return False  # rule 4
     if run.is_active:
-        return True  # rule 6
-    return _overlapped_ended_run(part, run)  # rules 7 and 8, or else 9
+        return True  # rule 5
+    return _overlapped_ended_run(part, run)  # rules 6 and 7, or else 8
 
 
 def _overlapped_ended_run(part: GangRun, run: GangRun) -> bool:
     """Whether the part already existed while a run that has ended since was active."""
     if run.last_job_ended is not None:
         # Times are whole seconds, and a short Job can begin and end within one.
-        return part.created < run.last_job_ended or part.created == run.created  # rule 7
+        return part.created < run.last_job_ended or part.created == run.created  # rule 6
     # Only a Job records its end, so the end of this run is unknown. A part with a placed Pod is taken to have started
     # with the run, and a part whose Pods all wait is taken to be new.
-    return part.has_placed_member and not _is_successor(part, run)  # rule 8
+    return part.has_placed_member and not _is_successor(part, run)  # rule 7
 
 
 def _is_in_other_domain(part: GangRun, run: GangRun) -> bool:
@@ -81,12 +81,12 @@ def _can_start_apart(part: GangRun, run: GangRun) -> bool:
     if involves_jobs_or_bare_pods:
         return part.is_whole and run.is_whole  # rule 2
     if part.has_enough_replicas and run.has_enough_replicas:
-        return True  # rule 3
-    return _is_later_copy(part, run)  # rule 4: one of the two is below the minimum now
+        return True  # rule 2
+    return _is_later_copy(part, run)  # rule 3: one of the two is below the minimum now
 
 
 def _must_stay_together(part: GangRun, run: GangRun) -> bool:
-    """Whether an exception to the rules 2 to 4 applies."""
+    """Whether an exception to the rules 2 and 3 applies."""
     if part.wants_all or run.wants_all:
         return False  # with `min-count: all`, no other Pod may count in place of a Pod of that Job
     if min(part.minimum, run.minimum) <= 1:

@@ -91,8 +91,7 @@ def _field_to_lower(state: ClusterState, group: Group) -> str:
     if not waiting:
         return ""
 
-    is_declared_gang = bool(group.source)
-    if not is_declared_gang:
+    if not group.is_declared_gang:
         return "minCount in the PodGroup"
     annotated_minimums = [item.declaration.minimum for item in waiting if item.declaration]
     pod_by_controller = {item.owner_uid: item for item in waiting}

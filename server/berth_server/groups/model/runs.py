@@ -66,7 +66,8 @@ def runs_of(
             part = _describe_job(job, members_by_owner[owner], minimum)
         controller = owner if job is None else job.owner
         part.is_presumed_whole = _is_presumed_whole(part, controller, has_seen_any_job=has_seen_any_job)
-        if not owner.is_job:
+        # Pods that come one after the other can never start together, so they do not make a run of their own.
+        if not owner.is_job and not owner.creates_in_order(state.related, namespace):
             part.replicas = max(owner.replicas(state.related, namespace), live_pods.get(owner, 0))
         if len(placed) > 1 and owner in placed:  # with a single placed controller, no domains need comparing
             part.domains, part.nodes = _find_domain(state, part.members, placed[owner], key)

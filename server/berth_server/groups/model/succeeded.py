@@ -59,8 +59,7 @@ def count_succeeded(group: Group, succeeded: AbstractSet[str], unfinished: Abstr
 
 def condition_for(group: Group, succeeded: AbstractSet[str]) -> OwnCondition | None:
     """Return the condition that adds the names in `succeeded` to the record, or None if no write is needed."""
-    is_declared_gang = bool(group.source)
-    if is_declared_gang:
+    if group.is_declared_gang:
         return None  # there is no PodGroup of the Workload API that could store the record
     if group.minimum == 1 and not group.parent:
         return None  # any later member reaches this minimum alone, and no parent group counts on this group

@@ -60,14 +60,14 @@ class Wave(Frozen):
     def _may_be_half_created(self, waiting: Sequence[Item], minimum: int) -> bool:
         """Whether a waiting Pod's controller has fewer Pods than the minimum, and another of its kind beside it.
 
-        Two RayClusters with two Pods each may share a gang of four, or each be half created. This concerns only custom
-        controllers, whose size Berth cannot read.
+        Two RayClusters with two Pods each may share a gang of four, or each be half created. This concerns only
+        controllers whose size Berth cannot read in time.
         """
         pods_by_owner = Counter(owner_of(item) for item in self.live)
-        custom_owners_by_kind = Counter(owner.kind for owner in pods_by_owner if owner.is_custom)
+        owners_by_kind = Counter(owner.kind for owner in pods_by_owner if owner.shows_pods_before_size)
         for item in waiting:
             owner = owner_of(item)
-            if custom_owners_by_kind[owner.kind] > 1 and pods_by_owner[owner] < minimum:
+            if owners_by_kind[owner.kind] > 1 and pods_by_owner[owner] < minimum:
                 return True
         return False
 
@@ -138,8 +138,7 @@ def lacking_members_by_task(group: Group, members: Iterable[Item]) -> Counter[st
 
 def most_done(state: ClusterState, group: Group) -> int:
     """Return an upper bound on the deleted members that count as done, without a pass over the PodGroup's members."""
-    is_declared_gang = bool(group.source)
-    if is_declared_gang:
+    if group.is_declared_gang:
         return sum(job.done for job in jobs_of_declared_gang(state, group))
 
     jobs = set(jobs_naming(state, group.namespace, group.name))

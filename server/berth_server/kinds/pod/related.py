@@ -8,7 +8,14 @@ from dataclasses import replace
 from typing import Final
 
 from berth_server.kinds.pod.devices.stored import device_related_of
-from berth_server.kinds.pod.model.controllers import missing_daemons, missing_replicas, template_gang, wanted_replicas
+from berth_server.kinds.pod.model.controllers import (
+    creates_in_order,
+    missing_daemons,
+    missing_replicas,
+    template_gang,
+    wanted_daemons,
+    wanted_replicas,
+)
 from berth_server.kinds.pod.model.jobs import Job, missing_of_job, progress_of_job
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.objects import Namespace
@@ -30,7 +37,7 @@ TERMINATING: Final = "/terminating"
 _WAKES_NO_POD: Final = PoolKey(NODES.kind, "", "jobs")
 """A change to a related object wakes the waiting Pods of the object's pool. No Pod is in this pool.
 
-Jobs and DaemonSets get it, because no filter reads them. `DeclaredGroups` wakes the gang of a Job.
+Jobs and DaemonSets get it, because no filter reads them. `DeclaredGroups` wakes their gangs.
 """
 
 
@@ -81,9 +88,14 @@ def _translate_job(job: Job) -> Related | None:
 
 
 def _translate_daemon_set(daemon_set: DaemonSet) -> Related:
-    """Translate a DaemonSet, for explanations and forecasts. No plugin reads it, so it has no value."""
-    related = _build_record(daemon_set, value=None, pool=_WAKES_NO_POD, missing=missing_daemons(daemon_set))
-    return _with_template(replace(related, parent=parent_of(daemon_set.metadata)), daemon_set)
+    """Translate a DaemonSet, for gangs, explanations and forecasts. No plugin reads it, so it has no value."""
+    related = replace(
+        _build_record(daemon_set, value=None, pool=_WAKES_NO_POD, missing=missing_daemons(daemon_set)),
+        gang=template_gang(daemon_set),
+        parent=parent_of(daemon_set.metadata),
+        replicas=wanted_daemons(daemon_set),
+    )
+    return _with_template(related, daemon_set)
 
 
 def _translate_replicating(controller: Replicating) -> Related | None:
@@ -96,6 +108,7 @@ def _translate_replicating(controller: Replicating) -> Related | None:
         gang=template_gang(controller),
         parent=parent_of(controller.metadata),
         replicas=wanted_replicas(controller),
+        creates_in_order=creates_in_order(controller),
     )
     return _with_template(related, controller)
 

@@ -133,7 +133,7 @@ class DeclaredGroups:
             self._node_changed(name)
         elif resource == JOB:
             self._job_changed(name)
-        elif resource in WATCHED_KINDS:  # a ReplicaSet or a StatefulSet
+        elif resource in WATCHED_KINDS:
             self._controller_changed(resource, name)
 
     def _node_changed(self, name: Named) -> None:
@@ -163,7 +163,7 @@ class DeclaredGroups:
             self._derive((namespace, gang), only_changed=True)
             for group in self._groups_of_gang(namespace, gang):
                 # Of the derived groups, wake only the run that this Job belongs to.
-                if not group.source or job_name in group.jobs:
+                if not group.is_declared_gang or job_name in group.jobs:
                     self._wake(group)
 
     def _move_early_pods_into_gang(self, namespace: str, group_names: set[str]) -> None:
@@ -183,7 +183,7 @@ class DeclaredGroups:
                 self.member_changed(before, after)
 
     def _controller_changed(self, resource: str, name: Named) -> None:
-        """Update the groups of a ReplicaSet or StatefulSet after any change. Only some changes also wake them."""
+        """Update the groups of a controller other than a Job after any change. Only some changes also wake them."""
         namespace, _ = name
         gangs = sorted(self._controllers.gangs_of(resource, name))
         for gang in gangs:
@@ -216,7 +216,7 @@ class DeclaredGroups:
     def remove_derived_group(self, name: Named) -> None:
         """Remove the derived group with this name, if there is one, because a real PodGroup takes the name."""
         group = self._state.groups.named(POD_GROUP, *name)
-        if group is not None and group.source:
+        if group is not None and group.is_declared_gang:
             self._state.remove_group(group.uid)
             self._publisher.publish(group=group.uid)
 

@@ -1,6 +1,6 @@
 """Remembers which groups the Pods of each controller name, and what was last seen of each controller.
 
-A gang depends on the Jobs, ReplicaSets and StatefulSets of its Pods. For example, a Job's progress tells how many
+A gang depends on the controllers of its Pods. For example, a Job's progress tells how many
 members are still to come. But most updates of a controller change nothing that matters to a gang. `DeclaredGroups` uses
 this table to find the gangs of an updated controller, and to skip those updates.
 """
@@ -76,7 +76,7 @@ class GangControllers:
         return JobChange(before, after)
 
     def observe_controller(self, resource: str, name: Named, *, has_gangs: bool) -> bool:
-        """Read a ReplicaSet or a StatefulSet. Return whether it was created, deleted, adopted or scaled.
+        """Read a controller other than a Job. Return whether it was created, deleted, adopted or scaled.
 
         `has_gangs` says whether any of its Pods names a gang. Only such a controller is remembered and compared.
         """

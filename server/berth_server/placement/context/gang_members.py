@@ -96,7 +96,7 @@ class GangMembers:
             self.has_new_sample = True
         # With several controllers, every Pod of a custom workload matters. For example, the number of Pods decides
         # whether a second RayCluster has a minimum of its own.
-        if cohort.owner.is_custom and len(self.uids_by_owner) > 1:
+        if cohort.owner.shows_pods_before_size and len(self.uids_by_owner) > 1:
             self.has_new_sample = True
 
 

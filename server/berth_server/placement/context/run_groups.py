@@ -159,7 +159,7 @@ class RunGroups:
 
         # Callers may also have a UID from an earlier release of Berth, which was derived from the name alone.
         group = self._group_named(name)
-        if group and group.source and uid == uid_of(self._namespace, name):
+        if group and group.is_declared_gang and uid == uid_of(self._namespace, name):
             return group.uid
         return ""
 
@@ -172,4 +172,4 @@ class RunGroups:
 
 def _is_of_workload_api(group: Group | None) -> bool:
     """Whether the group is a real PodGroup of Kubernetes. Only a group that Berth has derived has a `source`."""
-    return group is not None and not group.source
+    return group is not None and not group.is_declared_gang

@@ -51,7 +51,7 @@ def _fill_in_priority(merged: Groups, new_groups: Mapping[KindAndName, Group], s
     """
     from_request = [group for group in merged if (group.kind, group.name) in new_groups]
     for group in from_request:
-        is_derived = bool(group.source)  # from its members, so it has no manifest that could omit the priority
+        is_derived = group.is_declared_gang  # so it has no manifest that could omit the priority
         if not group.priority and not is_derived:
             merged.put(replace(group, priority=stored_priority))
 

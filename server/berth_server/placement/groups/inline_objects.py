@@ -168,7 +168,7 @@ class DraftObjects:
 
 def _is_of_workload_api(group: Group) -> bool:
     """Whether a group is an object of the Workload API. Only a derived group has a `source`, such as Berth's label."""
-    return not group.source
+    return not group.is_declared_gang
 
 
 def _decode_group(reader: Reader, given: InlineObject) -> tuple[Group, list[Admitted]]:

@@ -201,7 +201,7 @@ class Trees:
             return None
         group = self._reader.state.groups.named(POD_GROUP, member.namespace, member.group)
         # Only a declared gang has a `source`, such as Berth's gang label.
-        is_of_workload_api = group is not None and not group.source
+        is_of_workload_api = group is not None and not group.is_declared_gang
         return group if is_of_workload_api else None
 
     # --- assembling ------------------------------------------------------------------------------------------------

@@ -23,6 +23,7 @@ from typing import Final
 from berth_server.groups.model.assembly import groups_below
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.rank import rank_of
+from berth_server.groups.model.relatives import top_of
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.group import POD_GROUP, Group
@@ -36,7 +37,7 @@ from berth_server.placement.queueing.relevant_fields import relevant_fields_of_g
 from berth_server.placement.queueing.retry_delays import MemberRetryDelays
 from berth_server.placement.queueing.tree_reports import DelayedTreeReports, WriteTreeReport
 from berth_server.placement.queueing.tree_signature import signature_of_tree
-from berth_server.placement.queueing.tree_walks import leaf_of_member, leaves_below, top_above
+from berth_server.placement.queueing.tree_walks import leaf_of_member, leaves_below
 from berth_server.placement.queueing.waiting_members import PodGroupName, WaitingMembers
 from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.pending import PendingQueue
@@ -96,7 +97,7 @@ class GroupKeys:
         leaf = leaf_of_member(self._state, item)
         if leaf is None or not self.is_queued_with_group(item):
             return item.uid
-        return top_above(self._state, leaf).uid
+        return top_of(self._state, leaf).uid
 
     def waiting(self, uid: str) -> list[Item]:
         """Return the pending, unreserved members under the key with this UID, in no particular order."""
@@ -265,7 +266,7 @@ class GroupKeys:
         leaves = leaves_below(self._state, group)
         if not leaves:
             # A composite with no PodGroups below it can make its whole tree invalid, so update the tree's PodGroups.
-            leaves = leaves_below(self._state, top_above(self._state, group))
+            leaves = leaves_below(self._state, top_of(self._state, group))
         for leaf in leaves:
             self._mark_changed(leaf)
 
@@ -285,7 +286,7 @@ class GroupKeys:
     def _arrival_wait_ended(self, name: PodGroupName) -> None:
         leaf = self._state.groups.named(POD_GROUP, *name)
         # Update only a tree that waits as incomplete. For a tree that does not fit, that would end its backoff.
-        if leaf is not None and top_above(self._state, leaf).uid in self._incomplete_keys:
+        if leaf is not None and top_of(self._state, leaf).uid in self._incomplete_keys:
             self._mark_changed(leaf)
 
     def _mark_changed(self, leaf: Group | None) -> None:
@@ -312,7 +313,7 @@ class GroupKeys:
 
     def _mark_trees_affected_by_candidates(self) -> None:
         """Mark the trees in which a member has lost or regained its candidate."""
-        one_leaf_per_key = {top_above(self._state, leaf).uid: leaf for leaf in self._waiting.pod_groups()}
+        one_leaf_per_key = {top_of(self._state, leaf).uid: leaf for leaf in self._waiting.pod_groups()}
         for uid, leaf in one_leaf_per_key.items():
             leaving_now = self._waiting.leaving_members(self._state.groups.by_uid(uid))
             if leaving_now != self._last_leaving_members.get(uid, frozenset()):
@@ -330,7 +331,7 @@ class GroupKeys:
                 key_uids[former_key_uid] = None
             leaf = self._state.groups.get(leaf_uid)
             if leaf is not None:
-                key_uid = top_above(self._state, leaf).uid
+                key_uid = top_of(self._state, leaf).uid
                 self._key_of_leaf[leaf_uid] = key_uid
                 key_uids[key_uid] = None
         return list(key_uids)

@@ -1,10 +1,9 @@
-"""Walks up and down a tree of groups that may be incomplete or invalid, because its objects arrive in any order.
+"""Finds the PodGroups of a tree of groups that may be incomplete or invalid, because its objects arrive in any order.
 
 The *top* of a tree is its root, or the topmost existing group while a parent is missing. A *leaf* is a PodGroup.
 """
 
 from berth_server.groups.model.assembly import groups_below
-from berth_server.groups.model.faults import MAX_DEPTH
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
@@ -13,17 +12,6 @@ from berth_server.state.cluster import ClusterState
 def leaf_of_member(state: ClusterState, item: Item) -> Group | None:
     """Return the PodGroup that an item names, if it exists."""
     return state.groups.named(POD_GROUP, item.namespace, item.group or "")
-
-
-def top_above(state: ClusterState, start: Group) -> Group:
-    """Return the topmost existing ancestor of a group, or the group itself if its parents form a cycle."""
-    group = start
-    for _ in range(MAX_DEPTH):
-        parent = state.groups.parent(group)
-        if parent is None:
-            return group
-        group = parent
-    return start
 
 
 def leaves_below(state: ClusterState, top: Group) -> list[Group]:

@@ -103,7 +103,7 @@ class GroupConditions:
         return self._sent.get(uid, _Sent())
 
     def _write(self, group: Group, changes: _ConditionChanges) -> None:
-        if group.source:
+        if group.is_declared_gang:
             # A group that is derived from a declaration has no object, so its conditions exist only in the state.
             self._declared.keep_conditions(group.uid, changes.conditions, instant(self._reader.clock.wall()))
             self._written(group, changes.urgent, version=None)

@@ -36,6 +36,7 @@ def pods(name, count, way=LABEL, *, kind="RayCluster", age=None, ended=None, min
 
 def stateful_set(name, replicas, way=LABEL):
     spec = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": joined({}, 4, way)}
+    spec["podManagementPolicy"] = "Parallel"
     return {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata(name, "ns", name, 1), "spec": spec}
 
 
@@ -409,3 +410,31 @@ async def test_spare_workers_do_not_stand_in_for_the_head():
     harness = await start(node_json("a", cpu="9"), *sub_groups(minSubGroups=2), *members)
     await arrive(harness)
     assert started(harness) == 0
+
+
+def controller(kind, name, size, **spec):
+    made = merge_patch(stateful_set(name, size), {"kind": kind, "spec": spec})
+    if kind == "ReplicationController":
+        made["apiVersion"] = "v1"
+        made["spec"]["selector"] = {"app": name}
+    if kind == "DaemonSet":
+        made["status"] = {"desiredNumberScheduled": made["spec"].pop("replicas")}
+    return made
+
+
+@pytest.mark.parametrize("kind", ["ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet"])
+@pytest.mark.parametrize(("size", "want"), [(2, 2), (4, 0)], ids=["a small workload", "half a twin"])
+async def test_a_controller_of_kubernetes_says_how_many_pods_will_come(kind, size, want):
+    harness = await start(node_json("new", cpu="9"), controller(kind, "s", 4), *pods("s", 4, kind=kind, **RUNNING))
+    await arrive(harness, controller(kind, "t", size), *pods("t", 2, kind=kind))
+    assert list(Pods().placed(harness).values()).count("new") == want
+
+
+@pytest.mark.parametrize(("beside", "own"), [(4, 0), (4, 2), (4, 4), (1, 1), (0, 1)])
+async def test_nothing_waits_for_the_later_pods_of_an_ordered_stateful_set(beside, own):
+    shards = partial(pods, kind="StatefulSet")
+    sets = [stateful_set("s", beside), controller("StatefulSet", "t", 5, podManagementPolicy="OrderedReady")]
+    running = [*shards("s", beside, **RUNNING), *shards("t", own, age=50, **RUNNING)]
+    harness = await start(node_json("new"), *sets, *running)
+    await arrive(harness, *shards("t", 1))
+    assert "new" in Pods().placed(harness).values()

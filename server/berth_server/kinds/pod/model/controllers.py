@@ -29,6 +29,18 @@ def wanted_replicas(controller: Replicating) -> int:
     return 1 if replicas is None else replicas
 
 
+def creates_in_order(controller: Replicating) -> bool:
+    """Whether a controller creates a Pod only once the earlier ones are ready, as a StatefulSet does by default."""
+    policy = controller.spec.pod_management_policy if controller.spec else None
+    return isinstance(controller, StatefulSet) and policy != "Parallel"
+
+
+def wanted_daemons(controller: Replicating) -> int:
+    """Return how many Pods a DaemonSet wants, or 0 if it has not reported yet."""
+    status = controller.status or ReplicatingStatus()
+    return status.desired_number_scheduled or 0
+
+
 def missing_replicas(controller: Replicating) -> MissingReplicas | None:
     """Return the Pods that a controller has not created, or None if there are none or it has not reported yet."""
     spec = controller.spec
@@ -39,10 +51,8 @@ def missing_replicas(controller: Replicating) -> MissingReplicas | None:
     if status.replicas >= wanted:
         return None
 
-    # By default, a StatefulSet creates a Pod only once the earlier ones are ready.
-    creates_in_order = isinstance(controller, StatefulSet) and spec.pod_management_policy != "Parallel"
     has_unready_pod = (status.ready_replicas or 0) < status.replicas
-    if creates_in_order and has_unready_pod:
+    if creates_in_order(controller) and has_unready_pod:
         return None
 
     missing = uncreated_pods(controller.kind, controller.metadata, status.replicas, wanted)
@@ -56,7 +66,7 @@ def missing_daemons(controller: Replicating) -> MissingReplicas | None:
     """Like `missing_replicas`, for a DaemonSet. Its status counts a Pod as scheduled once the Pod is created."""
     status = controller.status or ReplicatingStatus()
     created = status.current_number_scheduled or 0
-    wanted = status.desired_number_scheduled or 0
+    wanted = wanted_daemons(controller)
     if created >= wanted or controller.metadata.deletion_timestamp:
         return None
     return uncreated_pods(controller.kind, controller.metadata, created, wanted)
