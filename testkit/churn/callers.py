@@ -37,7 +37,6 @@ _LAST_PAUSE: Final = 5
 """The SDK gives up this long before a deadline at most, if no time is left for a pause and another try."""
 _THROUGH_OUTAGE: Final = "holds bound through a restart of the API server"
 _IN_TURN: Final = "callers served before a lower priority"
-_OVERTAKEN: Final = "callers overtaken while the queue's allowance was spent"
 _PASSED_ON: Final = "reservations passed on"
 _NO_ANSWER: Final = "no answer"
 
@@ -184,7 +183,7 @@ class Callers:
                 await client.delete(pod)
             await asyncio.sleep(2)
 
-    async def _contest(self, client: Client, sdk: berth.Client, rival: JSON, rival_uid: str, waiter: JSON) -> None:
+    async def _contest(self, client: Client, sdk: berth.Client, rival: JSON, waiter: JSON) -> None:
         leader = self._leader()
         async with sdk.hold(_named(waiter), wait=2 * _WAIT_SECONDS) as held:
             if self._now(rival) and not node_name(self._now(rival)):
@@ -192,11 +191,8 @@ class Callers:
                 await client.delete(rival)
                 return
             # The rival was bound, and the waiter has evicted it since.
-            if self._replicas.went_first_in_overload(rival_uid):
-                self._checker.counts[_OVERTAKEN] += 1
-            else:
-                # A caller may need longer to leave a frozen leader than the next one keeps its turn.
-                assert self._leader() != leader, f"TURN: {title(waiter)} is overtaken"
+            # A caller may need longer to leave a frozen leader than the next one keeps its turn.
+            assert self._leader() != leader, f"TURN: {title(waiter)} is overtaken"
             await held.bind()  # or else its preemption would count as one in vain
 
     async def _free(self, client: Client, running: JSON, waiter: JSON) -> None:

@@ -82,9 +82,6 @@ class Replicas:
             *("--listen", ANY_PORT, "--metrics-listen", "off", "--log-format", "json"),
             *tls_flags,
         )
-        self._overtakers = cluster.folder / "overtakers.txt"
-        self._overtakers.touch()
-        self._wrapper = (sys.executable, "-m", "testkit.churn.overtaking", str(self._overtakers))
         self.service = TcpProxy(self._serving_port)
         """Stands in for a Service. With unix sockets, a caller's identity would depend on which replica leads."""
         self.started = 0
@@ -101,10 +98,6 @@ class Replicas:
         """Whether one replica leads, and the other could take over."""
         return len(self._serving()) == 2 and len(self.leaders) == 1
 
-    def went_first_in_overload(self, uid: str) -> bool:
-        """Whether an item was tried before a higher priority, because the queue's allowance for retries was spent."""
-        return uid in self._overtakers.read_text()
-
     async def supervise(self) -> None:
         """Replace each replica that ends, until cancelled."""
         while True:
@@ -115,7 +108,7 @@ class Replicas:
             while len(self.running) < 2:
                 self.started += 1
                 log = self._folder / f"berth-{self.started}.log"
-                self.running.append(Replica(self._flags, log, self._wrapper))
+                self.running.append(Replica(self._flags, log))
             await asyncio.sleep(0.1)
 
     def _serving(self) -> list[Replica]:

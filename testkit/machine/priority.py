@@ -9,9 +9,9 @@ _WOKEN = (KeyState.ACTIVE, KeyState.BACKOFF)
 
 
 def check_priority(replica: Replica, taken: Reservation) -> None:
-    """Check a new reservation of a lone item. The promise does not cover errors, or a spent budget."""
+    """Check a new reservation of a lone item. The promise does not cover errors."""
     queue, kind = replica.service.queue, replica.kind
-    if queue._queues.precedence.allowance.seconds_left(replica.clock.monotonic()) <= 0 or replica.frozen_at is None:
+    if replica.frozen_at is None:
         return
     items = {uid_of(each): each for each in replica.view(kind.items).values()}
     others = [(item, seat) for item, seat in replica.reserved() if uid_of(item) != taken.item.uid]

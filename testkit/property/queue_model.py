@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from math import inf
 
 from berth_server.objects.candidate import PoolKey
-from berth_server.queue.allowance import BURST_SECONDS, Allowance
+from berth_server.queue.allowance import ATTEMPT_WORK, BURST_WORK, Allowance
 from berth_server.queue.events import ClusterEvent, QueueingHints, Scope
 from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.wait import Wait, WaitReason
@@ -32,7 +32,6 @@ class Record:
     is_unplanned: bool = False
     """Whether it was woken before its attempt, and that attempt has not taken its snapshot yet."""
     has_cut_backoff: bool = False
-    started: float = 0.0
 
     @property
     def is_woken(self) -> bool:
@@ -113,7 +112,7 @@ class Model:
             return None
         record = self.or_earlier(record, now)
         record.is_unplanned = record.is_woken
-        record.state, record.started = IN_FLIGHT, now
+        record.state = IN_FLIGHT
         record.view = len(self.history)
         record.activations = ()
         return record
@@ -122,9 +121,9 @@ class Model:
         """Return the first woken record of the pool if it is in backoff and goes before `record`, else `record`."""
         woken = [each for each in self.records.values() if each.is_woken and each.pool == record.pool]
         first = min((record, *woken), key=lambda each: each.key.order)
-        needs = 0 if first.key.priority > record.key.priority else BURST_SECONDS / 2
+        needs = 0 if first.key.priority > record.key.priority else BURST_WORK / 2
         record.has_cut_backoff = False
-        if first is record or first.state is not BACKOFF or self.allowance.seconds_left(now) <= needs:
+        if first is record or first.state is not BACKOFF or self.allowance.work_left(now) <= needs:
             return record
         if record.state is ACTIVE:
             record.state = IN_FLIGHT
@@ -175,7 +174,7 @@ class Model:
                 record.state, record.reasons = UNSCHEDULABLE, reasons
                 record.attempts += 1
                 if record.has_cut_backoff:
-                    self.allowance.charge(record.started, now)
+                    self.allowance.charge(ATTEMPT_WORK, now)
                 record.until = now + delay(record.attempts)
             case Wait(reason=WaitReason.ERROR, until=until):
                 record.state = BACKOFF

@@ -299,6 +299,10 @@ class Metrics:
         self.events = self._labelled_counter(
             "berth_events_total", "Kubernetes Events that were sent, were dropped or failed.", "result", EVENT_RESULTS
         )
+        self.order_lapses = self._counter(
+            "berth_queue_order_lapses_total",
+            "Attempts that went before a waiting item of higher priority, because too many early retries had failed.",
+        )
         self.standing = self._gauge("berth_standing_reservations", "Items and groups for which capacity is being kept.")
         self.standing_changes = self._labelled_counter(
             "berth_standing_reservation_changes_total",

@@ -15,7 +15,7 @@ reasons are opaque strings here. docs/design/queue.md has the design. In reading
 - `inflight`: remembers the events that arrive during an attempt.
 - `precedence`: lets a key in backoff go before later keys, so that they do not take its capacity.
 - `outranking`: postpones a popped attempt that would take the capacity of a higher priority.
-- `allowance`: limits the time that early and postponed attempts may cost.
+- `allowance`: limits the work that early and postponed attempts may cost.
 - `backoff`: how long a key pauses after a failed attempt.
 - `hint_table`: looks up the queueing hints of rejection reasons.
 - `listing`: lists the keys with their positions.

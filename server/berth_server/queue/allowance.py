@@ -1,45 +1,46 @@
-"""Limits the time that the queue spends on keeping its order during backoffs.
+"""Limits the work that the queue spends on keeping its order during backoffs.
 
 Backoff exists to limit the cost of keys that keep failing. But `queue.precedence` ends backoffs early and postpones
-other attempts, so a gang that never fits could be tried again and again. Such attempts therefore draw on an *allowance*
-of time, which works like a token bucket. While it is spent, woken keys get no precedence.
+other attempts, so a gang that never fits could be tried again and again. Such attempts therefore draw on an
+*allowance*, which works like a token bucket. While it is spent, woken keys get no precedence.
+
+The allowance counts work instead of time, so that a slow API server or a busy machine does not spend it. Each step of
+an evaluation, such as trying a member or a topology domain, is a work of 1. That is in the order of 0.1 ms.
 """
 
 from math import inf
 from typing import Final
 
-BURST_SECONDS: Final = 2.0
+ATTEMPT_WORK: Final = 5
+"""The work of an attempt besides its steps."""
+BURST_WORK: Final = 20_000
 """The largest allowance."""
-SHARE: Final = 0.1
-"""The allowance grows by this share of the time that passes, up to BURST_SECONDS."""
-_MOST_DEBT_SECONDS: Final = 3.0
-"""How far the allowance can fall below zero. It then takes 30 s to recover, however long the attempt was."""
+WORK_PER_SECOND: Final = 1_000
+"""How fast the allowance grows, up to BURST_WORK."""
+_MOST_DEBT: Final = 30 * WORK_PER_SECOND
+"""How far the allowance can fall below zero. It then takes 30 s to recover, however large the attempt was."""
 
 
 class Allowance:
-    """A token bucket of seconds. Times are monotonic seconds."""
+    """A token bucket of work. Times are monotonic seconds."""
 
-    __slots__ = ("_balance", "_charged_until")
+    __slots__ = ("_balance", "_charged_at")
 
     def __init__(self) -> None:
-        self._balance = BURST_SECONDS
-        """The seconds that were left at the time `_charged_until`."""
-        self._charged_until = -inf
+        self._balance: float = BURST_WORK
+        """The work that was left at the time `_charged_at`."""
+        self._charged_at = -inf
 
-    def seconds_left(self, now: float) -> float:
-        """Return the seconds that are left to spend. The result is negative after an attempt that took longer."""
-        growth = SHARE * (now - self._charged_until)
-        return min(self._balance + growth, BURST_SECONDS)
+    def work_left(self, now: float) -> float:
+        """Return the work that is left to spend. The result is negative after an attempt that took more."""
+        growth = WORK_PER_SECOND * (now - self._charged_at)
+        return min(self._balance + growth, BURST_WORK)
 
     def is_spent(self, now: float) -> bool:
-        """Whether no time is left."""
-        return self.seconds_left(now) <= 0
+        """Whether no work is left."""
+        return self.work_left(now) <= 0
 
-    def charge(self, started_at: float, now: float) -> None:
-        """Charge the duration of an attempt that placed nothing."""
-        # Attempts overlap, and no moment may be charged twice.
-        charged_from = max(started_at, self._charged_until)
-        # The allowance keeps growing by SHARE while the attempt runs.
-        net_cost = (1 - SHARE) * (now - charged_from)
-        self._balance = max(self.seconds_left(charged_from) - net_cost, -_MOST_DEBT_SECONDS)
-        self._charged_until = now
+    def charge(self, work: int, now: float) -> None:
+        """Charge the work of an attempt that placed nothing."""
+        self._balance = max(self.work_left(now) - work, -_MOST_DEBT)
+        self._charged_at = now

@@ -57,6 +57,8 @@ class Entry(Mutable, eq=False):
     # The latest attempt, which may have ended.
     started_at: float = 0.0
     """When the latest attempt started."""
+    work: int = 0
+    """The work of the latest attempt, as `queue.allowance` counts it."""
     has_cut_backoff: bool = False
     """Whether the latest attempt started during the backoff, so that a later key could not take the capacity first."""
     wait: Wait = NOT_TRIED

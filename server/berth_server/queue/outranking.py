@@ -6,9 +6,11 @@ which an urgent Pod waits. If the small Pod were planned now, it would take that
 A key is *woken* if it was rejected, and an event may since have made it schedulable. Only woken keys outrank others.
 Priorities are compared as `QueueKey.level`, which includes a boost for some groups.
 
-Nothing is postponed while the queue's *allowance* is spent: the share of time that postponed and failed early attempts
+Nothing is postponed while the queue's *allowance* is spent: the work that postponed and failed early attempts
 may take. Otherwise urgent keys that never fit could keep all others waiting.
 """
+
+from collections.abc import Callable
 
 from berth_server.queue.entry import Entry
 from berth_server.queue.hint_table import HintTable
@@ -20,35 +22,42 @@ from berth_server.queue.wait import FAILED, IMMEDIATE, Wait, WaitReason
 class Outranking:
     """Compares an attempt with the other keys of the queue. It changes no key."""
 
-    __slots__ = ("_hints", "_queues")
+    __slots__ = ("_hints", "_order_lapsed", "_queues")
 
-    def __init__(self, queues: SubQueues, hints: HintTable) -> None:
+    def __init__(self, queues: SubQueues, hints: HintTable, order_lapsed: Callable[[], None]) -> None:
         self._queues = queues
         self._hints = hints
+        self._order_lapsed = order_lapsed
 
     def is_outranked(self, entry: Entry, now: float) -> bool:
-        """Whether a woken key of higher priority would be planned after this in-flight entry."""
-        return self._is_behind_late_done(entry.key, now) or self._is_behind_woken_key(entry, now)
+        """Whether this in-flight entry must let a higher priority go first. Report it if the allowance forbids that."""
+        is_behind = self._is_behind_late_done(entry.key) or self._is_behind_woken_key(entry)
+        if not is_behind:
+            return False
+        if self._queues.precedence.allowance.is_spent(now):
+            self._order_lapsed()
+            return False
+        return True
 
-    def _is_behind_woken_key(self, entry: Entry, now: float) -> bool:
+    def _is_behind_woken_key(self, entry: Entry) -> bool:
         """Whether the first woken key of higher priority in the entry's pools still waits, or was popped later."""
-        higher_uid = self._queues.precedence.above(entry.key, now)
+        higher_uid = self._queues.precedence.above(entry.key)
         if higher_uid is None:
-            return False  # there is no such key, or the allowance is spent
+            return False
         higher = self._queues.entries[higher_uid]
         if higher.state is not KeyState.IN_FLIGHT:
             return True
         # Attempts are numbered as they are popped. If the higher key was popped first, it is planned first anyway.
         return higher.attempt > entry.attempt
 
-    def _is_behind_late_done(self, key: QueueKey, now: float) -> bool:
+    def _is_behind_late_done(self, key: QueueKey) -> bool:
         """Whether a key of higher priority would be woken by now, if its Done had arrived.
 
         For example, its Plan has found no Node, a Pod has ended since, and the driver's Done is still on its way.
         """
         # These attempts have placed nothing and lack only their Done. Each has the wait that its Done will begin.
         coming_wait_by_attempt = self._queues.waits_before_done
-        if not coming_wait_by_attempt or self._queues.precedence.allowance.is_spent(now):
+        if not coming_wait_by_attempt:
             return False
 
         pools = set(key.all_pools)

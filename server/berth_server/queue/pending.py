@@ -29,6 +29,7 @@ from typing import Final
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
+from berth_server.queue.allowance import ATTEMPT_WORK
 from berth_server.queue.backoff import Jitter
 from berth_server.queue.class_probe import ClassProbe, no_signature
 from berth_server.queue.entry import Entry
@@ -66,11 +67,14 @@ class PendingQueue:
         schedule_wakeup: ScheduleWakeup = ignored,
         signature: Callable[[str], Signature] = no_signature,
         notify: Callable[[], None] = lambda: None,
+        *,
+        order_lapsed: Callable[[], None] = lambda: None,
     ) -> None:
         """Create an empty queue. `hints` must have every reason that a rejection can name.
 
         `schedule_wakeup` is called with the end of each backoff and retry delay. `signature` returns the signature of a
-        key, given its UID. `notify` is called whenever `pop` may have something new.
+        key, given its UID. `notify` is called whenever `pop` may have something new. `order_lapsed` is called
+        whenever a key is planned before a woken key of higher priority, because the allowance is spent.
         """
         self._hints = HintTable(hints)
         self._jitter = jitter
@@ -78,7 +82,7 @@ class PendingQueue:
         """The entries, each in the container of its state."""
         self._classes = ClassProbe(self._queues, signature, schedule_wakeup)
         """Decides which member of a class is tried next."""
-        self._outranking = Outranking(self._queues, self._hints)
+        self._outranking = Outranking(self._queues, self._hints, order_lapsed)
 
     def __len__(self) -> int:
         return len(self._queues.entries)
@@ -258,6 +262,7 @@ class PendingQueue:
     def _start_attempt(self, entry: Entry, now: float) -> Popped:
         entry.must_be_tried = False
         entry.started_at = now
+        entry.work = ATTEMPT_WORK
         self._queues.enter(entry, KeyState.IN_FLIGHT)
         self._classes.start_turn_timeout(entry, now)
         return Popped(entry.attempt, entry.key)
@@ -283,6 +288,12 @@ class PendingQueue:
         self._queues.precedence.discard(entry.key.uid)  # later keys no longer have to wait for this one
         self._classes.refresh_signature(entry, now)
         return True
+
+    def count_work(self, attempt: int, work: int) -> None:
+        """Add to the work of an attempt. If the attempt is wasted, `done` charges that to the allowance."""
+        entry = self._queues.in_flight.get(attempt)
+        if entry is not None:
+            entry.work += work
 
     def placed_nothing(self, attempt: int, wait: Wait) -> None:
         """Record that the attempt has placed nothing, and the wait that its `done` will bring.
@@ -339,11 +350,11 @@ class PendingQueue:
     def _charge_if_wasted(self, entry: Entry, wait: Wait, now: float) -> None:
         """Charge the allowance for an attempt that was spent on keeping the queue order, and placed nothing.
 
-        The allowance limits the time for such attempts: those that were postponed, and those that cut a backoff short.
+        The allowance limits the work of such attempts: those that were postponed, and those that cut a backoff short.
         """
         has_cut_backoff_in_vain = entry.has_cut_backoff and wait.reason in REJECTED
         if wait.reason is WaitReason.POSTPONED or has_cut_backoff_in_vain:
-            self._queues.precedence.allowance.charge(entry.started_at, now)
+            self._queues.precedence.allowance.charge(entry.work, now)
 
     def _requeue_to_wait(self, entry: Entry, wait: Wait, hints: frozenset[QueueingHint], now: float) -> None:
         """Requeue a key whose result still holds. If it waits for an event, one that matches `hints` will wake it."""

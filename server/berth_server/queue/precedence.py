@@ -8,20 +8,20 @@ same pool were tried meanwhile, it could take that Node. Two things prevent that
 - `above`: an attempt that was already popped is postponed, but only for a woken key of a higher *level*. The level is
   the priority, with a boost for groups that are below their minimum. Queue order is by level, and then by turn.
 
-Early attempts that fail, and postponed attempts, cost time. `queue.allowance` limits that time.
+Early attempts that fail, and postponed attempts, are wasted work. `queue.allowance` limits that work.
 """
 
 from typing import TYPE_CHECKING, Final
 
 from berth_server.objects.heap import LazyHeap
-from berth_server.queue.allowance import BURST_SECONDS, Allowance
+from berth_server.queue.allowance import BURST_WORK, Allowance
 from berth_server.queue.key import QueueKey
 
 if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
 
-_KEPT_FOR_HIGHER_LEVELS: Final = BURST_SECONDS / 2
-"""The seconds of the allowance that a key may not spend on going before a key of its own level."""
+_KEPT_FOR_HIGHER_LEVELS: Final = BURST_WORK / 2
+"""The part of the allowance that a key may not spend on going before a key of its own level."""
 
 
 class Precedence:
@@ -62,15 +62,15 @@ class Precedence:
         first = self._first_woken_in_pools_of(key)
         if first is None or first.order >= key.order:  # a smaller `order` goes first
             return None
-        needed_seconds = 0 if first.level > key.level else _KEPT_FOR_HIGHER_LEVELS
-        return first.uid if self.allowance.seconds_left(now) > needed_seconds else None
+        needed_work = 0 if first.level > key.level else _KEPT_FOR_HIGHER_LEVELS
+        return first.uid if self.allowance.work_left(now) > needed_work else None
 
-    def above(self, key: QueueKey, now: float) -> str | None:
-        """Return the UID of the woken key that postpones the attempt of `key`. None without such a key or allowance."""
+    def above(self, key: QueueKey) -> str | None:
+        """Return the UID of the first woken key of a higher level than `key`, or None."""
         first = self._first_woken_in_pools_of(key)
         if first is None or first.level <= key.level:
             return None
-        return None if self.allowance.is_spent(now) else first.uid
+        return first.uid
 
     def _first_woken_in_pools_of(self, key: QueueKey) -> QueueKey | None:
         """Return the first woken key, in queue order, that shares a pool with `key`."""

@@ -102,8 +102,6 @@ class CallersWorld(HoldsWorld):
         members = [pod for pod in self.replica.view("Pod").values() if new.group and group_of(pod) == new.item.group]
         if new.is_inherited or not is_of_queue or any(map(node_of, members)):
             return
-        if self.replica.service.queue._queues.precedence.allowance.seconds_left(self.loop.time()) <= 0:
-            return  # as for PRIORITY: a stalled driver has used up the time for attempts during a backoff
         for caller in filter(self._is_in_line, waiting):
             if len(caller.names) <= max(len(members), 1) and caller.workload.priority > new.item.priority:
                 self.loop.fail(AssertionError(f"TURN: {new.item.name} overtakes {caller.workload.name}"))

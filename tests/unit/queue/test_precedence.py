@@ -1,11 +1,10 @@
-"""A key in backoff goes before later keys of its pool, within a time budget."""
+"""A key in backoff goes before later keys of its pool, within a budget of work."""
 
 from dataclasses import replace
 
 import pytest
 
-from berth_server.queue.allowance import BURST_SECONDS, SHARE
-from berth_server.queue.precedence import Precedence
+from berth_server.queue.allowance import ATTEMPT_WORK, BURST_WORK, WORK_PER_SECOND, Allowance
 from berth_server.queue.wait import Wait, WaitReason
 from testkit.queue_keys import FULL, NOW, RELEASED, attempt, drain, fail, key, pool_of, queue_of
 from testkit.waits import failed
@@ -48,28 +47,29 @@ def test_a_backoff_after_an_error_is_kept():
 
 
 @pytest.mark.parametrize(
-    ("seconds", "priority", "want"),
+    ("share", "priority", "want"),
     [
-        pytest.param(0.5, 0, "a", id="equal priority, most of the budget left"),
-        pytest.param(1.5, 0, "b", id="equal priority, half spent"),
-        pytest.param(1.5, 5, "a", id="higher priority, half spent"),
-        pytest.param(2.5, 5, "b", id="higher priority, all spent"),
+        pytest.param(0.25, 0, "a", id="equal priority, most of the budget left"),
+        pytest.param(0.75, 0, "b", id="equal priority, half spent"),
+        pytest.param(0.75, 5, "a", id="higher priority, half spent"),
+        pytest.param(1.25, 5, "b", id="higher priority, all spent"),
     ],
 )
-def test_failed_early_attempts_spend_the_budget(seconds, priority, want):
+@pytest.mark.parametrize("seconds", [0, 30], ids=["quick", "slow"])
+def test_the_work_of_failed_early_attempts_spends_the_budget(share, priority, want, seconds):
     queue = woken(key("a", priority=priority))
     queue.add(key("b", arrival=1), NOW)
-    queue.done(attempt(queue, NOW), FULL, NOW + seconds)
+    early = attempt(queue, NOW)
+    queue.count_work(early, int(share * BURST_WORK))
+    queue.done(early, FULL, NOW + seconds)
     queue.happened(RELEASED, NOW + seconds)
     assert drain(queue, NOW + seconds)[0] == want
 
 
-def test_the_budget_charges_overlapping_attempts_once_and_recovers():
-    precedence = Precedence()
-    precedence.allowance.charge(NOW, NOW + 0.5)
-    precedence.allowance.charge(NOW, NOW + 1.0)
-    assert precedence.allowance.seconds_left(NOW + 1.0) == pytest.approx(BURST_SECONDS - 1.0 + SHARE)
-    assert precedence.allowance.seconds_left(NOW + 1.0 / SHARE + 1.0) == BURST_SECONDS
+def test_the_budget_recovers():
+    allowance = Allowance()
+    allowance.charge(100 * BURST_WORK, NOW)
+    assert [allowance.work_left(NOW + seconds) for seconds in (30, 31, 99)] == [0, WORK_PER_SECOND, BURST_WORK]
 
 
 @pytest.mark.parametrize(("priority", "want"), [(5, True), (0, False)], ids=["higher priority", "equal priority"])
@@ -144,6 +144,8 @@ def test_a_done_that_never_comes_delays_others_only_within_the_budget():
     queue = queue_of(key("a", priority=5), key("b"))
     queue.placed_nothing(attempt(queue, NOW, "a"), FULL)
     freed(queue)
-    later = NOW + 2 * BURST_SECONDS
-    queue.done(attempt(queue, NOW, "b"), Wait(WaitReason.POSTPONED), later)
-    assert not queue.is_outranked(attempt(queue, later, "b"), later)
+    for _ in range(BURST_WORK // ATTEMPT_WORK):
+        postponed = attempt(queue, NOW, "b")
+        assert queue.is_outranked(postponed, NOW)
+        queue.done(postponed, Wait(WaitReason.POSTPONED), NOW)
+    assert not queue.is_outranked(attempt(queue, NOW, "b"), NOW)

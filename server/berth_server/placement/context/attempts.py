@@ -196,11 +196,15 @@ class Attempts:
     def lease_renewing_pause(self, attempt_id: str) -> Pause:
         """Return a function that lets other tasks run from time to time during a long evaluation.
 
-        Whenever it does, it also renews the attempt's lease, which could otherwise expire.
+        Whenever it does, it also renews the attempt's lease, which could otherwise expire. An evaluation calls the
+        function before each of its steps, so the calls also count the attempt's work.
         """
         steps = ShortSteps(self._clock)
+        attempt = self.find(attempt_id)
 
         async def pause() -> bool:
+            if attempt is not None:
+                self._queue.count_work(attempt.number, 1)
             paused = await steps()
             if paused:
                 self.extend(attempt_id, self._clock.monotonic())

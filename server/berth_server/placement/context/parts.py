@@ -89,7 +89,9 @@ class ContextParts:
 
         self.notifier = Notifier(clock)
         """The queue notifies it to wake the calls of Pop that wait for a key."""
-        self.queue = PendingQueue(hints, given.jitter, wakeup, signature, self.notifier.notify)
+        self.queue = PendingQueue(
+            hints, given.jitter, wakeup, signature, self.notifier.notify, order_lapsed=given.metrics.order_lapses.inc
+        )
         # Timers run in the order in which they are added: the state first, so that the others see it up to date.
         self.timers.add(self.ingest, self.reservations, self.queue)
         self.attempts = Attempts(self.queue, clock, self.timers, lease_expired)
