@@ -168,11 +168,11 @@ class Callers:
             running, rival, waiter = workloads.contestants(self._rng, next(self._serials))
             for pod in (running, rival, waiter):
                 await client.create(pod)
-            rival_uid = await self._uid_of(rival)
+            await self._uid_of(rival)
             freeing = asyncio.create_task(self._free(client, running, waiter))
             began = time.monotonic()
             try:
-                await self._contest(client, sdk, rival, rival_uid, waiter)
+                await self._contest(client, sdk, rival, waiter)
             except berth.BerthError as error:
                 _check_error(error, began)
                 if not (error.passing or error.cause or isinstance(error, NotFoundError | NotPlacedError)):

@@ -8,7 +8,6 @@ import asyncio
 import json
 import queue
 import signal
-import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -31,8 +30,8 @@ CONFIG: Final = {
 class Replica:
     """One life of a replica. `messages` are those that it has logged so far."""
 
-    def __init__(self, flags: tuple[str, ...], log: Path, wrapper: tuple[str, ...] = ()) -> None:
-        self.process = Process(*flags, wrapper=wrapper)
+    def __init__(self, flags: tuple[str, ...], log: Path) -> None:
+        self.process = Process(*flags)
         self.port = 0
         self.log = log
         self.messages: set[str] = set()

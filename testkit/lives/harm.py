@@ -180,7 +180,7 @@ class _Rounds:
         await in_parallel((history.step() for history in self._histories.values()), at_once=4)
         await self._wait_for_berth()
         self._last_write = time.monotonic()
-        while time.monotonic() - self._last_write < (STUCK_SECONDS if self._missing(want) else _QUIET_SECONDS):
+        while time.monotonic() - self._last_write < (STUCK_SECONDS if self._missing(want) else _QUIET_SECONDS):  # noqa: ASYNC110 -- writes extend it
             await asyncio.sleep(1)
         for (name, workload), count in self._missing(want).items():
             steps = ", ".join(self._histories[name].steps)

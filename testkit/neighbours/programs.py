@@ -62,14 +62,14 @@ def operating(cluster: Cluster, operator: Operator) -> Iterator[None]:
 
 
 @contextmanager
-def karpenter(cluster: Cluster) -> Iterator[None]:
+def karpenter(cluster: Cluster, *more_flags: str) -> Iterator[None]:
     """Run Karpenter. It creates Nodes, which the caller must make Ready."""
     folder, health = TOOLS.require(), free_port()
     _require_own_network("Karpenter listens on all addresses")
     for crd in (*folder.glob("karpenter.*.yaml"), *folder.glob("autoscaling.*.yaml")):
         install(cluster, crd)
     flags = ("--disable-leader-election", f"--health-probe-port={health}", f"--metrics-port={free_port()}")
-    with _running(cluster, folder / "kwok", flags, health):
+    with _running(cluster, folder / "kwok", (*flags, *more_flags), health):
         yield
 
 

@@ -120,6 +120,7 @@ async def site(
     *,
     with_kueue: bool = False,
     with_karpenter: bool = False,
+    karpenter_flags: tuple[str, ...] = (),
     operator: Operator | None = None,
     config: Config = CONFIG,
     boots_nodes: bool = True,
@@ -136,7 +137,7 @@ async def site(
             stack.enter_context(kueue(cluster))
             apis.append(KUEUE_API)
         if with_karpenter:
-            stack.enter_context(karpenter(cluster))
+            stack.enter_context(karpenter(cluster, *karpenter_flags))
             apis += KARPENTER_APIS
         if operator:
             stack.enter_context(operating(cluster, operator))

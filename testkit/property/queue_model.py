@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from math import inf
 
 from berth_server.objects.candidate import PoolKey
-from berth_server.queue.allowance import ATTEMPT_WORK, BURST_WORK, Allowance
+from berth_server.queue.allowance import BURST_WORK, REJECTED_WORK, Allowance
 from berth_server.queue.events import ClusterEvent, QueueingHints, Scope
 from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.wait import Wait, WaitReason
@@ -32,6 +32,7 @@ class Record:
     is_unplanned: bool = False
     """Whether it was woken before its attempt, and that attempt has not taken its snapshot yet."""
     has_cut_backoff: bool = False
+    started: float = 0.0
 
     @property
     def is_woken(self) -> bool:
@@ -112,7 +113,7 @@ class Model:
             return None
         record = self.or_earlier(record, now)
         record.is_unplanned = record.is_woken
-        record.state = IN_FLIGHT
+        record.state, record.started = IN_FLIGHT, now
         record.view = len(self.history)
         record.activations = ()
         return record
@@ -174,7 +175,7 @@ class Model:
                 record.state, record.reasons = UNSCHEDULABLE, reasons
                 record.attempts += 1
                 if record.has_cut_backoff:
-                    self.allowance.charge(ATTEMPT_WORK, now)
+                    self.allowance.charge(REJECTED_WORK, record.started, now)
                 record.until = now + delay(record.attempts)
             case Wait(reason=WaitReason.ERROR, until=until):
                 record.state = BACKOFF

@@ -1,6 +1,7 @@
 """The guide's manifests beside the real Kueue and Karpenter. What kube-scheduler starts, Berth must start too."""
 
 import asyncio
+import json
 from dataclasses import replace
 
 import pytest
@@ -20,6 +21,7 @@ pytestmark = [
     pytest.mark.timeout(600),
 ]
 ZONE, RACK, HOST = "topology.kubernetes.io/zone", "example.com/rack", "kubernetes.io/hostname"
+GPU = "nvidia.com/gpu"
 
 
 @pytest.fixture(params=SCHEDULERS)
@@ -76,26 +78,34 @@ async def test_a_pod_that_gets_no_node_does_not_block_others(tmp_path, scheduler
         await here.running("web", 1)
 
 
-async def test_small_pods_leave_a_gang_its_new_nodes(tmp_path):
-    """The Nodes become ready one by one. Each is the emptiest when a small Pod arrives that has room elsewhere."""
+def booting_pool():
     node_class, pool = example("node-pool")
     booting = {"startupTaints": [{"key": "booting", "effect": "NoSchedule"}]}
-    pool = merge_patch(pool, {"spec": {"template": {"spec": booting}, "disruption": {"consolidateAfter": "Never"}}})
+    change = {"spec": {"template": {"spec": booting}, "disruption": {"consolidateAfter": "Never"}}}
+    return node_class, merge_patch(pool, change)
+
+
+async def registered(here, count):
+    async def read():
+        nodes = await here.objects.listed("Node")
+        return [node for node in nodes if "karpenter.sh/registered" in node["metadata"]["labels"]]
+
+    return await here.until(f"{count} new Nodes", read, lambda nodes: len(nodes) == count)
+
+
+async def test_small_pods_leave_a_gang_its_new_nodes(tmp_path):
+    """The Nodes become ready one by one. Each is the emptiest when a small Pod arrives that has room elsewhere."""
     gang = queued("train", 4)
     gang["spec"]["template"]["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "3700m"
     config = replace(CONFIG, queue=QueueConfig())
     async with site(tmp_path, "berth", with_karpenter=True, config=config, boots_nodes=False) as here:
         # Without a zone, the default spreading would prefer the old Node anyway.
         await here.kubelet.add_node("old", {"cpu": "3", "memory": "8Gi"}, labels={ZONE: "test-zone-a"})
-        await here.apply(node_class, pool, deployment("service", 1, "1"))
+        await here.apply(*booting_pool(), deployment("service", 1, "1"))
         await here.running("service", 1)
         await here.apply(gang)
 
-        def registered(nodes):
-            return [node for node in nodes if "karpenter.sh/registered" in node["metadata"]["labels"]]
-
-        nodes = await here.until("4 new Nodes", lambda: here.objects.listed("Node"), lambda n: len(registered(n)) == 4)
-        *first, last = new = registered(nodes)
+        *first, last = new = await registered(here, 4)
         for number, node in enumerate(first):
             await here.boot(node)
             await here.apply(deployment(f"small{number}", 1, "500m"))
@@ -105,6 +115,49 @@ async def test_small_pods_leave_a_gang_its_new_nodes(tmp_path):
         await here.nodes(5)
         refusals = [event for event in await here.objects.listed("Event") if event["reason"] == "FailedScheduling"]
         assert not [event for event in refusals if event["involvedObject"]["name"].startswith("small")]
+
+
+def gpu_instance_type():
+    """The type that the guide's pool selects, with a GPU, in the format of Karpenter's kwok provider."""
+    labels = {"karpenter.sh/capacity-type": "on-demand", ZONE: "test-zone-a"}
+    requirements = [{"key": key, "operator": "In", "values": [value]} for key, value in labels.items()]
+    return {
+        "name": "c-4x-amd64-linux",
+        "offerings": [{"Price": 1, "Available": True, "Requirements": requirements}],
+        "architecture": "amd64",
+        "operatingSystems": ["linux"],
+        "resources": {"cpu": "4", "memory": "8Gi", "pods": "64", GPU: "1"},
+    }
+
+
+async def test_urgent_pods_leave_three_gangs_the_nodes_whose_gpus_come_late(tmp_path):
+    """A small Pod arrives whenever a Node is ready, and the Node reports its GPU only after that Pod runs."""
+    (tmp_path / "types.json").write_text(json.dumps([gpu_instance_type()]))
+    flags = (f"--instance-types-file-path={tmp_path}/types.json",)
+    gangs = {name: queued(name, 4) for name in "abc"}
+    for gang in gangs.values():
+        gang["spec"]["template"]["spec"]["containers"][0]["resources"] = {"limits": {"cpu": "3700m", GPU: "1"}}
+    config = replace(CONFIG, queue=QueueConfig())
+    async with site(
+        tmp_path, "berth", with_karpenter=True, karpenter_flags=flags, config=config, boots_nodes=False
+    ) as here:
+        await here.kubelet.add_node("old", {"cpu": "16"}, labels={ZONE: "test-zone-a"})
+        urgent = {"kind": "PriorityClass", "metadata": {"name": "urgent"}, "value": 100}
+        await here.apply(*booting_pool(), urgent, deployment("service", 1, "8"))
+        await here.running("service", 1)
+        await here.apply(*gangs.values())
+
+        new = await registered(here, 12)
+        for number, node in enumerate(new):
+            node["status"]["allocatable"][GPU] = None
+            await here.objects.patch(node, {"status": {"capacity": {GPU: None}, "allocatable": {GPU: None}}}, "/status")
+            await here.boot(node)
+            await here.apply(deployment(f"small{number}", 1, "500m", priorityClassName="urgent"))
+            assert await here.domains(await here.running(f"small{number}", 1), HOST) == {"old"}
+            await here.objects.patch(node, {"status": {"capacity": {GPU: "1"}, "allocatable": {GPU: "1"}}}, "/status")
+        members = [pod for name in gangs for pod in await here.running(name, 4)]
+        assert {pod["spec"]["nodeName"] for pod in members} == names(new)
+        await here.nodes(13)
 
 
 async def test_consolidation_spares_a_gang_only_with_the_annotation(tmp_path, scheduler):

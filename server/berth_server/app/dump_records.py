@@ -63,7 +63,7 @@ from berth_server.objects.related import ParentRef, Referring, Related
 from berth_server.objects.selectors import Operator, Requirement, Selector
 from berth_server.queue.key import KeyState, PendingRow, QueueKey, Rank
 from berth_server.queue.wait import WaitReason
-from berth_server.state.holds import Hold, HoldCause, Standing
+from berth_server.state.holds import Hold, HoldCause, Standing, WaitingGang
 from berth_server.state.journal import Table
 from berth_server.state.refusals import RefusedPlace
 from berth_server.state.reservation_records import Reservation, State
@@ -152,6 +152,7 @@ RECORDS: Final = Registry(
     Record("ReservedDevice", ReservedDevice),
     Record("Assumption", Assumption),
     Record("StandingReservation", Standing),
+    Record("WaitingGang", WaitingGang),
     Record("RetryHold", Hold),
     Record("HoldCause", HoldCause),
     Record("RefusedPlace", RefusedPlace),

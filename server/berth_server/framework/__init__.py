@@ -18,7 +18,8 @@ One decision:
 - `enabled_plugins`: applies the config file to the plugins. `protocol_checks` finds the protocols that each implements.
 - `engine`: the entry point, which chooses a candidate for an item.
 - `cycle`: filters and scores all rows. `cycle_state` is its PreFilter phase.
-- `choice`: the rules that override the scores. `steering` is the one for waiting gangs.
+- `choice`: the rules that override the scores. `steering` is the one for waiting gangs, and `new_nodes` finds the
+  Nodes that were added for them.
 - `recheck`: whether a candidate that was chosen earlier still fits.
 
 The class cache, which lets equal items share results:

@@ -142,6 +142,15 @@ class RefusingFilter(Protocol):
 
 
 @runtime_checkable
+class StartUpFilter(Protocol):
+    """A filter that rejects some candidates only while they start."""
+
+    def passes_after_start_up(self, item: Item, view: View) -> NDArray[np.bool_]:
+        """Return for each row whether the item will pass once the candidate has started."""
+        ...
+
+
+@runtime_checkable
 class CapacityFilter(Protocol):
     """A filter that compares requests with free capacity."""
 
@@ -189,6 +198,19 @@ class Score(Plugin, Protocol):
 
     def raw(self, prepared: Prepared, view: View, row: int) -> int:
         """Return one row's score in the plugin's own unit, for display."""
+        ...
+
+
+@runtime_checkable
+class PreferenceScore(Protocol):
+    """A score through which an item's own spec can state a preference. Steering respects such preferences."""
+
+    def has_preference(self, item: Item) -> bool:
+        """Whether the item's spec states one. A default of the profile does not count."""
+        ...
+
+    def preference(self, prepared: Prepared, item: Item, view: View, rows: Rows) -> Int64s:
+        """Return how well each of the feasible `rows` meets that preference. Higher is better."""
         ...
 
 

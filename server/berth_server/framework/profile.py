@@ -20,10 +20,12 @@ from berth_server.framework.contracts import (
     CustomFilter,
     Filter,
     Plugin,
+    PreferenceScore,
     QueueOrder,
     RefusingFilter,
     ResolvableFilter,
     Score,
+    StartUpFilter,
     WarmsUp,
 )
 from berth_server.framework.enabled_plugins import EnabledPlugins, Factory, ProfileError, name_of_factory
@@ -187,6 +189,16 @@ class Profile:
     def refusing(self) -> Mapping[str, RefusingFilter]:
         """The filters that can reject an item on all candidates at once, by name."""
         return implementers_by_name(self.filters, RefusingFilter)
+
+    @cached_property
+    def start_up_filters(self) -> Mapping[str, StartUpFilter]:
+        """The filters that reject some candidates only while those start, by name."""
+        return implementers_by_name(self.filters, StartUpFilter)
+
+    @cached_property
+    def preference_scores(self) -> Mapping[str, PreferenceScore]:
+        """The scores through which an item's own spec can state a preference, by name."""
+        return implementers_by_name([score for score, _weight in self.scores], PreferenceScore)
 
     @cached_property
     def hold_readers(self) -> tuple[str, ...]:

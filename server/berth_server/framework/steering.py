@@ -4,14 +4,16 @@ An autoscaler adds four Nodes for a gang, and they become ready one by one. Each
 scores would send the next small Pod there, and the gang would never start. Blocking that Pod is no answer: the
 autoscaler would see room for it, and add no Node. So the Pod goes elsewhere if it can.
 
-Steering rejects no candidate and changes no score. It gives each row (candidate) a *cost* of 0, DELAYS or DISPLACES,
-and the scores decide only among the feasible rows with the lowest cost.
+Steering rejects no candidate and changes no score. `state.wanted` gives each row (candidate) a *cost*. The item leaves
+its top-scoring row for the cheapest feasible one that meets the preferences of its own spec at least as well. So three
+replicas that prefer to be apart still get three Nodes.
 
-The waiting gang is the *owner* of the reservation. It wants the capacity of its planned placement (`Wanted.kept`), and
-the places in which some of its members would fit right now (`Wanted.gathered`).
+There is one exception, or else every Pod with a soft spread would take a Node that was added for the gang. An item that
+does not outrank the gang *must spare* the gang's new Nodes, whatever it prefers, if it fits on a row without a cost.
 """
 
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -19,16 +21,13 @@ from numpy.typing import NDArray
 
 from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import Cycle, Ranked
-from berth_server.framework.cycle_state import assemble, prepare_some
+from berth_server.framework.cycle_state import assemble, guarded, prepare_some
+from berth_server.framework.new_nodes import find_new_rows
 from berth_server.state.holds import Standing
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
-from berth_server.state.wanted import Wanted
+from berth_server.state.wanted import DISPLACES, Wanted, requested_amounts
 
-DELAYS: Final = 1
-"""The cost of taking capacity that an owner waits for, while other items still use a part of it."""
-DISPLACES: Final = 2
-"""The cost of taking a place in which a member of a waiting gang would fit right now."""
 _RULED_OUT: Final = -1
 """The total of a row that must not be chosen. No real total is negative."""
 
@@ -52,48 +51,55 @@ class Steering:
 
         With `capacity_only`, ignore conflicts such as a host port. That is quicker, and can only make a cost lower.
         """
-        free = self._free_capacity()
-        is_in_the_way = self._takes_needed_capacity(free)
-        if not capacity_only:
-            is_in_the_way |= self.conflicts()
-
-        # Once a Pod has taken a member's place, that row only DELAYS. So the next Pod goes there, and spares the rest.
-        cost_if_in_the_way = np.where(self._members_still_fit(free), DISPLACES, DELAYS)
-
-        costs = np.zeros(len(self._cycle.view.columns), np.int64)
-        costs[self._wanted.rows] = np.where(is_in_the_way, cost_if_in_the_way, 0)
-        return costs
-
-    def _free_capacity(self) -> Int64s:
-        """Return the capacity that is neither used nor held for nominated items, as [resources, wanted rows]."""
         view = self._cycle.view
         rows = self._wanted.rows
-        capacity = view.columns.capacity.take(rows, axis=1)
-        used = view.used.take(rows, axis=1)
-        free: Int64s = np.maximum(capacity - used, 0)
+        taken = view.used.take(rows, axis=1)
         if view.nominated is not None:
-            free = np.maximum(free - view.nominated.take(rows, axis=1), 0)
-        return free
+            taken += view.nominated.take(rows, axis=1)
+        limits = self._wanted.limits(taken)
 
-    def _takes_needed_capacity(self, free: Int64s) -> NDArray[np.bool_]:
-        """Return for each wanted row whether the item would leave too little of a resource that a gang needs there."""
-        index_of_resource = self._cycle.view.columns.resources
-        requested = np.zeros((len(index_of_resource), 1), np.int64)
-        for resource, amount in self._cycle.item.requests:
-            if resource in index_of_resource:
-                requested[index_of_resource[resource]] = amount
+        is_in_the_way = (requested_amounts(view.columns, self._cycle.item.requests) > limits.spare).any(axis=0)
+        if not capacity_only:
+            is_in_the_way |= self.conflicts()
+        costs = np.zeros(len(view.columns), np.int64)
+        costs[rows] = limits.costs * is_in_the_way
+        return costs
 
-        needed = np.maximum(self._wanted.kept, self._wanted.gathered)
-        is_contested = (needed > 0) & (requested > 0)
-        leaves_too_little = free - requested < needed
-        return np.asarray((is_contested & leaves_too_little).any(axis=0))
+    @property
+    def has_preferences(self) -> bool:
+        """Whether the item's own spec prefers some candidates."""
+        return any(score.has_preference(self._cycle.item) for score in self._cycle.profile.preference_scores.values())
 
-    def _members_still_fit(self, free: Int64s) -> NDArray[np.bool_]:
-        """Return for each wanted row whether members were found to fit there, and still do."""
-        gathered = self._wanted.gathered
-        has_members = gathered.any(axis=0)
-        has_capacity_for_them = (free >= gathered).all(axis=0)
-        return np.asarray(has_members & has_capacity_for_them)
+    def must_spare(self) -> NDArray[np.bool_]:
+        """Return for each row whether it is a new Node of a gang that the item does not outrank."""
+        view = self._cycle.view
+        priority, _own_nomination = view.rank_among_holds(self._cycle.item)
+        must_spare = np.zeros(len(view.columns), np.bool_)
+        must_spare[self._wanted.rows] = self._wanted.priority_for_new >= priority
+        return must_spare
+
+    def costs_with_preferences(self, rows: Rows, totals: Int64s) -> Int64s:
+        """Return the costs of the feasible `rows`, raised so that no row wins against the item's preferences."""
+        costs = self.costs()[rows]
+        if not self.has_preferences or not costs.any():
+            return costs
+        fits_without_cost = not costs.all()
+        is_spared = self.must_spare()[rows] & (costs > 0) & fits_without_cost
+        favourite = int(np.where(is_spared, _RULED_OUT, totals).argmax())
+        # At the same cost, the favourite wins by its total.
+        raised = np.where(self._is_less_preferred(rows, favourite), np.maximum(costs, costs[favourite]), costs)
+        return np.where(is_spared, costs + DISPLACES, raised)
+
+    def _is_less_preferred(self, rows: Rows, position: int) -> NDArray[np.bool_]:
+        """Return for each of `rows` whether it meets one of the item's preferences less than the row at `position`."""
+        cycle = self._cycle
+        is_less_preferred = np.zeros(len(rows), np.bool_)
+        for name, score in cycle.profile.preference_scores.items():
+            if score.has_preference(cycle.item):
+                prepared = cycle.cycle_state.prepared[name]
+                preference = guarded(name, score.preference, prepared, cycle.item, cycle.view, rows)
+                is_less_preferred |= preference < preference[position]
+        return is_less_preferred
 
     def conflicts(self) -> NDArray[np.bool_]:
         """Return for each wanted row whether the item would conflict with a member there, other than by capacity.
@@ -129,7 +135,9 @@ class Steering:
         return blocked_cycle
 
     def detail(self, row: int) -> str:
-        """Say who wants a row that has a cost. An owner in another namespace is not named."""
+        """Say who wants a row, or return "" if it has no cost. An owner in another namespace is not named."""
+        if not self.concerns(row) or not self.costs()[row]:
+            return ""
         candidate_uid = self._cycle.view.columns.uids[row]
         standings_on_row = (standing for standing in self._wanted.standings if _plans_to_use(standing, candidate_uid))
         owner = next(standings_on_row).title_for(self._cycle.item.namespace)
@@ -142,7 +150,7 @@ def _plans_to_use(standing: Standing, candidate_uid: str) -> bool:
 
 def steering_of(cycle: Cycle) -> Steering | None:
     """Return the steering of a cycle's item, or None if all rows are free of cost."""
-    wanted = cycle.view.wanted_by_others(cycle.item)
+    wanted = cycle.view.wanted_by_others(cycle.item, cycle.profile.name, partial(find_new_rows, cycle))
     return None if wanted is None else Steering(cycle, wanted)
 
 
@@ -152,7 +160,7 @@ def ranking(cycle: Cycle, rows: Rows) -> Ranked:
     steering = steering_of(cycle)
     if steering is None:
         return ranked
-    return replace(ranked, costs=steering.costs()[rows])
+    return replace(ranked, costs=steering.costs_with_preferences(rows, ranked.total))
 
 
 def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
@@ -163,6 +171,9 @@ def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
     steering = steering_of(cycle)
     if steering is None or not steering.concerns(best):
         return best
+    if steering.has_preferences:
+        rows = np.flatnonzero(totals > _RULED_OUT)
+        return Ranked(rows, (), totals[rows], steering.costs_with_preferences(rows, totals[rows])).best()
 
     # Try without the conflicts first. They take a second PreFilter, and matter only if the choice is a wanted row.
     row = _best_row_of_lowest_cost(steering.costs(capacity_only=True), best, totals)

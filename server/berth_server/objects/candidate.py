@@ -98,6 +98,11 @@ class Candidate:
         return getattr(self.status, "images", None) or {}
 
     @property
+    def created(self) -> int:
+        """When a Node has registered, in wall microseconds. 0 if that is not known, as for a Runtime Pod."""
+        return getattr(self.status, "created", 0)
+
+    @property
     def ref(self) -> CandidateRef:
         """A reference to this candidate."""
         return CandidateRef(self.name, self.uid)

@@ -34,6 +34,7 @@ class Stage(Enum):
 
 
 _STAGES_THAT_HOLD_CAPACITY: Final = (Stage.ACTIVE, Stage.UNKNOWN)
+_SERVICE_CONTROLLERS: Final = ("ReplicaSet/", "ReplicationController/", "StatefulSet/")
 
 
 @read_only
@@ -153,6 +154,11 @@ class Item:
     def is_daemon(self) -> bool:
         """Whether the item belongs to its candidate, as the Pod of a DaemonSet and a static Pod do."""
         return any(owner.startswith(("DaemonSet/", "Node/")) for owner in self.owners)
+
+    @property
+    def is_of_service(self) -> bool:
+        """Whether the item's controller keeps it running for good, as that of a Deployment or a StatefulSet does."""
+        return bool(self.owners) and self.owners[-1].startswith(_SERVICE_CONTROLLERS)
 
     @property
     def passes_kept_capacity(self) -> bool:

@@ -49,8 +49,7 @@ from berth_server.placement.groups.parts import GroupParts
 from berth_server.placement.preemption.parts import PreemptionParts
 from berth_server.placement.queueing.parts import QueueingParts, queueing_hints
 from berth_server.placement.recovery.parts import RecoveryParts
-from berth_server.placement.standing.keeper import StandingKeeper
-from berth_server.placement.standing.post_filter import Gatherer
+from berth_server.placement.standing.keeper import Gatherer, StandingKeeper
 from berth_server.placement.status.parts import StatusParts
 from berth_server.placement.writes.parts import WriteParts
 from berth_server.queue.unschedulable import Signature

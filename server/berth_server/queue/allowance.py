@@ -11,11 +11,13 @@ an evaluation, such as trying a member or a topology domain, is a work of 1. Tha
 from math import inf
 from typing import Final
 
-ATTEMPT_WORK: Final = 5
-"""The work of an attempt besides its steps."""
+POSTPONED_WORK: Final = 5
+"""The work of an attempt that is postponed, and so evaluates nothing."""
+REJECTED_WORK: Final = 25
+"""The work of an attempt that finds no place, besides its steps."""
 BURST_WORK: Final = 20_000
 """The largest allowance."""
-WORK_PER_SECOND: Final = 1_000
+WORK_PER_SECOND: Final = 2_000
 """How fast the allowance grows, up to BURST_WORK."""
 _MOST_DEBT: Final = 30 * WORK_PER_SECOND
 """How far the allowance can fall below zero. It then takes 30 s to recover, however large the attempt was."""
@@ -40,7 +42,11 @@ class Allowance:
         """Whether no work is left."""
         return self.work_left(now) <= 0
 
-    def charge(self, work: int, now: float) -> None:
-        """Charge the work of an attempt that placed nothing."""
-        self._balance = max(self.work_left(now) - work, -_MOST_DEBT)
+    def charge(self, work: int, started_at: float, now: float) -> None:
+        """Charge the work of an attempt that placed nothing.
+
+        The allowance has not grown during the attempt. Otherwise a slow machine could do nothing else for ever.
+        """
+        grown_until = max(started_at, self._charged_at)  # attempts overlap
+        self._balance = max(self.work_left(grown_until) - work, -_MOST_DEBT)
         self._charged_at = now

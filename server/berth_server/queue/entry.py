@@ -58,7 +58,7 @@ class Entry(Mutable, eq=False):
     started_at: float = 0.0
     """When the latest attempt started."""
     work: int = 0
-    """The work of the latest attempt, as `queue.allowance` counts it."""
+    """The number of steps that the latest attempt has evaluated. See `queue.allowance`."""
     has_cut_backoff: bool = False
     """Whether the latest attempt started during the backoff, so that a later key could not take the capacity first."""
     wait: Wait = NOT_TRIED

@@ -29,7 +29,7 @@ from typing import Final
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
-from berth_server.queue.allowance import ATTEMPT_WORK
+from berth_server.queue.allowance import POSTPONED_WORK, REJECTED_WORK
 from berth_server.queue.backoff import Jitter
 from berth_server.queue.class_probe import ClassProbe, no_signature
 from berth_server.queue.entry import Entry
@@ -262,7 +262,7 @@ class PendingQueue:
     def _start_attempt(self, entry: Entry, now: float) -> Popped:
         entry.must_be_tried = False
         entry.started_at = now
-        entry.work = ATTEMPT_WORK
+        entry.work = 0
         self._queues.enter(entry, KeyState.IN_FLIGHT)
         self._classes.start_turn_timeout(entry, now)
         return Popped(entry.attempt, entry.key)
@@ -352,9 +352,11 @@ class PendingQueue:
 
         The allowance limits the work of such attempts: those that were postponed, and those that cut a backoff short.
         """
-        has_cut_backoff_in_vain = entry.has_cut_backoff and wait.reason in REJECTED
-        if wait.reason is WaitReason.POSTPONED or has_cut_backoff_in_vain:
-            self._queues.precedence.allowance.charge(entry.work, now)
+        allowance = self._queues.precedence.allowance
+        if wait.reason is WaitReason.POSTPONED:
+            allowance.charge(POSTPONED_WORK, entry.started_at, now)
+        elif entry.has_cut_backoff and wait.reason in REJECTED:
+            allowance.charge(REJECTED_WORK + entry.work, entry.started_at, now)
 
     def _requeue_to_wait(self, entry: Entry, wait: Wait, hints: frozenset[QueueingHint], now: float) -> None:
         """Requeue a key whose result still holds. If it waits for an event, one that matches `hints` will wake it."""

@@ -14,7 +14,7 @@ Only `ClusterState` changes the table. It calls `apply` when a record changes, a
 item's record changes.
 """
 
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from math import inf
@@ -25,11 +25,21 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.objects.related import Related
 from berth_server.state.groups import Groups
-from berth_server.state.holds import NOMINATION, RETRY_HOLD, STANDING, HeldRow, Hold, HoldCause, Standing
+from berth_server.state.holds import (
+    NOMINATION,
+    RETRY_HOLD,
+    STANDING,
+    WAITING_GANG,
+    HeldRow,
+    Hold,
+    HoldCause,
+    Standing,
+    WaitingGang,
+)
 from berth_server.state.nominees import NomineeIndex, Nominees
 from berth_server.state.occupancy import Named
-from berth_server.state.pool import Columns
-from berth_server.state.wanted import Wanted, compute_wanted, planned_members
+from berth_server.state.pool import Columns, Pool
+from berth_server.state.wanted import FindNewRows, Wanted, compute_wanted, planned_members
 
 _NO_CANDIDATE: Final = ""
 
@@ -37,7 +47,17 @@ _NO_CANDIDATE: Final = ""
 class HoldTable:
     """All holds. The table is false while it blocks no item. A reserved or assigned item must not be a nominee."""
 
-    __slots__ = ("_groups", "_items", "_nominees", "_records", "_wanted", "all_standings", "standings")
+    __slots__ = (
+        "_gang_of_member",
+        "_groups",
+        "_items",
+        "_nominees",
+        "_records",
+        "_wanted",
+        "all_standings",
+        "standings",
+        "waiting_gangs",
+    )
 
     def __init__(self, groups: Groups, items: Mapping[str, Item]) -> None:
         self._groups = groups
@@ -48,8 +68,11 @@ class HoldTable:
         """All standing reservations, in the queue order of their owners. There are only a few."""
         self.standings: tuple[Standing, ...] = ()
         """The standing reservations that block other items, that is, all but the soft ones."""
+        self.waiting_gangs: dict[str, WaitingGang] = {}
+        """By the UID of the root group. There may be thousands."""
+        self._gang_of_member: dict[str, WaitingGang] = {}
         self._wanted: dict[tuple[object, ...], Wanted] = {}
-        """Caches `wanted_by_others`, by the pool and the UIDs of the owners."""
+        """Caches `wanted_by_others`, by the pool, the profile and the position of the item's own gang in the queue."""
         self._nominees = NomineeIndex(groups)
 
     # --- records --------------------------------------------------------------------------------------------------
@@ -62,6 +85,18 @@ class HoldTable:
             self._records[record.kind, record.uid] = record
         if record.kind == STANDING:
             self._apply_standing(record, is_removed=is_removed)
+        elif record.kind == WAITING_GANG:
+            self._apply_waiting_gang(record, is_removed=is_removed)
+
+    def _apply_waiting_gang(self, record: Related, *, is_removed: bool) -> None:
+        old = self.waiting_gangs.pop(record.uid, None)
+        for member in old.standing.members if old else ():
+            if self._gang_of_member.get(member) is old:  # or else it has moved to another gang
+                del self._gang_of_member[member]
+        if not is_removed:
+            self.waiting_gangs[record.uid] = record.value
+            self._gang_of_member.update(dict.fromkeys(record.value.standing.members, record.value))
+        self._wanted = {}
 
     def _apply_standing(self, record: Related, *, is_removed: bool) -> None:
         standings = [standing for standing in self.all_standings if standing.uid != record.uid]
@@ -82,6 +117,8 @@ class HoldTable:
         standing = self.standing_of(uid)
         standing_owner = standing.uid if standing else uid  # for a member of a tree, the owner is the root group
         keys = [(NOMINATION, uid), (RETRY_HOLD, uid), (STANDING, standing_owner)]
+        if uid in self._gang_of_member:
+            keys.append((WAITING_GANG, self._gang_of_member[uid].standing.uid))
         return [self._records[key] for key in keys if key in self._records]
 
     def nomination(self, item: Item) -> Hold | None:
@@ -140,45 +177,29 @@ class HoldTable:
         if item.passes_kept_capacity:  # such as the Pod of a DaemonSet, or one that Kueue has admitted
             return ()
         run_seconds = item.max_run_time or inf
-        ahead = self._standings_ahead_of(item, self.standings)
-        return tuple(standing for standing in ahead if run_seconds > standing.window)
+        priority = self._groups.priority_of(item)
+        own = _find_by_member(self.standings, item.uid)
+        ahead = (standing for standing in self.standings if _is_ahead(standing, item, own))
+        return tuple(standing for standing in ahead if standing.priority >= priority and run_seconds > standing.window)
 
-    def wanted_by_others(self, item: Item, columns: Columns) -> Wanted | None:
-        """Return the capacity that the item should use last, or None if no standing reservation goes before the item.
+    def wanted_by_others(self, item: Item, pool: Pool, profile: str, find_new_rows: FindNewRows) -> Wanted | None:
+        """Return the capacity that the item should use last, whatever its priority. None if there is no such capacity.
 
         There is no backfill for short items here, because new Nodes may start a gang long before its expected start.
         """
-        ahead = self._standings_ahead_of(item, self.all_standings)
-        steering = [standing for standing in ahead if standing.steers]
-        if not steering:
-            return None
-        wanted = self._cached_wanted(steering, columns)
-        return wanted if len(wanted.rows) else None
+        own_gang = self._gang_of_member.get(item.uid)
+        owns = [own for own in (self.standing_of(item.uid), own_gang.standing if own_gang else None) if own]
+        # A reservation that was once given up has a later position than its gang.
+        own = min(owns, key=attrgetter("order"), default=None)
 
-    def _cached_wanted(self, standings: Sequence[Standing], columns: Columns) -> Wanted:
-        owner_uids = [standing.uid for standing in standings]
-        cache_key = (columns.key, *owner_uids)
+        cache_key = (pool.key, profile, own.order if own else None)
         wanted = self._wanted.get(cache_key)
-        if wanted is None or wanted.columns is not columns:
-            wanted = compute_wanted(standings, columns, self._items)
+        if wanted is None or not wanted.is_valid_for(pool):
+            standings = [each for each in self.all_standings if each.steers and _is_ahead(each, item, own)]
+            gangs = [gang for gang in self.waiting_gangs.values() if _is_ahead(gang.standing, item, own)]
+            wanted = compute_wanted(standings, find_new_rows(gangs, self._items), pool, self._items)
             self._wanted[cache_key] = wanted
-        return wanted
-
-    def _standings_ahead_of(self, item: Item, standings: Sequence[Standing]) -> list[Standing]:
-        """Return the standing reservations, among `standings`, that go before the item in its pool.
-
-        That leaves out the item's own reservation and those of lower priority. If the item has a reservation, it also
-        leaves out those whose owners come later in the queue.
-        """
-        own = _find_by_member(standings, item.uid)
-        priority = self._groups.priority_of(item)
-        ahead = []
-        for standing in standings:
-            if item.pool not in standing.pools or standing.priority < priority:
-                continue
-            if own is None or standing.order < own.order:
-                ahead.append(standing)
-        return ahead
+        return wanted if len(wanted.rows) else None
 
     def members_of(self, standings: Iterable[Standing], columns: Columns, besides: Container[str]) -> list[HeldRow]:
         """Return the members of these standing reservations with their planned rows, except the UIDs in `besides`."""
@@ -247,6 +268,11 @@ class HoldTable:
 
     def __bool__(self) -> bool:
         return bool(self._nominees.candidate_of or self.standings)
+
+
+def _is_ahead(standing: Standing, item: Item, own: Standing | None) -> bool:
+    """Whether a reservation is in the item's pool, and earlier in the queue than the item's `own`, if it has one."""
+    return item.pool in standing.pools and (own is None or standing.order < own.order)
 
 
 def _find_by_member(standings: Iterable[Standing], member_uid: str) -> Standing | None:

@@ -18,7 +18,7 @@ and simulations. `state.hold_table` indexes the records, and filters read them a
 so does required affinity: the owner may never come.
 
 A standing reservation also has a *soft* form, which no filter reads. It only changes the order of the feasible
-candidates: see `framework.steering`.
+candidates: see `framework.steering`. So does a `WaitingGang`, which names no candidate at all.
 """
 
 from collections.abc import Mapping
@@ -36,7 +36,8 @@ HeldRow = tuple[int, Item]
 NOMINATION: Final = "Nomination"
 RETRY_HOLD: Final = "RetryHold"
 STANDING: Final = "StandingReservation"
-HOLD_KINDS: Final = (NOMINATION, RETRY_HOLD, STANDING)
+WAITING_GANG: Final = "WaitingGang"
+HOLD_KINDS: Final = (NOMINATION, RETRY_HOLD, STANDING, WAITING_GANG)
 """The kinds of the related objects. An owner can have one of each."""
 _ABOVE_ALL: Final = 2**31
 """A priority above all real ones, which are 32-bit integers."""
@@ -127,6 +128,25 @@ class Standing(Frozen):
         """The object that the state stores."""
         # A related object names a single pool, but readers of this record use `pools`.
         return Related(self.pools[0], STANDING, self.namespace, name=self.uid, uid=self.uid, version=0, value=self)
+
+
+class WaitingGang(Frozen):
+    """What a gang that has found no place needs. `state.wanted` derives from this which new Nodes the gang could use.
+
+    It takes no planning, so every waiting gang has this record, whatever `maxReservations` is.
+    """
+
+    standing: Standing
+    """Names the gang and its members, as a soft reservation without any place."""
+    examples: tuple[tuple[str, int], ...]
+    """For each set of equal members: the UID of one, and their number."""
+    new_after: int
+    """A Node is *new* for the gang if it was created after this time, in wall microseconds."""
+
+    @property
+    def related(self) -> Related:
+        """The object that the state stores."""
+        return replace(self.standing.related, kind=WAITING_GANG, value=self)
 
 
 def above_holds(item: Item) -> Item:

@@ -47,7 +47,7 @@ from berth_server.state.row_counts import Having, Selected
 from berth_server.state.target_search import FoundTargets, TargetSearch
 from berth_server.state.targets import Target, Targets
 from berth_server.state.view_sources import Departed, Overlay, SharedState
-from berth_server.state.wanted import Wanted
+from berth_server.state.wanted import FindNewRows, Wanted
 
 Rows = NDArray[np.intp]
 _NO_TARGETS = Targets()
@@ -124,11 +124,11 @@ class View:
         holds = state.holds
         self.nominees, self.nominated = holds.nominees_against(columns, item, changed_in_trial)
         has_hard_standings = bool(holds.standings)
-        has_hard_or_soft_standings = bool(holds.all_standings)
+        is_capacity_wanted = bool(holds.all_standings or holds.waiting_gangs)
         # An item that has its capacity already keeps it, so that a new standing reservation cannot fail a bind.
         self.standings = holds.standings_against(item) if has_hard_standings and not is_placed else ()
         self.is_owner = has_hard_standings and holds.is_owner(item.uid)
-        self.steers = has_hard_or_soft_standings and not is_placed
+        self.steers = is_capacity_wanted and not is_placed
 
     def _leave_out_item(self, presences: Mapping[str, Presence]) -> None:
         """Hide what the item itself contributes to the candidates that it occupies. `presences` is by their UIDs."""
@@ -172,9 +172,9 @@ class View:
         kept: Int64s = self.pool.derived[key]
         return kept
 
-    def wanted_by_others(self, item: Item) -> Wanted | None:
+    def wanted_by_others(self, item: Item, profile: str, find_new_rows: FindNewRows) -> Wanted | None:
         """Return the capacity that the item should use last, or None if there is none."""
-        return self._state.holds.wanted_by_others(item, self.columns) if self.steers else None
+        return self._state.holds.wanted_by_others(item, self.pool, profile, find_new_rows) if self.steers else None
 
     def blocked_by(self, standings: tuple[Standing, ...]) -> "View":
         """Return a copy in which the members of these standing reservations are among the `holds`.

@@ -14,11 +14,13 @@ from berth_server.config.queue import QueueConfig
 from berth_server.framework.standing import StandingReservations
 from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.restore import load_dump
+from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.standing.rules import PERIOD_SECONDS
+from berth_server.queue.allowance import BURST_WORK
 from berth_server.rpc.codec.simulation import simulate_request
-from testkit.builders import run, runtime_pod
+from testkit.builders import ago, run, runtime_pod
 from testkit.devices import device_claim, device_class, device_slice, uses
 from testkit.fakes.clock import no_pause
 from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
@@ -61,8 +63,14 @@ async def checked(harness, config=DEFAULTS, seconds=PERIOD_SECONDS):
     return harness
 
 
+async def configured(*things, config=DEFAULTS):
+    harness = await stage(*things)
+    await harness.service.standing.check(config)
+    return harness
+
+
 async def waiting(*things, config=DEFAULTS):
-    return await checked(await stage(*things), config)
+    return await checked(await configured(*things, config=config), config)
 
 
 def owners(harness):
@@ -139,7 +147,7 @@ KUEUE = {"kueue.x-k8s.io/podset": "main"}
     [
         pytest.param(DEFAULTS, gang(), {}, "old", id="equal priority"),
         pytest.param(DEFAULTS, gang(), {"priority": -1}, "old", id="lower priority"),
-        pytest.param(DEFAULTS, gang(), {"priority": 1}, "new", id="higher priority"),
+        pytest.param(DEFAULTS, gang(), {"priority": 1}, "old", id="higher priority"),
         pytest.param(DEFAULTS, gang(), {"cpu": "300m"}, "new", id="fits beside the member"),
         pytest.param(DEFAULTS, gang(), {"cpu": "2500m"}, "new", id="fits nowhere else"),
         pytest.param(DEFAULTS, gang(), {"nodeSelector": {HOST: "new"}}, "new", id="tied to the Node"),
@@ -351,6 +359,7 @@ async def test_a_dump_has_the_soft_form():
     other = await stage()
     load_dump(other.service, dump.read(text.encode(), RECORDS))
     assert other.service.state.holds.all_standings == harness.service.state.holds.all_standings != ()
+    assert other.service.state.holds.waiting_gangs == harness.service.state.holds.waiting_gangs != {}
 
 
 @pytest.mark.parametrize("seed", range(6))
@@ -369,3 +378,193 @@ async def test_the_cached_choice_is_that_of_the_full_ranking(seed):
         steered += bool(full.ranked.costs.any())
         assert (await arrive(harness))[f"s{number}"] == want
     assert steered
+
+
+GPU = "nvidia.com/gpu"
+
+
+def added(name="new", *, age=0, offers=None, cpu="4", **fields):
+    """A Node that has registered after the members were created, unless it is older than a minute."""
+    change = {"metadata": {"creationTimestamp": ago(age)}, "status": {"allocatable": offers or {}}}
+    return merge_patch(node_json(name, cpu=cpu, **fields), change)
+
+
+def gpu_gang(**more):
+    group, *members = gang(**more)
+    for member in members:
+        member["spec"]["containers"][0]["resources"]["requests"][GPU] = "2"
+    return [group, *members]
+
+
+def tainted(key, **more):
+    return added(taints=[{"key": key, "effect": "NoSchedule"}], **more)
+
+
+def spend_allowance(harness):
+    harness.service.queue._queues.precedence.allowance.charge(9 * BURST_WORK, 0, harness.clock.monotonic())
+
+
+@pytest.mark.parametrize(
+    ("members", "node", "want"),
+    [
+        pytest.param(gang(), added(), "old", id="complete"),
+        pytest.param(gpu_gang(), added(), "old", id="no GPUs yet"),
+        pytest.param(gpu_gang(), added(offers={GPU: "0"}), "old", id="zero GPUs"),
+        pytest.param(gang(), tainted("node.kubernetes.io/not-ready"), "old", id="not ready"),
+        pytest.param(gang(), tainted("a", labels={"karpenter.sh/registered": "true"}), "old", id="start-up taint"),
+        pytest.param(gpu_gang(), added(offers={GPU: "1"}), "new", id="too few GPUs"),
+        pytest.param(gpu_gang(), added(age=600), "new", id="older than the gang"),
+        pytest.param(gang(), tainted("dedicated"), "new", id="dedicated to others"),
+        pytest.param(gang(nodeSelector={"pool": "a"}), added(), "new", id="another pool"),
+        pytest.param(gang(cpu="5"), added(), "new", id="too small"),
+        pytest.param(gpu_gang(), added(cpu="16"), "new", id="room beside all members"),
+    ],
+)
+async def test_a_new_node_is_used_last_before_any_attempt_of_the_gang(members, node, want):
+    harness = await waiting(*busy("old"), *members)
+    urgent = pod_json("small", priority=9, tolerations=[{"operator": "Exists"}])
+    assert (await arrive(harness, node, urgent))["small"] == want
+
+
+async def test_a_node_that_was_starting_when_the_gang_came_is_new():
+    harness = await waiting(*busy("old"), added(age=600, labels={"karpenter.sh/registered": "true"}), *gpu_gang())
+    assert (await arrive(harness, pod_json("small")))["small"] == "old"
+
+
+async def test_a_node_that_may_never_get_gpus_is_used_before_one_that_has_them():
+    harness = await waiting(added("a", offers={GPU: "2"}), added("b"), *gpu_gang())
+    assert (await arrive(harness, pod_json("small")))["small"] == "b"
+
+
+async def test_a_node_without_gpus_does_not_stay_new():
+    harness = await waiting(*busy("old"), added(), *gpu_gang())
+    await checked(harness, seconds=DEFAULTS.give_up_after)
+    assert (await arrive(harness, pod_json("small")))["small"] == "new"
+
+
+@pytest.mark.parametrize(("kind", "name"), [("PodGroup", "g"), ("Pod", "g1")])
+async def test_a_gang_that_cannot_start_any_more_leaves_its_new_nodes(kind, name):
+    harness = await waiting(*busy("old"), added(), *gpu_gang())
+    await harness.delete(kind, name)
+    assert (await arrive(await checked(harness), pod_json("small")))["small"] == "new"
+
+
+@pytest.mark.parametrize(
+    ("config", "node"),
+    [
+        pytest.param(QueueConfig(max_reservations=1), added(), id="a new Node"),
+        pytest.param(QueueConfig(max_reservations=1), empty("new"), id="a freed Node"),
+        pytest.param(QueueConfig(max_reservations=1, reserve_after=1.0), added(), id="behind a hard reservation"),
+    ],
+)
+async def test_a_gang_that_queues_elsewhere_does_not_switch_steering_off(config, node):
+    queued = gang("a", cpu="1", nodeSelector={HOST: "fixed"})
+    harness = await waiting(*busy("old"), *busy("fixed", used=3), *queued, *gang(), config=config)
+    assert owners(harness).keys() == {"a"}
+    assert (await arrive(harness, node, pod_json("small")))["small"] == "old"
+
+
+@pytest.mark.parametrize(("is_spent", "want"), [(False, 0), (True, 1)])
+async def test_a_lapse_of_the_order_is_counted_and_costs_no_new_node(is_spent, want):
+    harness = await configured(*busy("old"), *gang(priority=5))
+    await harness.drive()
+    if is_spent:
+        spend_allowance(harness)
+    assert (await arrive(harness, added(), pod_json("small")))["small"] == "old"
+    assert harness.metric("berth_queue_order_lapses_total") == want
+
+
+PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
+OF_WEB = {"labelSelector": {"matchLabels": WEB}, "topologyKey": HOST}
+IN_RACK = {"matchExpressions": [{"key": RACK, "operator": "In", "values": ["a"]}]}
+PREFERENCES = {
+    "apart": {"affinity": {"podAntiAffinity": {PREFERRED: [{"weight": 100, "podAffinityTerm": OF_WEB}]}}},
+    "spread": {"topologySpreadConstraints": [{"maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway", **OF_WEB}]},
+    "rack": {"affinity": {"nodeAffinity": {PREFERRED: [{"weight": 1, "preference": IN_RACK}]}}},
+    "none": {},
+}
+
+
+@pytest.mark.parametrize("preference", ["apart", "spread"])
+@pytest.mark.parametrize("node", [empty, added])
+async def test_replicas_stay_apart_where_every_node_is_wanted(node, preference):
+    """The reservation is reviewed between two replicas."""
+    harness = await waiting(*map(node, "abc"), *gang(size=8))
+    for number in range(3):
+        placed = await arrive(harness, pod_json(f"web{number}", labels=WEB, **PREFERENCES[preference]))
+        await checked(harness, seconds=40)
+    assert sorted(placed.values()) == list("abc")
+
+
+@pytest.mark.parametrize("key", [None, "", RACK], ids=["a Pod", "a gang", "a gang in one rack"])
+@pytest.mark.parametrize(
+    ("priority", "age", "want"),
+    [
+        pytest.param(0, 0, "old", id="equal priority spares a new Node"),
+        pytest.param(1, 0, "new", id="higher priority"),
+        pytest.param(0, 600, "new", id="the Node was not added for the gang"),
+    ],
+)
+async def test_when_a_preference_gives_way(key, priority, age, want):
+    nodes = [*busy("old", cpu=30, **{RACK: "b"}), added(age=age, labels={RACK: "a"})]
+    harness = await waiting(*nodes, *gang(nodeSelector={RACK: "a"}))
+    fields = {"priority": priority, "cpu": "1", **PREFERENCES["rack"]}
+    later = [pod_json("h0", **fields)] if key is None else gang("h", 2, key=key, **fields)
+    assert (await arrive(harness, *later))["h0"] == want
+
+
+def random_world(draw):
+    """Return the Nodes with their Pods, and how well each Node meets each of PREFERENCES."""
+    things, merits = [], {}
+    for name in "abcde"[: draw.randint(2, 5)]:
+        rack, replicas = draw.choice("ab"), draw.choice((0, 0, 1, 2))
+        things.append(added(name, age=draw.choice((0, 600)), cpu=draw.choice("2348"), labels={RACK: rack}))
+        things += [pod_json(f"{name}{number}", on=name, labels=WEB) for number in range(replicas)]
+        merits[name] = {"apart": -replicas, "spread": -replicas, "rack": rack == "a", "none": 0}
+    return things, merits
+
+
+@pytest.mark.costly
+async def test_a_waiting_gang_costs_no_pod_its_place_and_no_higher_priority_its_preference():
+    moved = set()
+    for seed in range(40):
+        draw = random.Random(seed)
+        things, merits = random_world(draw)
+        members = draw.choice((gang, gpu_gang))(size=21, cpu=draw.choice(("2", "3700m")), key=draw.choice(("", RACK)))
+        worlds = [await waiting(*things), await waiting(*things, *members)]
+        for name, preference in PREFERENCES.items():
+            priority = draw.choice((0, 1, 1))
+            pod = pod_json(name, cpu=draw.choice("1124"), priority=priority, labels=WEB, **preference)
+            alone, beside = [(await arrive(world, pod)).get(name) for world in worlds]
+            assert bool(alone) == bool(beside), seed
+            if priority and alone != beside:
+                assert merits[beside][name] >= merits[alone][name], seed
+                moved.add(name)
+            for world in worlds:
+                await world.delete("Pod", name)
+    assert moved == PREFERENCES.keys()
+
+
+def owned(kind, name="tenant", **fields):
+    reference = {"kind": kind, "name": "a", "controller": True}
+    return merge_patch(pod_json(name, on="n", **fields), {"metadata": {"ownerReferences": [reference]}})
+
+
+@pytest.mark.parametrize("large", [[pod_json("g", cpu="8")], gang(size=2, cpu="4")], ids=["a Pod", "a gang"])
+@pytest.mark.parametrize(
+    ("kind", "want"),
+    [("ReplicaSet", "soft"), ("StatefulSet", "soft"), ("ReplicationController", "soft"), ("Job", "hard")],
+)
+async def test_a_start_that_needs_a_service_to_go_steers_and_does_not_block(large, kind, want):
+    harness = await waiting(node_json("n", cpu="8"), owned(kind), *busy("old", used=2), *large, config=SOON)
+    assert owners(harness) == {"g": want}
+    placed = await arrive(harness, pod_json("s0"), pod_json("s1"))
+    assert (placed["s0"], placed.get("s1")) == ("old", "n" if want == "soft" else None)
+
+
+async def test_a_reservation_blocks_only_while_the_services_leave_enough():
+    tenants = [owned("ReplicaSet"), owned("Job", "batch")]
+    harness = await waiting(node_json("n", cpu="8"), *tenants, pod_json("g", cpu="7"), config=SOON)
+    assert owners(harness) == {"g": "hard"}
+    await arrive(harness, owned("ReplicaSet", "second"))
+    assert owners(await checked(harness, SOON, seconds=40)) == {"g": "soft"}

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from berth_server.queue.allowance import ATTEMPT_WORK, BURST_WORK, WORK_PER_SECOND, Allowance
+from berth_server.queue.allowance import BURST_WORK, POSTPONED_WORK, WORK_PER_SECOND, Allowance
 from berth_server.queue.wait import Wait, WaitReason
 from testkit.queue_keys import FULL, NOW, RELEASED, attempt, drain, fail, key, pool_of, queue_of
 from testkit.waits import failed
@@ -68,7 +68,7 @@ def test_the_work_of_failed_early_attempts_spends_the_budget(share, priority, wa
 
 def test_the_budget_recovers():
     allowance = Allowance()
-    allowance.charge(100 * BURST_WORK, NOW)
+    allowance.charge(100 * BURST_WORK, NOW - 50, NOW)
     assert [allowance.work_left(NOW + seconds) for seconds in (30, 31, 99)] == [0, WORK_PER_SECOND, BURST_WORK]
 
 
@@ -144,7 +144,7 @@ def test_a_done_that_never_comes_delays_others_only_within_the_budget():
     queue = queue_of(key("a", priority=5), key("b"))
     queue.placed_nothing(attempt(queue, NOW, "a"), FULL)
     freed(queue)
-    for _ in range(BURST_WORK // ATTEMPT_WORK):
+    for _ in range(BURST_WORK // POSTPONED_WORK):
         postponed = attempt(queue, NOW, "b")
         assert queue.is_outranked(postponed, NOW)
         queue.done(postponed, Wait(WaitReason.POSTPONED), NOW)

@@ -62,7 +62,7 @@ async def _keep_least_drawbacks(context: PlacementContext, results: list[PlaceRe
 
 async def drawbacks_of(context: PlacementContext, outcome: Outcome) -> PlaceDrawbacks:
     """Return the drawbacks of an outcome's placements. Steering costs count only in a pass that steers."""
-    steering_cost = await context.steering_cost(outcome.placed) if context.steers else 0
+    steering_cost = await context.steering_cost(outcome.placed, of_domain=True) if context.steers else 0
     return PlaceDrawbacks(context.count_refused(outcome.placed), steering_cost)
 
 

@@ -129,12 +129,15 @@ class PlacementContext:
             return 0
         return sum(1 for member in placed if member.candidate in candidates_that_refused(member.item, self._refusals))
 
-    async def steering_cost(self, placed: Sequence[Placed]) -> int:
+    async def steering_cost(self, placed: Sequence[Placed], *, of_domain: bool = False) -> int:
         """Return how much these placements take from gangs that wait for the same candidates. 0 means nothing.
 
         The result is the sum of the members' costs in `framework.steering`. The members must not be in the trial.
+
+        Pass `of_domain` to compare topology domains. Another domain may suit the preferences of a member less, so such
+        a member then counts only on the Nodes that it must spare.
         """
-        wanted_candidates = self._candidates_wanted_by_gangs()
+        wanted_candidates = self._candidates_wanted_by_gangs(placed)
         if not wanted_candidates:
             return 0
         total = 0
@@ -143,28 +146,34 @@ class PlacementContext:
             if member.candidate not in wanted_candidates:
                 continue
             await self.pause()
-            cost = self._steering_cost_of(member)
+            cost = self._steering_cost_of(member, of_domain=of_domain)
             if cost is not None:
                 total += cost
                 self.trial.place(member.item, member.candidate, member.assumed)  # the next member's cost depends on it
         self.trial.undo(mark)
         return total
 
-    def _candidates_wanted_by_gangs(self) -> set[str]:
-        """Return the UIDs of the candidates in the plans of waiting gangs, and of those where members fit right now."""
+    def _candidates_wanted_by_gangs(self, placed: Sequence[Placed]) -> set[str]:
+        """Return the UIDs of the candidates that gangs have planned or gathered, and of the new Nodes in `placed`."""
         wanted = set()
+        if gangs := self._state.holds.waiting_gangs.values():
+            new_after = min(gang.new_after for gang in gangs)
+            candidates = (self._state.candidates.get(member.candidate) for member in placed)
+            wanted = {candidate.uid for candidate in candidates if candidate and candidate.created > new_after}
         for standing in self._state.holds.all_standings:
             for _member_uid, candidate_uid in (*standing.assignments, *standing.gathered):
                 wanted.add(candidate_uid)
         return wanted
 
-    def _steering_cost_of(self, member: Placed) -> int | None:
+    def _steering_cost_of(self, member: Placed, *, of_domain: bool) -> int | None:
         """Return the cost of a member on its candidate, or None if it is not steered or the candidate is gone."""
         cycle = self._engines[member.item.kind].cycle(member.item, self.trial.view(member.item))
         steering = steering_of(cycle)
         row = cycle.view.columns.row_of_uid.get(member.candidate)
         if steering is None or row is None:
             return None
+        if of_domain and steering.has_preferences and not steering.must_spare()[row]:
+            return 0
         return steering.costs().item(row)
 
     # --- topology domains -------------------------------------------------------------------------------------------

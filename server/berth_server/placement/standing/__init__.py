@@ -7,7 +7,6 @@ until the large Pod starts. Nothing is evicted. The item or tree that waits is t
 The life of a reservation:
 
 - `keeper`: the entry points, and the two forms of a reservation. Start here.
-- `post_filter`: notifies the keeper of each failed attempt of a gang.
 - `creator`: makes new reservations.
 - `maintainer`: updates, moves and ends the existing ones.
 - `records`: stores the reservations in the state.
@@ -25,6 +24,7 @@ Where it goes:
 - `forecast`: predicts when the running items end.
 - `outlook`: estimates how near the start of a plan is.
 - `gathering`: finds where some members of a gang fit right now.
+- `waiting_gangs`: records what each gang needs, so that new Nodes are used last without any planning.
 
 This package only maintains the records (`state.holds.Standing`). The filters and `framework.steering` apply them.
 """

@@ -77,10 +77,10 @@ class StandingCreator:
 
     async def _try_to_reserve(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
         """Plan a reservation, and make it if the owner still waits. Return whether the owner qualifies for one."""
-        if not self._rules.is_entitled(owner, is_soft=is_soft):
+        if not await self._rules.is_entitled(owner, planner, is_soft=is_soft):
             return False
         closed = await self._rules.closed_candidates(owner, planner, is_soft=is_soft)
-        plan = await planner.soonest_plan(owner, closed)
+        plan = await planner.soonest_plan(owner, closed, is_soft=is_soft)
         return await self._try_to_reserve_by_plan(owner, plan, planner, is_soft=is_soft)
 
     async def inherit(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
@@ -96,13 +96,13 @@ class StandingCreator:
         return False
 
     async def _inherit_once(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
-        if not self._rules.is_entitled(owner, is_soft=is_soft):
+        if not await self._rules.is_entitled(owner, planner, is_soft=is_soft):
             return False
         closed = await self._rules.closed_candidates(owner, planner, is_soft=is_soft)
-        plan = await planner.soonest_plan(owner, closed)
+        plan = await planner.soonest_plan(owner, closed, is_soft=is_soft)
         if plan is not None:
             # The last leader has drained some candidates. The forecast alone may prefer others with younger items.
-            emptiest = await planner.soonest_plan(owner, closed, by_use=True)
+            emptiest = await planner.soonest_plan(owner, closed, is_soft=is_soft, by_use=True)
             if emptiest is not None and await planner.is_better(emptiest, plan):
                 plan = emptiest
         return await self._try_to_reserve_by_plan(owner, plan, planner, is_soft=is_soft)

@@ -14,6 +14,7 @@ A *blocker* is a placed item that may keep the owner away by more than its reque
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import compress
 from math import inf
 
 import numpy as np
@@ -36,7 +37,7 @@ class OutdatedError(Exception):
 
 
 class _Ends(Frozen):
-    """The items of one pool that will end. The last four fields have one entry for each item, ordered by row."""
+    """The items of one pool that will end. The last five fields have one entry for each item, ordered by row."""
 
     columns: Columns
     used: Int64s
@@ -48,6 +49,14 @@ class _Ends(Frozen):
     """What each item frees, indexed by [item, resource]."""
     times: NDArray[np.float64]
     """When each item ends: in seconds from now or, in a forecast from `Forecast.by_use`, as a share of capacity."""
+    ends_by_itself: NDArray[np.bool_]
+    """False for the Pod of a service, which goes only if somebody changes that service."""
+
+    def without_services(self) -> "_Ends":
+        """Return only the items that end by themselves."""
+        ends = self.ends_by_itself
+        items = list(compress(self.items, ends.tolist()))
+        return _Ends(self.columns, self.used, items, self.rows[ends], self.amounts[ends], self.times[ends], ends[ends])
 
     def shares_freed(self) -> NDArray[np.float64]:
         """Return for each item the share of its candidate that it frees, together with the items before it there."""
@@ -93,6 +102,12 @@ class Forecast:
         for key in pools:
             if key in self._state.pools and key not in self._pools:
                 self._pools[key] = await self._read_pool(self._state.pools[key].columns(), now, pause)
+
+    def with_lasting_services(self) -> "Forecast":
+        """Return a forecast in which the Pods of services, such as those of a Deployment, never end."""
+        forecast = Forecast(self._state)
+        forecast._pools = {key: ends.without_services() for key, ends in self._pools.items()}
+        return forecast
 
     def by_use(self) -> "Forecast":
         """Return a forecast in which all candidates drain at one pace, so that the emptiest is free first.
@@ -157,6 +172,7 @@ class Forecast:
         ending_items = []
         rows = []
         seconds = []
+        ends_by_itself = []
         # Most items have one of a few sets of requests. Each distinct set is numbered, and converted only once.
         number_of_requests: dict[Requests, int] = {}
         request_numbers = []
@@ -168,12 +184,16 @@ class Forecast:
                 ending_items.append(item)
                 rows.append(row)
                 seconds.append(seconds_left)
+                ends_by_itself.append(item.terminating or item.max_run_time is not None or not item.is_of_service)
                 requests = ledger.own(candidate_uid, item.uid)
                 request_numbers.append(number_of_requests.setdefault(requests, len(number_of_requests)))
 
         distinct_amounts = await _table_of_amounts(number_of_requests.keys(), columns, pause)
         amounts = distinct_amounts[np.array(request_numbers, np.intp)]
-        return _Ends(columns, used, ending_items, np.array(rows, np.intp), amounts, np.array(seconds, np.float64))
+        times = np.array(seconds, np.float64)
+        return _Ends(
+            columns, used, ending_items, np.array(rows, np.intp), amounts, times, np.array(ends_by_itself, bool)
+        )
 
 
 async def _table_of_amounts(all_requests: Iterable[Requests], columns: Columns, pause: Pause) -> Int64s:

@@ -4,8 +4,9 @@ Here a *reservation* always means a standing one. Its *owner* is a key of the qu
 reservation has two forms:
 
 - The *hard* form blocks other items. An owner gets it after `reserveAfter`, if it could fit on Nodes that no autoscaler
-  counts.
-- The *soft* form only steers other items away. A gang has it whenever it cannot have the hard form.
+  counts, and beside the Pods of services, which never end.
+- The *soft* form only steers other items away. A gang has it whenever it cannot have the hard form. So has
+  any other owner that only the Pods of services keep from the hard form.
 
 Both count towards `maxReservations`, and a soft one always gives way to a hard one. A reservation has a *plan*: where
 the whole owner is expected to fit soonest. A gang also has *gathered* places: where some of its members fit right now.
@@ -24,7 +25,10 @@ event loop, so every step checks afterwards that the owner still waits. docs/des
 """
 
 from collections.abc import Hashable, Sequence
+from dataclasses import replace
 from math import inf
+
+from typing_extensions import override
 
 from berth_server.config.queue import QueueConfig
 from berth_server.groups.algorithm.context import Pause
@@ -32,6 +36,7 @@ from berth_server.groups.model.assembly import ReadyTree
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.standing.creator import StandingCreator
 from berth_server.placement.standing.forecast import OutdatedError
 from berth_server.placement.standing.gathering import gather_places
@@ -40,6 +45,7 @@ from berth_server.placement.standing.owners import Owner, Owners
 from berth_server.placement.standing.planner import StandingPlanner
 from berth_server.placement.standing.records import StandingRecords
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
+from berth_server.placement.standing.waiting_gangs import WaitingGangs
 from berth_server.queue.key import QueueKey
 
 
@@ -56,6 +62,7 @@ class StandingKeeper:
         self._owners = Owners(context.reader, health)
         self._rules = StandingRules(context)
         self._records = StandingRecords(context, self._rules)
+        self._waiting_gangs = WaitingGangs(context, self._owners, self._rules)
         self._creator = StandingCreator(context.reader, self._owners, self._rules, self._records)
         self._maintainer = StandingMaintainer(context, self._owners, self._rules, self._records)
 
@@ -69,7 +76,9 @@ class StandingKeeper:
         self._records.forget_ended()
         self._rules.forget_expired()
 
-        planner = StandingPlanner(self._reader, ShortSteps(self._clock))
+        pause = ShortSteps(self._clock)
+        await self._waiting_gangs.check(pause)
+        planner = StandingPlanner(self._reader, pause)
         try:
             given_up_priorities = await self._maintainer.maintain_all(planner)
             # The items that a given-up reservation has blocked go first, so only a higher priority gets a hard one in
@@ -97,23 +106,26 @@ class StandingKeeper:
     # --- a failed attempt of a gang ---------------------------------------------------------------------------------
 
     async def gang_failed(self, ready: ReadyTree, pause: Pause) -> None:
-        """Record where members of a gang fit right now, after an attempt in which too few did.
+        """Record what a gang needs and where its members fit right now, after an attempt in which too few did.
 
-        If the gang has no reservation, it gets a soft one. This cannot wait for the next `check`: a new Node wakes the
-        gang before any later item, so only now is there time to gather the Node before a small Pod takes it.
+        If the gang has no reservation, it gets a soft one. This cannot wait for the next `check`: a freed Node wakes
+        the gang before any later item, so only now is there time to gather the Node before a small Pod takes it.
         """
         queued_key = self._queue.key(ready.tree.uid)
         if queued_key is None or not self._rules.are_reservations_on:
             return
+        owner = await self._owners.of_tree(queued_key, ready.objects[queued_key.uid], ready.tree, pause)
+        if owner is None:
+            self._waiting_gangs.forget(queued_key.uid)
+            return
+        await self._waiting_gangs.note(owner, pause)
+
         # A gang whose soft reservation was given up counts as if it had arrived only then.
         key = self._rules.key_in_line(queued_key, is_soft=True)
         has_reservation = self._holds.standing(key.uid) is not None
-        if not has_reservation and not self._rules.is_within_limit(key, is_soft=True):
+        if not has_reservation and not self._rules.is_within_limit(key, is_soft=True, has_gathered=True):
             return
 
-        owner = await self._owners.of_tree(key, ready.objects[key.uid], ready.tree, pause)
-        if owner is None:
-            return
         gathered = await gather_places(self._reader, owner, pause)
         if not self._owners.still_waits(owner):
             return
@@ -121,8 +133,10 @@ class StandingKeeper:
         standing = self._holds.standing(key.uid)
         if standing is not None:
             self._records.update_gathered(standing, gathered)
-        elif gathered and self._rules.is_within_limit(key, is_soft=True):  # others may have got one meanwhile
-            self._records.begin_without_plan(owner, gathered)
+        elif gathered and self._rules.is_within_limit(
+            key, is_soft=True, has_gathered=True
+        ):  # others may have one by now
+            self._records.begin_without_plan(replace(owner, key=key), gathered)
 
     # --- a new leader -----------------------------------------------------------------------------------------------
 
@@ -135,10 +149,20 @@ class StandingKeeper:
 
         # Callers get NO_LEADER meanwhile. What takes longer than one period is left to the periodic `check`.
         deadline = self._clock.monotonic() + PERIOD_SECONDS
+        await self._note_waiting_gangs(keys, pause, deadline - PERIOD_SECONDS / 2)  # leaves time for the reservations
         planner = StandingPlanner(self._reader, pause)
         await self._inherit_all(keys, planner, pause, deadline, is_soft=False)
         await self._inherit_all(keys, planner, pause, deadline, is_soft=True)
         self._ingest.flush_events()
+
+    async def _note_waiting_gangs(self, keys: Sequence[QueueKey], pause: ShortSteps, deadline: float) -> None:
+        """A Pod of higher priority is tried before the gangs, so their first attempts would come too late."""
+        async for key in pause.each(keys):
+            if self._clock.monotonic() > deadline:
+                return
+            owner = await self._owners.of_key(key, pause) if key.is_group else None
+            if owner is not None and _was_tried_by_last_leader(owner):
+                await self._waiting_gangs.note(owner, pause)
 
     async def _find_possible_owners(self, pause: ShortSteps) -> list[QueueKey]:
         """Return the keys that have waited for `reserveAfter`, and all groups, in queue order.
@@ -178,6 +202,24 @@ class StandingKeeper:
         """Return a value that the replicas of a workload share. A tree shares its value with no other key."""
         item = self._reader.state.items.get(key.uid)
         return key.uid if item is None else item.template
+
+
+class Gatherer(PostFilter):
+    """A PostFilter that has the keeper record what a gang has gathered, and then runs the PostFilter `then`."""
+
+    def __init__(self, keeper: StandingKeeper, then: PostFilter) -> None:
+        self._keeper = keeper
+        self._then = then
+
+    @override
+    async def run(self, request: PostFilterRequest) -> PostFilterResult:
+        if isinstance(request.preemptor, ReadyTree):
+            await self._keeper.gang_failed(request.preemptor, request.pause)
+        return await self._then.run(request)
+
+    @override
+    def class_key(self, uid: str) -> Hashable:
+        return self._then.class_key(uid)
 
 
 def _was_tried_by_last_leader(owner: Owner) -> bool:

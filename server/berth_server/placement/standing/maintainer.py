@@ -118,8 +118,8 @@ class StandingMaintainer:
 
         # A hard reservation may not move to an autoscaler's Nodes, or to candidates that were kept too long in vain.
         excluded_candidates = await self._rules.closed_candidates(owner, planner, is_soft=progress.is_soft)
-        alternative = await planner.soonest_plan(owner, excluded_candidates)
-        current_plan = await planner.revalidate(progress.plan, owner)
+        alternative = await planner.soonest_plan(owner, excluded_candidates, is_soft=progress.is_soft)
+        current_plan = await planner.revalidate(progress.plan, owner, is_soft=progress.is_soft)
         is_moving = await self._should_move(owner, current_plan, alternative, planner)
         plan = alternative if is_moving else current_plan
         gathered = await gather_places(self._reader, owner, planner.pause)

@@ -4,7 +4,7 @@ The *owner* is the waiting item or tree of groups. `soonest_plan` finds its plan
 
 1. Make a forecast of when each running item ends.
 2. Evaluate the owner, with the real filters, on the cluster as it would be after all of them have ended. If it does not
-   fit even then, it has no plan.
+   fit even then, it has no plan. The Pods of services end only for a soft reservation, which blocks nobody.
 3. Bisect over the times at which items end, for the earliest at which the owner fits. That placement is the plan.
 
 For example, a Pod needs a whole Node. The Pods on Node a end in 1 and in 60 minutes, and those on Node b in 10 and in
@@ -133,7 +133,9 @@ class StandingPlanner:
 
     # --- finding a plan ---------------------------------------------------------------------------------------------
 
-    async def soonest_plan(self, owner: Owner, closed: frozenset[str], *, by_use: bool = False) -> Plan | None:
+    async def soonest_plan(
+        self, owner: Owner, closed: frozenset[str], *, is_soft: bool, by_use: bool = False
+    ) -> Plan | None:
         """Return the placement that the forecast allows first, or None if the owner never fits outside `closed`.
 
         With `by_use`, return the one for which the least capacity has to be freed. Raises OutdatedError.
@@ -142,7 +144,9 @@ class StandingPlanner:
         if not any(self._has_open_candidate(pool, closed) for pool in pools):
             return None  # this is usual under an autoscaler, where a forecast would read every item for nothing
         await self._forecast.add(pools, self._reader.clock.wall(), self.pause)
-        forecast = self._forecast.by_use() if by_use else self._forecast
+        forecast = self._forecast_for(is_soft=is_soft)
+        if by_use:
+            forecast = forecast.by_use()
         is_blocker = await self._blocker_test_for(owner)
 
         # Does the owner fit once all capacity is free?
@@ -159,6 +163,9 @@ class StandingPlanner:
         placements = await search.earliest_placements()
         return Plan(placements, is_blocker) if placements else None
 
+    def _forecast_for(self, *, is_soft: bool) -> Forecast:
+        return self._forecast if is_soft else self._forecast.with_lasting_services()
+
     def _has_open_candidate(self, key: PoolKey, closed: frozenset[str]) -> bool:
         pool = self._state.pools.get(key)
         return pool is not None and not closed.issuperset(pool.columns().uids)
@@ -174,7 +181,7 @@ class StandingPlanner:
 
     # --- judging a plan ---------------------------------------------------------------------------------------------
 
-    async def revalidate(self, plan: Plan, owner: Owner) -> Plan | None:
+    async def revalidate(self, plan: Plan, owner: Owner, *, is_soft: bool) -> Plan | None:
         """Check an existing plan: its members must pass the filters on their candidates once the running items end.
 
         Return the plan with `is_blocker` brought up to date, or None if it fails, or if a member has changed or gone.
@@ -183,19 +190,20 @@ class StandingPlanner:
         if not plan.placed or _has_changed_member(plan, owner):
             return None
         is_blocker = await self._blocker_test_for(owner)
+        forecast = self._forecast_for(is_soft=is_soft)
         try:
-            if await self._fits_in_the_end(plan, blockers={}):
+            if await self._fits_in_the_end(plan, forecast, blockers={}):
                 return Plan(plan.placed)
-            blockers = await self._forecast.blockers(is_blocker, self.pause)
-            if await self._fits_in_the_end(plan, blockers):
+            blockers = await forecast.blockers(is_blocker, self.pause)
+            if await self._fits_in_the_end(plan, forecast, blockers):
                 return Plan(plan.placed, is_blocker)
         except PluginError:
             return None
         return None
 
-    async def _fits_in_the_end(self, plan: Plan, blockers: Blockers) -> bool:
+    async def _fits_in_the_end(self, plan: Plan, forecast: Forecast, blockers: Blockers) -> bool:
         """Whether the members, placed in order, pass the filters once all running items end. Raises PluginError."""
-        trial = await self._forecast.at(_AFTER_ALL_ENDS, blockers, self.pause)
+        trial = await forecast.at(_AFTER_ALL_ENDS, blockers, self.pause)
         context = _OpenCandidates(self._reader, trial, self.pause)
         for region, member in plan.placed:
             await context.pause()

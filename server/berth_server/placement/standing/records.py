@@ -59,7 +59,8 @@ class StandingRecords:
         )
         standing = build_standing(owner, plan, gathered, created_at=self._clock.wall(), is_soft=is_soft)
         self.store_with_outlook(standing, outlook)
-        self._end_those_beyond_limit()
+        for displaced in self._rules.beyond_limit():
+            self.end(displaced, "displaced")
 
         if not is_soft:
             self._telemetry.metrics.standing_changes["created"].inc()
@@ -71,11 +72,6 @@ class StandingRecords:
         self.begin(owner, Plan(), gathered, NO_OUTLOOK, is_soft=True)
         # A plan needs a forecast, which would delay the next item. So have the next check make the plan.
         self._progress_by_owner[owner.key.uid].review_at = -inf
-
-    def _end_those_beyond_limit(self) -> None:
-        hard_first = sorted(self._holds.all_standings, key=lambda standing: standing.is_soft)
-        for displaced in hard_first[self._rules.config.max_reservations :]:
-            self.end(displaced, "displaced")
 
     # --- updating ---------------------------------------------------------------------------------------------------
 

@@ -1,14 +1,15 @@
 """Decides which keys of the queue may get a standing reservation now, and which candidates they may keep.
 
 The *hard* form of a reservation blocks other items, and is for any key that has waited for `reserveAfter`. The *soft*
-form only steers other items away, and is for gangs. Earlier failures count against a key, separately for each form:
+form only steers other items away, and is for gangs, and for keys whose start needs the Pod of a service to go. Earlier
+failures count against a key, separately for each form:
 
 - A key that could not get a reservation is passed over for a while.
 - A key whose reservation was given up goes to the back of the line.
 """
 
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.objects.clock import SECOND
 from berth_server.placement.context.parts import ContextParts
@@ -52,21 +53,30 @@ class StandingRules:
             return False
         existing = self._holds.standing(key.uid)
         if is_soft:
-            return key.is_group and existing is None
+            was_denied_hard_form = (key.uid, False) in self._passed_over_until
+            return existing is None and (key.is_group or was_denied_hard_form)
         has_hard_form = existing is not None and not existing.is_soft
         return key.arrival <= self.latest_due_arrival() and not has_hard_form
 
-    def is_entitled(self, owner: Owner, *, is_soft: bool) -> bool:
-        """Whether the owner qualifies: as a gang for the soft form, and by its age for the hard form."""
-        if is_soft:
-            return owner.is_gang
-        return self.seconds_until_due(owner) == 0
+    async def is_entitled(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
+        """Whether the owner qualifies for this form, provided that there is a place for it. Raises OutdatedError."""
+        is_due = self.seconds_until_due(owner) == 0
+        if not is_soft:
+            return is_due
+        if owner.is_gang:
+            return True
+        return is_due and await planner.soonest_plan(owner, frozenset(), is_soft=False) is None
 
-    def is_within_limit(self, key: QueueKey, *, is_soft: bool) -> bool:
+    def is_within_limit(self, key: QueueKey, *, is_soft: bool, has_gathered: bool = False) -> bool:
         """Whether a reservation for the key would be among the first `maxReservations`. It displaces later ones."""
+        rank = _Rank(is_soft, is_soft and not has_gathered, key.order)
         others = [standing for standing in self._holds.all_standings if standing.uid != key.uid]
-        ahead = [standing for standing in others if _goes_before(standing, key, is_soft=is_soft)]
+        ahead = [standing for standing in others if _rank_of(standing) < rank]
         return len(ahead) < self.config.max_reservations
+
+    def beyond_limit(self) -> list[Standing]:
+        """Return the reservations that are not among the first `maxReservations`."""
+        return sorted(self._holds.all_standings, key=_rank_of)[self.config.max_reservations :]
 
     def latest_due_arrival(self) -> int:
         """Return the wall time, in microseconds, by which a key must have arrived to have waited for `reserveAfter`."""
@@ -121,8 +131,14 @@ class StandingRules:
         }
 
 
-def _goes_before(standing: Standing, key: QueueKey, *, is_soft: bool) -> bool:
-    """Whether an existing reservation ranks before a new one for `key`: hard before soft, and then in queue order."""
-    if standing.is_soft != is_soft:
-        return not standing.is_soft
-    return standing.order < key.order
+class _Rank(NamedTuple):
+    """Orders the reservations for `maxReservations`. Smaller goes first."""
+
+    is_soft: bool
+    has_only_soft_plan: bool
+    """Gangs that queue for a busy pool have gathered nothing, and must not keep out a gang that has."""
+    order: tuple[int, int, str]
+
+
+def _rank_of(standing: Standing) -> _Rank:
+    return _Rank(standing.is_soft, standing.is_soft and not standing.gathered, standing.order)

@@ -51,9 +51,9 @@ class NodeFacts:
     conditions: tuple[str, ...] = field(default=(), metadata=OMITTED)
     """The conditions that are not healthy, for explanations. Only their taints affect placement."""
     is_starting: bool = field(default=False, metadata=OMITTED)
-    """For explanations: whether the Node has `conditions` only because it is new, and has not been ready yet."""
-    created: int = field(default=0, compare=False, metadata=OMITTED)
-    """For explanations: when the Node has registered, in wall microseconds. 0 if that is not known."""
+    """Whether the Node has `conditions` only because it is new, and has not been ready yet."""
+    created: int = field(default=0, compare=False)
+    """When the Node has registered, in wall microseconds. 0 if that is not known."""
 
     @property
     def traits(self) -> "NodeFacts":

@@ -6,7 +6,15 @@ from typing import Any, ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable, Filter, Refusal
+from berth_server.framework.contracts import (
+    MAX_NODE_SCORE,
+    ArgumentError,
+    Codes,
+    Configurable,
+    Filter,
+    PreferenceScore,
+    Refusal,
+)
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.node_masks import Mask, any_term, term_rows
@@ -47,7 +55,7 @@ class _Prepared(Frozen):
     weights: Int64s
 
 
-class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
+class NodeAffinity(Flat, Configurable, Filter, IncrementalScore, PreferenceScore):
     """Filter: nodeSelector and required node affinity. Score: the sum of the weights of the preferred terms."""
 
     NAME: ClassVar[str] = "NodeAffinity"
@@ -97,10 +105,7 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
         if not restricts_nodes and not preferred:
             return None
 
-        weights = np.zeros(len(view.columns), np.int64)
-        for weight, term in preferred:
-            weights += weight * term_rows(view, term)
-        return _Prepared(self._filter_codes(needs, view), weights)
+        return _Prepared(self._filter_codes(needs, view), _sum_weights(preferred, view))
 
     def _filter_codes(self, needs: PodNeeds, view: View) -> Codes:
         if self._only_names:
@@ -141,6 +146,16 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
         return prepared.weights[rows]
 
     @override
+    def has_preference(self, item: Item) -> bool:
+        """Whether the Pod has preferred terms."""
+        return bool(needs_of(item).preferred_nodes)
+
+    @override
+    def preference(self, prepared: _Prepared, item: Item, view: View, rows: Rows) -> Int64s:
+        """Return the sum of weights, without those of `addedAffinity`."""
+        return _sum_weights(needs_of(item).preferred_nodes, view)[rows]
+
+    @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Scale the sums so that the largest is 100, rounding down."""
         return self.scale(keys, 0, int(keys.max()))
@@ -153,6 +168,13 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:
         """Return the sum of weights."""
         return int(prepared.weights[row])
+
+
+def _sum_weights(preferred: Sequence[tuple[int, NodeTerm]], view: View) -> Int64s:
+    weights = np.zeros(len(view.columns), np.int64)
+    for weight, term in preferred:
+        weights += weight * term_rows(view, term)
+    return weights
 
 
 def _reject_all_but(is_allowed: Mask) -> Codes:

@@ -11,7 +11,7 @@ from typing import ClassVar
 
 from typing_extensions import override
 
-from berth_server.framework.contracts import ArgumentError, Codes, Configurable, Score
+from berth_server.framework.contracts import ArgumentError, Codes, Configurable, PreferenceScore, Score
 from berth_server.framework.fast_paths import Skippable
 from berth_server.kinds.pod.model.affinity import TermOwner
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
@@ -42,7 +42,7 @@ class _Spreading(Frozen):
     soft: SoftSpreads
 
 
-class PodTopologySpread(Flat, Configurable, Skippable, Score):
+class PodTopologySpread(Flat, Configurable, Skippable, Score, PreferenceScore):
     """Filter: rejects Nodes that would violate a constraint. Score: domains with fewer matching Pods are better."""
 
     NAME: ClassVar[str] = "PodTopologySpread"
@@ -123,6 +123,16 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
     def score(self, prepared: _Spreading, view: View, rows: Rows) -> Int64s:
         """Return each Node's penalty. Lower is better."""
         return prepared.soft.penalties(prepared.needs, view, rows)
+
+    @override
+    def has_preference(self, item: Item) -> bool:
+        """Whether the Pod has soft constraints of its own."""
+        return bool(needs_of(item).preferred_spreads)
+
+    @override
+    def preference(self, prepared: _Spreading, item: Item, view: View, rows: Rows) -> Int64s:
+        """Return the scores. No default applies to such a Pod."""
+        return self.normalize(self.score(prepared, view, rows))
 
     @override
     def normalize(self, keys: Int64s) -> Int64s:

@@ -8,6 +8,7 @@ from typing_extensions import override
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Filter
 from berth_server.framework.fast_paths import IncrementalScore
+from berth_server.kinds.pod.model.neighbours import is_being_set_up
 from berth_server.kinds.pod.model.pod import tolerations_of
 from berth_server.kinds.pod.model.taints import (
     PREFER_NO_SCHEDULE,
@@ -65,6 +66,17 @@ class TaintToleration(Flat, Filter, IncrementalScore):
     @override
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
         return (~prepared.tolerated[rows]).astype(np.uint8)  # True becomes code 1, UntoleratedTaint
+
+    def passes_after_start_up(self, item: Item, view: View) -> Mask:
+        """Ignore the taints that say that a Node does not work yet. Implements `StartUpFilter`."""
+        tolerations = tolerations_of(item)
+
+        def tolerates_the_rest(taints: tuple[Taint, ...]) -> bool:
+            return all(taint.is_defect or not taint.repels or tolerated(taint, tolerations) for taint in taints)
+
+        # The start-up taints of Karpenter can have any key.
+        is_starting = view.facet("being set up", lambda nodes: np.array(list(map(is_being_set_up, nodes)), np.bool_))
+        return evaluate_taints(view, tolerates_the_rest).astype(np.bool_) | is_starting
 
     @override
     def detail(self, prepared: _Prepared, view: View, row: int, code: int) -> str:

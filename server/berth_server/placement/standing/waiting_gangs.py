@@ -1,0 +1,85 @@
+"""Keeps a `WaitingGang` in the state for each gang that has found no place, so that its new Nodes are used last.
+
+The record is stored before the members show that they are unschedulable, and so before an autoscaler adds a Node for
+them. A Node is *new* for a gang if it was created after the gang's first member, or was still starting at the gang's
+first attempt. It stays new for `giveUpAfter`, because a Node that has no GPUs by then will not get any.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from berth_server.framework.new_nodes import creation_times
+from berth_server.groups.algorithm.bounds import classify
+from berth_server.groups.algorithm.context import Pause
+from berth_server.kinds.pod.model.neighbours import is_being_set_up
+from berth_server.kinds.pod.model.node import NODES, facts_of
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.clock import SECOND
+from berth_server.objects.steps import ShortSteps
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.groups.blocked_member import blocking_refusals
+from berth_server.placement.standing.owners import Owner, Owners
+from berth_server.placement.standing.planner import Plan
+from berth_server.placement.standing.records import build_standing
+from berth_server.placement.standing.rules import StandingRules
+from berth_server.queue.wait import WaitReason
+from berth_server.state.holds import WaitingGang
+
+
+class WaitingGangs:
+    """Stores and updates the records. The state ends one by itself when a member is placed or deleted."""
+
+    def __init__(self, context: ContextParts, owners: Owners, rules: StandingRules) -> None:
+        self._reader = context.reader
+        self._state = context.state
+        self._queue = context.queue
+        self._owners = owners
+        self._rules = rules
+
+    async def note(self, owner: Owner, pause: Pause) -> None:
+        """Store what the owner needs, if it is a gang that new Nodes could start."""
+        pods = [member for member in owner.members if member.pool == NODES]
+        can_use_nodes = pods and owner.is_gang and not await blocking_refusals(self._reader, owner.tree, "", pause)
+        if not can_use_nodes or not self._owners.still_waits(owner):
+            self.forget(owner.key.uid)
+            return
+
+        view = self._state.view(pods[0])
+        arrival = min(pod.arrival for pod in pods)
+        old = self._state.holds.waiting_gangs.get(owner.key.uid)
+        new_after = old.new_after if old else min([arrival, *view.facet("before starts", _times_before_starts)])
+        standing = build_standing(owner, Plan(), (), created_at=arrival, is_soft=True)
+        examples = tuple((equal[0].uid, len(equal)) for equal in classify(pods, by_labels=False))
+        self._store(WaitingGang(standing, examples, new_after))
+
+    def forget(self, uid: str) -> None:
+        """Remove the record of the gang with this root UID, if it has one."""
+        if gang := self._state.holds.waiting_gangs.get(uid):
+            self._state.remove_related(gang.related.key)
+
+    async def check(self, pause: ShortSteps) -> None:
+        """Forget the gangs that no longer wait for capacity, and the Nodes that are no longer new."""
+        gangs = self._state.holds.waiting_gangs
+        async for uid in pause.each(list(gangs)):
+            if uid not in self._queue or self._queue.waits_for(uid, WaitReason.NOT_ELIGIBLE):
+                self.forget(uid)
+            elif uid in gangs:
+                self._store(gangs[uid])
+
+    def _store(self, gang: WaitingGang) -> None:
+        """Store the record without the Nodes that are too old by now, unless the state has an equal one."""
+        example_uid, _count = gang.examples[0]
+        example = self._state.items.get(example_uid)
+        if example is None:
+            self.forget(gang.standing.uid)
+            return
+        created = creation_times(self._state.view(example))
+        is_too_old = created <= self._reader.clock.wall() - round(self._rules.config.give_up_after * SECOND)
+        current = replace(gang, new_after=int(created.max(where=is_too_old, initial=gang.new_after)))
+        if current != self._state.holds.waiting_gangs.get(gang.standing.uid):
+            self._state.put_related(current.related)
+
+
+def _times_before_starts(nodes: Sequence[Candidate]) -> list[int]:
+    """Return the moment before the creation of each Node that is still starting."""
+    return [node.created - 1 for node in nodes if facts_of(node).is_starting or is_being_set_up(node)]
