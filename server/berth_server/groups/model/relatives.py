@@ -35,4 +35,5 @@ def all_below(state: ClusterState, top: Group) -> Iterator[Group]:
         group = stack.pop()
         yield group
         # A group has one parent, so a cycle can only lead back to the group at which the descent began.
-        stack += [child for child in state.groups.children(group) if child.uid != top.uid]
+        children = [child for child in state.groups.children(group) if child.uid != top.uid]
+        stack += reversed(children)

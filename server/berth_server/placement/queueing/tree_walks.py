@@ -3,7 +3,7 @@
 The *top* of a tree is its root, or the topmost existing group while a parent is missing. A *leaf* is a PodGroup.
 """
 
-from berth_server.groups.model.assembly import groups_below
+from berth_server.groups.model.relatives import all_below
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
@@ -15,5 +15,5 @@ def leaf_of_member(state: ClusterState, item: Item) -> Group | None:
 
 
 def leaves_below(state: ClusterState, top: Group) -> list[Group]:
-    """Return the PodGroups of a subtree. For a PodGroup, that is the group itself."""
-    return [group for group in groups_below(state, top) if group.kind == POD_GROUP]
+    """Return the PodGroups of a subtree, even of one that is too deep. For a PodGroup, that is the group itself."""
+    return [group for group in all_below(state, top) if group.kind == POD_GROUP]

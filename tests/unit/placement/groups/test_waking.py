@@ -116,7 +116,7 @@ async def test_a_parent_that_closes_a_cycle() -> None:
     harness.put(composite("b", 1, parent="a"))
     await after(harness, 0)
     harness.service.recovery.partial_groups.check()
-    assert await reasons(harness) == ["PodGroupError"]
+    assert await reasons(harness, "CompositePodGroup/ns/a") == ["PodGroupError"]
 
 
 async def test_members_of_two_schedulers() -> None:
