@@ -4,6 +4,7 @@ Each gang needs more new Nodes than have been added. Those Nodes are the empties
 steered away from them. The time includes the gangs' own attempts and the reviews of their reservations.
 """
 
+from datetime import UTC, datetime
 from random import Random
 from statistics import mean
 
@@ -55,7 +56,9 @@ async def _cpu(track: Track, bursts: list[Load]) -> list[float]:
 
 
 def _new_node(number: int) -> Json:
-    return Node(number, _NODE_CPU, _NODE_MEMORY).objects(Random(number))[0]
+    node = Node(number, _NODE_CPU, _NODE_MEMORY).objects(Random(number))[0]
+    node["metadata"]["creationTimestamp"] = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
+    return node
 
 
 def _gangs(world: LivedIn) -> list[Json]:

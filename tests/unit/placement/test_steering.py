@@ -426,6 +426,16 @@ async def test_a_new_node_is_used_last_before_any_attempt_of_the_gang(members, n
     assert (await arrive(harness, node, urgent))["small"] == want
 
 
+async def test_the_nodes_that_come_one_by_one_do_not_lengthen_the_backoff():
+    harness = await waiting(*gang(size=7))
+    for number in range(7):
+        await checked(harness, seconds=30)
+        await arrive(harness, added(f"new{number}", cpu="4" if number < 6 else "1"))
+    await arrive(harness, added("last"))
+    await harness.advance(3)
+    assert "g0" in await arrive(harness)
+
+
 async def test_a_node_that_was_starting_when_the_gang_came_is_new():
     harness = await waiting(*busy("old"), added(age=600, labels={"karpenter.sh/registered": "true"}), *gpu_gang())
     assert (await arrive(harness, pod_json("small")))["small"] == "old"

@@ -132,6 +132,7 @@ class StandingMaintainer:
         if plan is None and needs_plan:
             return False
 
+        self._records.reset_backoff_for_new_node(old, gathered)
         # The record is stored at once, so that the state never differs from the plan.
         progress.plan = plan or Plan()
         new = build_standing(owner, progress.plan, gathered, created_at=old.created_at, is_soft=progress.is_soft)

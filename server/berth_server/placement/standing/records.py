@@ -102,7 +102,25 @@ class StandingRecords:
         has_more_places = len(gathered) > len(standing.gathered)
         if progress is not None and progress.is_soft and has_more_places:
             progress.counted_until = self._clock.monotonic()  # the time without progress starts again
+        self.reset_backoff_for_new_node(standing, gathered)
         self.store(replace(standing, gathered=_uid_pairs(gathered)))
+
+    def reset_backoff_for_new_node(self, standing: Standing, gathered: Sequence[Placed]) -> None:
+        """Start a gang's backoff afresh if a new Node has given it more places than `standing` has.
+
+        Each of its Nodes costs the gang a failed attempt, so the last Node would otherwise meet the longest backoff.
+        """
+        if len(gathered) > len(standing.gathered) and self._has_further_new_node(standing, gathered):
+            self._queue.activate(standing.uid, self._clock.monotonic(), reset=True)
+
+    def _has_further_new_node(self, standing: Standing, gathered: Sequence[Placed]) -> bool:
+        """Whether `gathered` has a Node that is new for the gang, and that the reservation has not gathered yet."""
+        gang = self._holds.waiting_gangs.get(standing.uid)
+        if gang is None:
+            return False
+        further_uids = {member.candidate for member in gathered} - {uid for _member, uid in standing.gathered}
+        candidates = self._state.candidates
+        return any(candidates[uid].created > gang.new_after for uid in further_uids if uid in candidates)
 
     # --- ending -----------------------------------------------------------------------------------------------------
 
