@@ -5,19 +5,19 @@ other attempts, so a gang that never fits could be tried again and again. Such a
 *allowance*, which works like a token bucket. While it is spent, woken keys get no precedence.
 
 The allowance counts work instead of time, so that a slow API server or a busy machine does not spend it. Each step of
-an evaluation, such as trying a member or a topology domain, is a work of 1. That is in the order of 0.1 ms.
+an evaluation, such as trying a member or a topology domain, is a work of 1. That is in the order of 0.03 ms.
 """
 
 from math import inf
 from typing import Final
 
-POSTPONED_WORK: Final = 5
+POSTPONED_WORK: Final = 15
 """The work of an attempt that is postponed, and so evaluates nothing."""
-REJECTED_WORK: Final = 25
+REJECTED_WORK: Final = 75
 """The work of an attempt that finds no place, besides its steps."""
-BURST_WORK: Final = 20_000
+BURST_WORK: Final = 60_000
 """The largest allowance."""
-WORK_PER_SECOND: Final = 2_000
+WORK_PER_SECOND: Final = 6_000
 """How fast the allowance grows, up to BURST_WORK."""
 _MOST_DEBT: Final = 30 * WORK_PER_SECOND
 """How far the allowance can fall below zero. It then takes 30 s to recover, however large the attempt was."""
