@@ -80,5 +80,7 @@ async def test_it_holds_a_pod_with_tls_and_a_token_through_faults(program: Path,
         done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)
     finally:
         await server.stop(0)
-    assert (done.stdout, done.stderr, node_of(h, "model")) == ("pod/model: bound to n1\n", "", "n1")
+    assert (done.stdout, node_of(h, "model")) == ("pod/model: bound to n1\n", "n1")
+    [notice] = done.stderr.splitlines()
+    assert "may no longer be the leader" in notice
     h.service.renew_batch.assert_awaited()
