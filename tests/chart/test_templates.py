@@ -85,13 +85,15 @@ def test_what_is_rendered(chart: Chart, values: Json, want_more: set[str], want_
 
 
 def test_every_template_is_covered(chart: Chart) -> None:
-    """The values in `ALL`, with the remote driver and routing, render every template that produces objects."""
+    """The values in `ALL`, with the remote driver, askers and routing, render every template that has objects."""
     text = chart.render(
-        ALL | {"driver": "remote"}, flags=["--set=routing.enabled=true,kinds.pod.runtimePods=true"]
+        ALL | {"driver": "remote", "askers": [{"namespace": "a", "name": "b"}]},
+        flags=["--set=routing.enabled=true,kinds.pod.runtimePods=true"],
     ).text
     sources = set(re.findall(r"^# Source: berth/(.+)$", text, re.MULTILINE))
     files = {str(path.relative_to(CHART)) for path in (CHART / "templates").rglob("*.yaml")}
-    assert sources == files - {"templates/validate.yaml"}
+    # The hook for the Lease needs a cluster: see tests/cluster/test_chart.py.
+    assert sources == files - {"templates/validate.yaml", "templates/lease.yaml"}
 
 
 def test_no_tls_port_is_declared_as_plain_text(chart: Chart) -> None:
