@@ -283,6 +283,11 @@ test-neighbours: apiserver ## Build Kueue, Karpenter, JobSet, LeaderWorkerSet an
 	@$(BIN)/python -m testkit.neighbours.binaries
 	@unshare --map-root-user --net sh -ec 'ip link set lo up; $(BIN)/pytest -q -n 2 -k "$(ONLY)" tests/cluster/test_kueue_and_karpenter.py tests/cluster/test_operators.py tests/cluster/test_kuberay.py'
 
+.PHONY: judge-gate
+judge-gate: apiserver helm ## Compare the gate with 100 real Helm upgrades beside Kueue; SEED draws others, and OTHER is a second berth to ask
+	@$(BIN)/python -c 'from testkit.neighbours.binaries import TOOLS; TOOLS.build()'
+	@unshare --map-root-user --net sh -ec 'ip link set lo up; $(BIN)/python -m testkit.cluster.forecasts $(or $(SEED),73109) 100 build/forecasts helm $(OTHER)'
+
 # The batches mostly wait, so each gets a worker, however many cores there are.
 .PHONY: test-upstream
 test-upstream: upstream-suite helm ## Kubernetes' own [sig-scheduling] e2e specs, with Berth as the only scheduler (6 minutes)

@@ -66,6 +66,8 @@ class HelmCluster:
     answer: Callable[[JSON], Response | None] = lambda _: None
     """Returns the response to a write, or None to accept it."""
     context: str = "staging"
+    listed: JSON = field(default_factory=lambda: {"ResourceQuota": [thing("ResourceQuota", "team")]})
+    """The result of a list of each of these kinds. Only their paths have the real plurals."""
     pods: list[JSON] = field(default_factory=list)
     """The Pods that were sent."""
     read_in_full: list[str] = field(default_factory=list)
@@ -76,8 +78,15 @@ class HelmCluster:
         hooks = [json.loads(hook.manifest) for hook in release.hooks]
         kinds = {one["kind"] for one in (*self.old, *release.in_order())}
         self._objects = {f"{one['kind']}/{one['metadata'].get('name')}": one for one in (*self.old, *hooks)}
+        plurals = {kind: kind for kind in kinds} | {kind: f"{kind.lower()}s" for kind in self.listed}
+        self._objects |= {f"/{plurals[kind]}": {"items": items} for kind, items in self.listed.items()}
         self._objects |= {
-            "/v1": {"resources": [{"kind": kind, "name": kind, "namespaced": True} for kind in kinds]},
+            f"{plurals[one['kind']]}/{one['metadata'].get('name')}": one
+            for one in self.old
+            if one["kind"] in self.listed
+        }
+        self._objects |= {
+            "/v1": {"resources": [{"kind": kind, "name": name, "namespaced": True} for kind, name in plurals.items()]},
             "/secrets": history("deployed"),
             "r.v1": release_secret(gzip.compress(msgspec.json.encode(revision(1, self.old)))),
         }

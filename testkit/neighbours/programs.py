@@ -88,8 +88,9 @@ def kuberay(cluster: Cluster, *flags: str) -> Iterator[None]:
 
 
 @contextmanager
-def kueue(cluster: Cluster) -> Iterator[None]:
-    """Run Kueue for Jobs, with its webhooks."""
+def kueue(cluster: Cluster, *, with_pods: bool = False) -> Iterator[None]:
+    """Run Kueue for Jobs, with its webhooks. `with_pods` adds the other built-in kinds, as a default install does."""
+    api_groups, frameworks = (("", "apps"), ("pod", "deployment", "statefulset")) if with_pods else ((), ())
     folder, port, health = TOOLS.require(), free_port(), free_port()
     client = _serve_tls(cluster.folder, port)
     for path in folder.glob("kueue.*.yaml"):
@@ -100,12 +101,12 @@ def kueue(cluster: Cluster) -> Iterator[None]:
         crd["spec"]["conversion"] = {"strategy": "Webhook", "webhook": webhook}
         install_crd(cluster, crd)
     cluster.call("POST", "/api/v1/namespaces/kube-system/secrets", {"metadata": {"name": "kueue-webhook-server-cert"}})
-    _register_webhooks(cluster, folder / "manifests.yaml", client, "batch", "kueue.x-k8s.io")
+    _register_webhooks(cluster, folder / "manifests.yaml", client, "batch", "kueue.x-k8s.io", *api_groups)
     config = {
         "apiVersion": f"config.{KUEUE_API}",
         **_manager_config(cluster, port, health),
         "namespace": "kube-system",
-        "integrations": {"frameworks": ["batch/job"]},
+        "integrations": {"frameworks": ["batch/job", *frameworks]},
         "featureGates": {"VisibilityOnDemand": False},
     }
     (cluster.folder / "kueue.json").write_text(json.dumps(config))

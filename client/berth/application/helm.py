@@ -14,6 +14,8 @@ Step 3 leaves out what the API server refuses and what the upgrade deletes. Of t
 - unchanged workloads of the API group `apps` that are in no gang, because their last rollout may be unfinished.
 """
 
+import gzip
+from base64 import b64encode
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -66,6 +68,8 @@ class HelmRelease(msgspec.Struct, frozen=True):
     hooks: list[ReleaseHook] = []
     apply_method: str = ""
     info: ReleaseInfo = ReleaseInfo()
+    stored_bytes: int = 0
+    """About how large the revision is in Helm's Secret, with all files of the chart. `read_release` sets it."""
 
     @property
     def hidden_secrets(self) -> int:
@@ -155,9 +159,11 @@ def read_release(source: str, stdin: BinaryIO | None) -> HelmRelease:
             raise InputError(f"{fault}; {_FIX}")
         case [Document(value=value)]:
             try:
-                return msgspec.convert(value, HelmRelease)
+                release = msgspec.convert(value, HelmRelease)
             except msgspec.ValidationError as error:
                 raise InputError(f"{name}: {error}; {_FIX}") from None
+            stored = b64encode(gzip.compress(msgspec.json.encode(value)))
+            return msgspec.structs.replace(release, stored_bytes=len(stored))
     raise InputError(f"{name}: {_FIX}")
 
 

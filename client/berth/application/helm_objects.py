@@ -79,7 +79,7 @@ class TriedObject:
             return True
         if self.body["kind"] in ("Pod", "Job"):  # these are never replaced
             return False
-        has_new_template = _comparable_template(self.body) != _comparable_template(self.live)
+        has_new_template = comparable_template(self.body) != comparable_template(self.live)
         return has_new_template or self._lacks_pods()
 
     def _lacks_pods(self) -> bool:
@@ -110,7 +110,7 @@ def _is_suspended(workload: JSON) -> bool:
     return get(workload, "spec", "suspend") is True
 
 
-def _comparable_template(workload: JSON) -> JSON:
+def comparable_template(workload: JSON) -> JSON:
     """Return a workload's Pod template for comparison, with the annotation of `kubectl rollout restart` blanked.
 
     The result of a dry run has lost that annotation, so the template would otherwise seem to have changed.

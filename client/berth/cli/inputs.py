@@ -6,7 +6,7 @@ server can point at the user's own file.
 
 import os
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
@@ -15,7 +15,7 @@ from berth.cli.failures import UNCERTAIN, UNSCHEDULABLE, CliError, ServerError
 from berth.cli.session import Session
 from berth.cli.settings import config_path
 from berth.cli.table import abridged_list, printable
-from berth.cli.terminal import HAS_WARNED
+from berth.cli.terminal import FIRST_WARNING
 
 if TYPE_CHECKING:
     from berth.application import Application
@@ -149,21 +149,35 @@ def exit_if_flags_ask(
 
     if exit_code and is_negative(verdict):
         raise click.exceptions.Exit(UNSCHEDULABLE)
-    # HAS_WARNED is set if reading the files of --cluster has printed a warning.
-    has_warnings = application.warnings or click.get_current_context().meta.get(HAS_WARNED)
-    if strict and (has_warnings or verdict.invalid_fields or _has_caveats(data)):
+    if strict and (verdict.invalid_fields or first_doubt(data, application)):
         raise click.exceptions.Exit(UNCERTAIN)
 
 
-def _has_caveats(data: Any) -> bool:
-    """Whether any object in the JSON, at any depth, has caveats or invalid fields, or is marked as incomplete."""
-    if isinstance(data, list):
-        return any(_has_caveats(element) for element in data)
-    if not isinstance(data, dict):
-        return False
+def first_doubt(data: Any, application: "Application") -> str:
+    """Return the first warning or caveat, which is what fails --strict, or "" if there is none."""
+    if application.warnings:
+        return application.warnings[0]
+    return click.get_current_context().meta.get(FIRST_WARNING) or next(_doubts_in(data, "the answer"), "")
 
-    # The types are checked because a map, such as that of labels, may have the same keys.
-    doubts = data.get("caveats") or data.get("invalidFields")
-    if isinstance(doubts, list) or data.get("incomplete") is True:
-        return True
-    return any(_has_caveats(value) for value in data.values())
+
+def _doubts_in(data: Any, title: str) -> Iterator[str]:
+    """Describe each object in the JSON, at any depth, that has caveats or invalid fields, or is marked incomplete."""
+    if isinstance(data, list):
+        for element in data:
+            yield from _doubts_in(element, title)
+    if not isinstance(data, dict):
+        return
+
+    title = data.get("title", title)
+    # The patterns check the types because a map, such as that of labels, may have the same keys.
+    match data:
+        case {"forecast": {"dependsOn": str(cause)}}:
+            yield f"{title} depends on {cause}"
+        case {"caveats": [caveat, *_]}:
+            yield f"{title}: not evaluated: {caveat.removeprefix('not_judged: ')}"
+        case {"invalidFields": [invalid, *_]}:
+            yield f"{title}: {invalid.get('field', 'a field')} is invalid"
+        case {"incomplete": True}:
+            yield f"{title} is incomplete"
+    for value in data.values():
+        yield from _doubts_in(value, title)

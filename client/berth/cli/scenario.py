@@ -96,7 +96,7 @@ class Scenario:
         session = self._session_with_scope()
         has_anything_to_place = self.application.entries or self.names or self.drain
         if self.update and not has_anything_to_place:  # the release changes no workload
-            return SimulationReport(self.application, pb.SimulateResponse(fits=True))
+            return SimulationReport(self.application, pb.SimulateResponse(fits=True), is_update=True)
         return session.call(lambda client: self.ask(client, profile))
 
     def _check_counts(self) -> None:

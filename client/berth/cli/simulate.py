@@ -18,6 +18,8 @@ Examples:
   berth simulate -f job.yaml --exit-code         exit with 3 if it does not fit
   berth simulate -f app/ --add nodes=auto        find how many more Nodes it needs
   berth simulate -f app/ --update                check an upgrade and its rollout
+  helm upgrade shop chart/ --dry-run=server -o json |
+    berth simulate --helm --exit-code --strict -f - --cluster kubernetes
   berth simulate train-7 --add pods=2:gpu=8      add two Runtime Pods with 8 GPUs
   berth simulate -f web.yaml --add worker-1=3 --drain worker-2 --without group/old
 """
@@ -60,7 +62,7 @@ def _count(value: str) -> int | Literal["max"]:
 )
 @click.option("--update", is_flag=True, help="Replace the Pods of workloads that exist.")
 @click.option("--helm", is_flag=True, help="Like --update, for a dry run of Helm.")
-@click.option("--force-conflicts", is_flag=True, hidden=True)
+@click.option("--force-conflicts", is_flag=True, help="With --helm, if the upgrade has this flag too.")
 @click.option("--preempt", is_flag=True, help="Evict lower priorities to make things fit.")
 @options.profile_option
 @options.output("text", "wide", "json", "yaml", default="text")
@@ -100,6 +102,10 @@ def simulate(
     else:
         application = inputs.read_manifests(session, files, kinds_file, required=not places_existing_objects)
         report = Scenario(session, application, **scenario_fields).run(profile)
+
+    doubt = inputs.first_doubt(report.data(), application) if strict else ""
+    is_gate = helm or (scenario_fields["update"] and exit_code)
+    report = report.with_objection(doubt, names_failure=is_gate)
 
     data = report.data()
     if output_format in ("json", "yaml"):

@@ -11,13 +11,14 @@ The text has these parts:
    meet no obstacle share a single line.
 3. The objects that were left out, whether a drain completes, and the changes with which everything would fit.
 4. A table, if there are several sections and the form is not brief.
-5. The *last line*, such as `2 of 3 workloads fit (7 of 9 Pods), 1 with caveats`.
+5. The *last line*, such as `2 of 3 workloads fit (7 of 9 Pods), 1 with caveats`. If a gate fails, these totals
+   are followed by another last line, which names the deciding object.
 
 The text for `--count max` ends after the third part.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Any, Final
 
@@ -29,7 +30,7 @@ from berth.cli.lines import indented
 from berth.cli.printing import to_json_dict
 from berth.cli.simulation_sums import caveats_of, failing_pod_sets, is_runs, sum_of_workload
 from berth.cli.table import Table, abridged_list, printable
-from berth.cli.verdicts import verdict_of
+from berth.cli.verdicts import is_negative, verdict_of
 from berth.v1 import simulation_pb2 as pb
 from berth.v1.resources_pb2 import Verdict
 
@@ -72,6 +73,7 @@ class SimulationReport:
         is_update: True if a workload that exists replaces its running Pods.
         pod_set_reports: By the title of a gang that does not fit, the report of a second simulation, which has placed
             the gang's Pod sets without the gang. A Pod set is the Pods of one role, such as the workers.
+        objection: Why a gate or --strict fails, or empty.
     """
 
     application: Application
@@ -83,11 +85,28 @@ class SimulationReport:
     adds_unasked: bool = False
     is_update: bool = False
     pod_set_reports: Mapping[str, "SimulationReport"] = field(default_factory=dict)
+    objection: str = ""
 
     @property
     def verdict(self) -> Verdict:
         """The verdict on all workloads together."""
         return verdict_of(self.answer)
+
+    def with_objection(self, doubt: str, *, names_failure: bool) -> "SimulationReport":
+        """Return a report whose last line names what fails, if `names_failure`, or else has the `doubt`, if any."""
+        if not is_negative(self.verdict):
+            return replace(self, objection=f"Not certain: {doubt}") if doubt else self
+        if not names_failure:
+            return self
+        failures = [f"{refusal.title} is refused" for refusal in self.answer.refused]
+        for result in self.results():
+            if simulation_text.is_stuck(result):
+                failures.append(f"{result.title} gets stuck")
+            elif not result.fits:
+                failures.append(f"{result.title} does not fit")
+        return replace(
+            self, objection=f"The upgrade would fail: {abridged_list(failures or [self.verdict.message], 400)}"
+        )
 
     def results(self) -> list[pb.SimulationResult]:
         """Return one result for each workload, then one for each owner of evicted items."""
@@ -123,6 +142,9 @@ class SimulationReport:
         if not self.is_count_max:
             if has_several and not is_brief:
                 output += ["", *_overview_table(sections).lines(), ""]
+            if self.objection and sections:
+                output.append(self._totals_line(sections))
+        if self.objection or not self.is_count_max:
             output.append(self._last_line(sections))
         return [printable(line) for line in output]
 
@@ -214,6 +236,10 @@ class SimulationReport:
         return lines
 
     def _last_line(self, sections: Sequence[_ReportSection]) -> str:
+        statement = self.objection or self._totals_line(sections)
+        return f"{statement}; {self.conclusion}" if self.conclusion else statement
+
+    def _totals_line(self, sections: Sequence[_ReportSection]) -> str:
         """Return the totals, then what qualifies them after commas, then notes after semicolons."""
         results = [section.result for section in sections]
         statement = ", ".join([self._totals(results), *self._qualifications(sections)])
@@ -223,6 +249,8 @@ class SimulationReport:
         """Return the start of the last line, such as `2 of 3 workloads fit (7 of 9 Pods)`."""
         if self.repeats_input:
             return simulation_summary.format_fitting_copies(self.answer.copies, results)
+        if self.is_update and not results:
+            return "The upgrade changes no workload that Berth knows"
         workloads = simulation_summary.format_fitting_workloads(results)
         if self.is_count_max:
             return workloads
@@ -252,15 +280,13 @@ class SimulationReport:
             yield f"{counted(len(self.application.left_out), 'object')} left out"
 
     def _notes(self, sections: Sequence[_ReportSection]) -> Iterator[str]:
-        """Yield how running Pods were counted, if that may surprise the user, and the conclusion."""
+        """Yield how running Pods were counted, if that may surprise the user."""
         running_pods = sum(section.result.existing for section in sections)
         if self.adds_unasked and running_pods:
             yield simulation_summary.format_running_pods_note(running_pods)
         new_sections = [section for section in sections if section.is_new]
         if new_sections:
             yield simulation_summary.format_new_workloads_note(len(new_sections))
-        if self.conclusion:
-            yield self.conclusion
 
 
 def _has_no_running_pods(result: pb.SimulationResult) -> bool:

@@ -13,8 +13,8 @@ from berth.manifests.faults import FileWarning
 
 DELAY_SECONDS: Final = 1.0
 """Work that ends sooner shows no progress."""
-HAS_WARNED: Final = "berth.has_warned"
-"""Set in the context of a command once it has printed a FileWarning."""
+FIRST_WARNING: Final = "berth.first_warning"
+"""The entry in the context of a command that has its first warning about the cluster, which fails --strict."""
 _REDRAW_SECONDS: Final = 0.2
 _CLEAR_LINE: Final = "\r\x1b[K"
 
@@ -69,9 +69,8 @@ class Progress:
         if not isinstance(line, FileWarning) or command_context is None:
             self._print(f"note: {printable(line)}")
             return
-        if not command_context.meta.get(HAS_WARNED):  # two checks may find the same quantity
+        if not command_context.meta.get(FIRST_WARNING):  # two checks may find the same quantity
             self.warn(printable(line))
-            command_context.meta[HAS_WARNED] = True
 
     def mention(self, line: str) -> None:
         """Print a faint line on standard error, above the progress line."""
@@ -80,6 +79,8 @@ class Progress:
     def warn(self, line: str) -> None:
         """Print a warning on standard error, above the progress line."""
         self._print(f"warning: {line}")
+        if command_context := click.get_current_context(silent=True):
+            command_context.meta.setdefault(FIRST_WARNING, line)
 
     def _print(self, line: str) -> None:
         click.echo(f"{_CLEAR_LINE if self._thread.is_alive() else ''}{line}", err=True)

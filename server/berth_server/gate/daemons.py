@@ -1,13 +1,31 @@
-"""Tells whether a DaemonSet would create any Pod, for `berth simulate --helm`.
+"""Finds a Node for which a DaemonSet would create a Pod, and ties the Pod to that Node as the controller does.
 
 Charts often bring a DaemonSet for Nodes that a cluster lacks, such as Windows Nodes. If the API server would refuse the
 Pods of such a DaemonSet, the upgrade still succeeds.
 """
 
-from berth.application.values import JSON, get, mapping, text
+from typing import Final
+
+from berth.application.values import JSON, get, mapping, put, sequence, text
 from berth_server.kinds.pod.model.node_selectors import compile_node_selector
 from berth_server.kinds.pod.model.taints import LASTING, first_untolerated, parse_taints, parse_tolerations
 from berth_server.objects.faults import Faults
+
+_REQUIRED_NODES: Final = ("spec", "affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution")
+
+
+def tied_to_node(pod: JSON, node_name: str) -> JSON:
+    """Return the Pod with the Node's name in place of its required node affinity."""
+    by_name = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node_name]}]}
+    return dict(put(pod, _REQUIRED_NODES, {"nodeSelectorTerms": [by_name]}))
+
+
+def untied(admitted_pod: JSON, pod: JSON) -> JSON:
+    """Undo `tied_to_node(pod)` in an admitted Pod, which stands for all Nodes. What a webhook has required stays."""
+    terms = sequence(admitted_pod, *_REQUIRED_NODES, "nodeSelectorTerms")
+    added = [{"matchExpressions": term["matchExpressions"]} for term in terms if term.get("matchExpressions")]
+    required = {"nodeSelectorTerms": added} if added else get(pod, *_REQUIRED_NODES)
+    return dict(put(admitted_pod, _REQUIRED_NODES, required))
 
 
 def daemon_selects_node(pod: JSON, node: JSON) -> bool:
@@ -25,7 +43,7 @@ def _matches_node_selector(pod: JSON, node: JSON) -> bool:
 
 
 def _matches_node_affinity(pod: JSON, node: JSON) -> bool:
-    required = get(pod, "spec", "affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution")
+    required = get(pod, *_REQUIRED_NODES)
     ignored_faults = Faults()
     terms = compile_node_selector(required, "nodeAffinity", ignored_faults)
     if terms is None:  # the Pod requires no affinity

@@ -2,6 +2,8 @@
 
 Helm stores each revision of a release in a Secret. Helm and Berth are separate commands, so they may talk to different
 clusters by mistake, as when only Helm was given `--kube-context`. The stored history then does not fit Helm's output.
+
+Helm's first write is the Secret of the new revision, which `check_new_revision` checks.
 """
 
 import gzip
@@ -14,11 +16,17 @@ from urllib.parse import quote
 import msgspec
 
 from berth.application.helm import HelmRelease
+from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, mapping, sequence, text
+from berth_server.gate.quotas import ObjectQuotas
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects.timestamps import micros
 
 _ONLY_SECRETS: Final = "--helm supports only HELM_DRIVER=secret; with another driver, use helm template and --update"
+_MAX_SECRET_BYTES: Final = 1024 * 1024
+_SIZE_TOLERANCE: Final = 0.02
+"""Go and Python compress the same release to slightly different sizes."""
+_DEFAULT_HISTORY_MAX: Final = 10
 
 
 class HistoryError(Exception):
@@ -48,6 +56,23 @@ async def read_last_revision(client: DryRunClient, release: HelmRelease, cluster
     if release.is_server_side and not last.is_server_side:
         raise HistoryError("a dry run cannot switch a release to server-side apply; leave out --server-side")
     return last
+
+
+async def check_new_revision(release: HelmRelease, quotas: ObjectQuotas) -> list[TriedObject]:
+    """Return the Secret of the new revision if Helm may be unable to store it, and else nothing."""
+    if not _helm_uses_secrets():
+        return []
+    metadata = {"name": f"sh.helm.release.v1.{release.name}.v{release.version}"}
+    body = {"apiVersion": "v1", "kind": "Secret", "metadata": metadata}
+    size = f"the release takes about {release.stored_bytes // 1024} KiB, and a Secret holds at most 1 MiB"
+    problem = f"{size}; list the chart's large files in .helmignore"
+    if release.stored_bytes > _MAX_SECRET_BYTES * (1 + _SIZE_TOLERANCE):
+        return [TriedObject(body, refusal=problem)]
+
+    secret = await quotas.check_helm_secret(TriedObject(body), may_prune=release.version > _DEFAULT_HISTORY_MAX)
+    if release.stored_bytes > _MAX_SECRET_BYTES * (1 - _SIZE_TOLERANCE):
+        secret = secret.with_doubt(problem)
+    return [secret] if secret.refusal or secret.doubt else []
 
 
 def _helm_uses_secrets() -> bool:

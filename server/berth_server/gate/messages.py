@@ -5,6 +5,7 @@ The status code is 403 for most refusals. Only the text shows whether it was, sa
 
 import re
 from collections.abc import Sequence
+from http import HTTPStatus
 from typing import Final
 
 from berth.application.helm_objects import TriedObject
@@ -39,14 +40,35 @@ def is_missing_namespace(message: str, namespace: str) -> bool:
     return f'namespaces "{namespace}" not found' in message
 
 
+def is_name_taken(response: Response) -> bool:
+    """Whether the object has passed admission, and only its name is in use. A webhook may choose the code 409 too."""
+    return response.code == HTTPStatus.CONFLICT and not is_from_rule(message_of(response))
+
+
+def is_from_webhook(message: str) -> bool:
+    """Whether a webhook has refused the object, or has not answered."""
+    return 'admission webhook "' in message or "failed calling webhook" in message
+
+
+def is_from_rule(message: str) -> bool:
+    """Whether a webhook or a policy has refused the object. The rest of such a message may be any text."""
+    return is_from_webhook(message) or "AdmissionPolicy '" in message
+
+
+def exceeded_quota(message: str) -> str:
+    """Return the name of the quota that has too little left, or "" for any other refusal."""
+    match = re.search(r"is forbidden: exceeded quota: ([^,\s]+)", message)
+    return match[1] if match and not is_from_rule(message) else ""
+
+
 def is_full_quota(message: str) -> bool:
     """Whether a ResourceQuota has nothing left, or does not know yet what is left."""
-    return bool(_FULL_QUOTA.search(message))
+    return bool(_FULL_QUOTA.search(message)) and not is_from_rule(message)
 
 
 def is_about_limits(message: str) -> bool:
     """Whether a LimitRange has refused the Pod, or a quota for another cause than being full."""
-    return bool(_QUOTA_RULE.search(message) or _LIMIT_RANGE.search(message))
+    return bool(_QUOTA_RULE.search(message) or _LIMIT_RANGE.search(message)) and not is_from_rule(message)
 
 
 def is_from_pod_security(message: str) -> bool:

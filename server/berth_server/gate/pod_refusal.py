@@ -9,7 +9,7 @@ seen the Pod. Such a *gap* is reported too.
 `RefusedPod.interpret` tells five cases apart:
 
 1. Berth's account may not create Pods, so nothing was checked: a doubt.
-2. A quota is full. The forecast judges quotas, so only a gap remains.
+2. A quota is full. If the forecast knows that quota, only a gap remains. Otherwise: a doubt.
 3. The namespace does not exist yet: a gap, and a doubt if the Pod's ServiceAccount will be missing.
 4. The upgrade lifts the refusal: a note, and a gap.
 5. The refusal lasts. It is only a doubt if the real Pod may fare better, or if the upgrade needs no new Pod.
@@ -30,6 +30,7 @@ from berth_server.gate.pod_requests import (
     titles_of_new_objects,
     without_resources,
 )
+from berth_server.gate.quotas import RESOURCE_QUOTA
 from berth_server.gate.rules import AdmissionStage
 from berth_server.gate.unchecked import GapReporter
 from berth_server.kube.client.exchange import Response
@@ -61,7 +62,7 @@ class RefusedPod(Frozen):
         if messages.is_missing_right(message):
             return self._report_missing_right()
         if messages.is_full_quota(message):
-            return await self._report_full_quota()
+            return await self._report_full_quota(message)
         if messages.is_missing_namespace(message, self._namespace):
             return await self._report_new_namespace()
 
@@ -74,8 +75,12 @@ class RefusedPod(Frozen):
         fix = f"allow this account to create Pods in namespace {self._namespace}, which a dry run needs"
         return self.workload.with_doubt(f"its Pods were not checked against Pod Security, policies and webhooks; {fix}")
 
-    async def _report_full_quota(self) -> TriedObject:
+    async def _report_full_quota(self, message: str) -> TriedObject:
         """Quotas come last in admission, so all else has passed. The forecast knows what the old Pods give back."""
+        quotas = await self.client.list_like(RESOURCE_QUOTA, self._namespace) or []
+        if messages.exceeded_quota(message) not in [text(quota, "metadata", "name") for quota in quotas]:
+            # Such as a quota over several namespaces, or one whose usage nobody has counted yet.
+            return self.workload.with_doubt(f"{_describe_refusal(message)}; Berth cannot tell when that ends")
         gap = "what webhooks and policies change in its Pods is unknown while a quota is full"
         return await self.gap_reporter.report_gap(self.workload, self.pod, self.changes, gap, [AdmissionStage.MUTATION])
 
@@ -137,11 +142,13 @@ class RefusedPod(Frozen):
         """Note the harmless refusal in `why_unvalidated`, and report the stages that it has kept the Pod from."""
         note = f"until the upgrade has changed {lifting_title}, {_describe_refusal(message)}"
         workload = replace(self.workload, why_unvalidated=note)
+        if "insufficient quota" in message:  # the API server's own configuration demands a quota, unknown to a forecast
+            workload = self.workload.with_doubt(note)
         gap = "a refusal that the upgrade lifts hides what other webhooks and policies do with its Pods"
         return await self.gap_reporter.report_gap(workload, self.pod, self.changes, gap, hidden_stages)
 
     def _has_passed_pod_security(self, response: Response) -> bool:
-        if not is_refusal(response):
+        if not is_refusal(response) or messages.is_name_taken(response):
             return True
         stage = messages.refusing_stage(messages.message_of(response), self.changes)
         return stage > AdmissionStage.POD_SECURITY

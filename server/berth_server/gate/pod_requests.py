@@ -5,6 +5,7 @@ as the workload's controller would.
 """
 
 from collections.abc import Sequence
+from copy import deepcopy
 from typing import Final
 from urllib.parse import quote
 
@@ -15,9 +16,9 @@ from berth_server.kube.client.exchange import Response
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects import template
 
-_REFUSAL_CODES: Final = (400, 403, 404, 413, 422, 500)
+_REFUSAL_CODES: Final = (400, 403, 404, 409, 413, 422, 500)
 """The status codes of a refused Pod. A webhook that cannot be reached gives 500."""
-_PLACEHOLDER_UID: Final = "00000000-0000-0000-0000-000000000000"
+_COMPLETION_INDEX: Final = "batch.kubernetes.io/job-completion-index"
 
 
 async def dry_run_pod(client: DryRunClient, pod: JSON) -> Response:
@@ -32,37 +33,71 @@ def is_refusal(response: Response) -> bool:
 
 
 def build_first_pod(workload: JSON, namespace: str) -> JSON:
-    """Return a Pod as the workload's controller would send it. A policy may demand its labels or its owner."""
+    """Return a Pod as the workload's controller would send it, but for its owner and a DaemonSet's Node."""
+    kind = workload["kind"]
     name = text(workload, "metadata", "name") or text(workload, "metadata", "generateName").rstrip("-")
-    if workload["kind"] == "Pod":
+    if kind == "Pod":  # its own name may be taken, as by an earlier hook
         return workload | {"metadata": _new_metadata(workload, name, namespace)}
 
-    owner = workload | {"metadata": {"name": name, "namespace": namespace}}
+    owner = deepcopy(workload) | {"metadata": {"name": name, "namespace": namespace}}
     # `pod_of` gives what all Pods of the workload share, and `numbered` makes the first of them, such as `db-0`.
-    unnumbered_pod = template.pod_of(owner, field="", complain=template.no_complaint)
-    pod, *_claims = template.numbered(unnumbered_pod, owner, index=0)
+    shared = template.pod_of(owner, field="", complain=template.no_complaint)
+    first, *_claims = template.numbered(shared, owner, index=0)
+    controller_name = text(shared, "metadata", "ownerReferences", 0, "name")
 
-    metadata = _new_metadata(pod, name, namespace)
-    metadata["ownerReferences"] = [_owner_reference(pod, workload)]
-    return pod | {"metadata": metadata}
+    # Not the spec of `first`, which has claims in place of the ephemeral volumes.
+    pod = shared | {"metadata": _new_metadata(first, controller_name, namespace)}
+    if kind == "StatefulSet":
+        _add_identity(pod, workload, first["metadata"]["name"])
+    elif kind in ("Job", "CronJob"):
+        _add_job_fields(pod, controller_name)
+    return pod
 
 
 def _new_metadata(pod: JSON, name: str, namespace: str) -> JSON:
+    """A controller takes only these three fields from the metadata of its template."""
     return {
         "labels": mapping(pod, "metadata", "labels"),
         "annotations": mapping(pod, "metadata", "annotations"),
-        # The real name may be taken, as by a running Pod or an earlier hook.
+        "finalizers": sequence(pod, "metadata", "finalizers"),
         "generateName": f"{name}-",
         "namespace": namespace,
     }
 
 
-def _owner_reference(pod: JSON, workload: JSON) -> JSON:
-    """Return the Pod's reference to its controller, with the workload's UID if the workload has one."""
-    (controller,) = pod["metadata"]["ownerReferences"]
-    reference = {key: controller[key] for key in ("apiVersion", "kind", "name", "controller")}
-    reference["uid"] = text(workload, "metadata", "uid") or _PLACEHOLDER_UID
-    return reference
+def _add_identity(pod: JSON, stateful_set: JSON, name: str) -> None:
+    """Give the Pod of a StatefulSet its name, its host name and its claims."""
+    claim_names = [text(claim, "metadata", "name") for claim in sequence(stateful_set, "spec", "volumeClaimTemplates")]
+    volumes = [{"name": claim, "persistentVolumeClaim": {"claimName": f"{claim}-{name}"}} for claim in claim_names]
+    volumes += [volume for volume in sequence(pod, "spec", "volumes") if text(volume, "name") not in claim_names]
+    pod["metadata"]["name"] = name
+    pod["spec"] |= {"hostname": name, "subdomain": text(stateful_set, "spec", "serviceName"), "volumes": volumes}
+
+
+def _add_job_fields(pod: JSON, job_name: str) -> None:
+    """Give the Pod of a Job its finalizer and, if the Job is Indexed, its index."""
+    metadata = pod["metadata"]
+    metadata["finalizers"].append("batch.kubernetes.io/job-tracking")
+    index = metadata["labels"].get(_COMPLETION_INDEX)
+    if index is None:
+        return
+    metadata["annotations"][_COMPLETION_INDEX] = index
+    metadata["generateName"] = f"{job_name}-{index}-"
+    pod["spec"]["hostname"] = f"{job_name}-{index}"
+
+    source = {"fieldRef": {"fieldPath": f"metadata.labels['{_COMPLETION_INDEX}']"}}
+    for container in (*sequence(pod, "spec", "initContainers"), *sequence(pod, "spec", "containers")):
+        variables = sequence(container, "env")
+        if all(text(variable, "name") != "JOB_COMPLETION_INDEX" for variable in variables):
+            mapping(container)["env"] = [*variables, {"name": "JOB_COMPLETION_INDEX", "valueFrom": source}]
+
+
+def with_unused_name(pod: JSON, stateful_set: TriedObject) -> JSON:
+    """Return the Pod under the name that follows those of the StatefulSet's present Pods."""
+    first_ordinal = get(stateful_set.live, "spec", "ordinals", "start") or 0
+    counts = [get(stateful_set.live, part, "replicas") or 1 for part in ("spec", "status")]
+    name = f"{pod['metadata']['generateName']}{first_ordinal + max(counts)}"
+    return pod | {"metadata": pod["metadata"] | {"name": name}}
 
 
 def titles_of_new_objects(objects: Sequence[TriedObject], pod_namespace: str, release_namespace: str) -> set[str]:

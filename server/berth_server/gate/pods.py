@@ -20,9 +20,10 @@ from urllib.parse import quote
 
 from berth.application.helm_needs import required_configuration
 from berth.application.helm_objects import TriedObject
-from berth.application.values import JSON, sequence
+from berth.application.values import JSON, sequence, text
+from berth_server.gate import messages, owners
 from berth_server.gate.changes import changes_among, may_refuse_more_pods
-from berth_server.gate.daemons import daemon_selects_node
+from berth_server.gate.daemons import daemon_selects_node, tied_to_node, untied
 from berth_server.gate.defaults import without_old_defaults
 from berth_server.gate.pod_refusal import RefusedPod
 from berth_server.gate.pod_requests import (
@@ -31,10 +32,12 @@ from berth_server.gate.pod_requests import (
     dry_run_pod,
     is_refusal,
     titles_of_new_objects,
+    with_unused_name,
 )
 from berth_server.gate.rules import AdmissionStage
 from berth_server.gate.unchecked import GapReporter
 from berth_server.kube.client.about import decode_json_response
+from berth_server.kube.client.exchange import Response
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects import admitted_pods
 
@@ -50,6 +53,7 @@ class PodChecks:
         self._release_objects = list(release_objects)
         self._release_namespace = release_namespace
         self._gap_reporter = GapReporter(client)
+        self._node_list: JSON | None = None
 
     async def run(self) -> list[TriedObject]:
         """Return all objects of the release, each workload with the refusal, doubts and notes about its Pods."""
@@ -78,7 +82,7 @@ class PodChecks:
 
         # A DaemonSet that selects no Node creates no Pod. So whatever its Pod has added to the result is only a note.
         pods_have_problem = bool(checked_with_pod.refusal) or checked_with_pod.doubt != checked_alone.doubt
-        if pods_have_problem and await self._is_daemon_set_without_nodes(tried, pod):
+        if pods_have_problem and await self._nodes_of_daemon_set(tried, pod) == []:
             problems = "; ".join(problem for problem in (checked_with_pod.refusal, checked_with_pod.doubt) if problem)
             return checked_alone.with_caveat(
                 f"it selects no Node and so creates no Pod; once it selects one, {problems}"
@@ -122,21 +126,33 @@ class PodChecks:
 
     async def _try_pod(self, workload: TriedObject, pod: JSON, changes: list[TriedObject]) -> TriedObject:
         """Send the dry run of `pod`, and add the result to the workload."""
-        sent_pod = pod
-        response = await dry_run_pod(self._client, sent_pod)
+        node_names = await self._nodes_of_daemon_set(workload, pod)
+        tied_pod = tied_to_node(pod, node_names[0]) if node_names else pod
+        sent_pod, response = await self._send_with_owner(workload, tied_pod)
+        is_stand_in = False
 
         # The API server stops at a ServiceAccount or class that does not exist yet, before it asks any policy. In that
         # case, send a stand-in: the same Pod with the ServiceAccount or class that the workload has today.
         if is_refusal(response):
             new_titles = titles_of_new_objects(changes, pod["metadata"]["namespace"], self._release_namespace)
-            stand_in = build_stand_in(pod, workload, new_titles)
-            if stand_in != pod:
-                sent_pod = stand_in
-                response = await dry_run_pod(self._client, sent_pod)
+            stand_in = build_stand_in(tied_pod, workload, new_titles)
+            is_stand_in = stand_in != tied_pod
+            if is_stand_in:
+                sent_pod, response = await self._send_with_owner(workload, stand_in)
+
+        # The API server notices a taken name only after admission. So the Pod has passed, but has not come back.
+        if messages.is_name_taken(response):
+            response = await dry_run_pod(self._client, with_unused_name(sent_pod, workload))
+            if is_refusal(response):
+                gap = "what webhooks and policies change in its Pods is unknown while their names are taken"
+                return await self._gap_reporter.report_gap(workload, pod, changes, gap, [AdmissionStage.MUTATION])
 
         if not is_refusal(response):
+            returned_pod = decode_json_response(response)
+            if node_names:
+                returned_pod = untied(returned_pod, pod)
             return await self._attach_admitted_pod(
-                workload, pod, sent_pod=sent_pod, returned_pod=decode_json_response(response), changes=changes
+                workload, pod, sent_pod=sent_pod, returned_pod=returned_pod, changes=changes
             )
         refused_pod = RefusedPod(
             client=self._client,
@@ -146,9 +162,30 @@ class PodChecks:
             changes=changes,
             workload=workload,
             pod=sent_pod,
-            is_stand_in=sent_pod != pod,
+            is_stand_in=is_stand_in,
         )
         return await refused_pod.interpret(response)
+
+    async def _send_with_owner(self, workload: TriedObject, pod: JSON) -> tuple[JSON, Response]:
+        """Send the Pod with the workload's present controller, or else without an owner. Return the Pod as sent too."""
+        namespace = self._namespace_of(workload)
+        present_owner = await owners.find_present_owner(self._client, workload, namespace)
+        sent_pod, response = await self._send(pod, present_owner)
+        if present_owner or workload.body["kind"] == "Pod":
+            return sent_pod, response
+        is_refused_by_rule = is_refusal(response) and messages.is_from_rule(messages.message_of(response))
+        if not is_refused_by_rule and not await self._gap_reporter.has_policy_on_owners(pod):
+            return sent_pod, response
+
+        # The result may be due to the missing owner, as under a policy against bare Pods.
+        sent_pod, response = await self._send(pod, owners.future_owner(workload, pod))
+        if is_refusal(response) and messages.is_from_webhook(messages.message_of(response)):
+            return await self._send(pod, await owners.find_other_owner(self._client, workload, namespace))
+        return sent_pod, response
+
+    async def _send(self, pod: JSON, owner: JSON | None) -> tuple[JSON, Response]:
+        sent_pod = owners.with_owner(pod, owner) if owner else pod
+        return sent_pod, await dry_run_pod(self._client, sent_pod)
 
     async def _attach_admitted_pod(
         self, workload: TriedObject, pod: JSON, *, sent_pod: JSON, returned_pod: JSON, changes: list[TriedObject]
@@ -172,14 +209,15 @@ class PodChecks:
             workload, body=admitted_pods.annotate_with_admitted_pod(workload.body, sent=pod, returned=admitted_pod)
         )
 
-    async def _is_daemon_set_without_nodes(self, workload: TriedObject, pod: JSON) -> bool:
-        """Whether the workload is a DaemonSet that selects no Node. False if the Nodes cannot be listed."""
+    async def _nodes_of_daemon_set(self, workload: TriedObject, pod: JSON) -> list[str] | None:
+        """Name the Nodes that a DaemonSet selects. None for another kind, or if the Nodes cannot be listed."""
         if workload.body["kind"] != "DaemonSet":
-            return False
-        node_list = await self._client.list_if_allowed("/api/v1/nodes")
-        if not node_list:
-            return False
-        return not any(daemon_selects_node(pod, node) for node in sequence(node_list, "items"))
+            return None
+        self._node_list = self._node_list or await self._client.list_if_allowed("/api/v1/nodes")
+        if not self._node_list:
+            return None
+        nodes = sequence(self._node_list, "items")
+        return [text(node, "metadata", "name") for node in nodes if daemon_selects_node(pod, node)]
 
     def _namespace_of(self, tried: TriedObject) -> str:
         return tried.namespace or self._release_namespace

@@ -5,11 +5,11 @@ the object as the chart renders it, and `live` is the object in the cluster now.
 """
 
 from dataclasses import replace
-from http import HTTPStatus
 from typing import Final
 
 from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, get, mapping, sequence
+from berth_server.gate import messages
 from berth_server.kinds.pod.model.revisions import RESTARTED
 from berth_server.kube.client.about import decode_json_response
 from berth_server.kube.client.api_errors import status_of
@@ -59,9 +59,11 @@ def interpret_validation(response: Response, manifest: JSON, note_if_not_admitte
 
     Only an invalid object counts as refused. Raises KubeError if there is no verdict, as when the API server is busy.
     """
-    if response.code == HTTPStatus.CONFLICT:  # the name is taken, which is expected
+    if messages.is_name_taken(response):  # which is expected
         return add_warnings(TriedObject(manifest), response)
     if response.code in NOT_ADMITTED_CODES:
+        if messages.is_from_rule(messages.message_of(response)):  # it may well refuse the real object too
+            return TriedObject(manifest, doubt=describe_refusal(response, manifest))
         return add_warnings(TriedObject(manifest, why_unvalidated=note_if_not_admitted), response)
     return replace(interpret_response(response, manifest, live={}), body=manifest)
 
@@ -93,15 +95,16 @@ def add_warnings(tried: TriedObject, response: Response) -> TriedObject:
     return tried
 
 
-def doubt_unusual_node_ports(tried: TriedObject) -> TriedObject:
+def doubt_unusual_node_ports(tried: TriedObject, manifest: JSON) -> TriedObject:
     """Add a doubt for each new nodePort of a Service that is outside the default range.
 
-    A dry run accepts any nodePort, and no API shows the range that a cluster allows.
+    A dry run accepts any nodePort, and no API shows the range that a cluster allows. Only the manifest's ports count,
+    because a dry run fills in placeholders outside the range.
     """
     if tried.body["kind"] != "Service" or tried.refusal:
         return tried
     live_ports = _node_ports_of(tried.live)
-    for port in _node_ports_of(tried.body):
+    for port in _node_ports_of(manifest):
         if port not in live_ports and port not in _DEFAULT_NODE_PORTS:
             problem = "is outside the default range 30000-32767, and a dry run does not check the cluster's range"
             tried = tried.with_doubt(f"nodePort {port} {problem}")

@@ -96,6 +96,15 @@ class GapReporter:
 
         return workload.with_caveat(f"{gap}; Berth found none that could change the result")
 
+    async def has_policy_on_owners(self, pod: JSON) -> bool:
+        """Whether a policy may read the Pod's owner, as one that applies only to the Pods of Jobs does."""
+        known = await self._rules.today()
+        on_owners = [rule for rule in known.rules if "ownerReferences" in rule.expressions]
+        if not on_owners:
+            return False
+        labels = await self._labels.today(pod["metadata"]["namespace"])
+        return any(rule.applies(_creation_of(pod), labels) for rule in on_owners)
+
     async def may_lose_mutating_rule(self, pod: JSON, changes: Sequence[TriedObject]) -> bool:
         """Whether the release may end a rule that mutates the Pod today.
 

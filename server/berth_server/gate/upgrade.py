@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from berth.application.helm import HelmRelease
 from berth.application.helm_objects import HOOK, TriedObject
 from berth.application.values import JSON, api_group, put, sequence, text
+from berth_server.gate import messages
 from berth_server.gate.responses import (
     INVALID_CODES,
     NOT_ADMITTED_CODES,
@@ -57,7 +58,11 @@ class _EarlierChanges:
     def add(self, manifest: JSON) -> None:
         self._manifests_by_kind.setdefault(manifest["kind"], []).append(manifest)
 
-    def affect_admission_of(self, manifest: JSON) -> bool:
+    def may_lift(self, refusal: Response, manifest: JSON) -> bool:
+        """Whether one of the manifests is of a kind that can explain the refusal."""
+        message = messages.message_of(refusal)
+        if messages.is_from_rule(message) or "cannot create resource" in message or "cannot patch resource" in message:
+            return False
         deciding_kinds = _ADMISSION_DEPENDS_ON.get(manifest["kind"], ())
         return any(kind in self._manifests_by_kind for kind in deciding_kinds)
 
@@ -89,7 +94,7 @@ class HelmUpgrade:
         """Return the result for each object in Helm's order, followed by the objects that Helm deletes."""
         results = []
         for manifest in self._release.in_order():
-            tried = doubt_unusual_node_ports(await self._try_object(manifest))
+            tried = doubt_unusual_node_ports(await self._try_object(manifest), manifest)
             results.append(tried)
             if not tried.is_unchanged:
                 self._earlier_changes.add(manifest)
@@ -127,7 +132,7 @@ class HelmUpgrade:
         response = await self._send_new_object(path, manifest)
         if response.code == HTTPStatus.NOT_FOUND and self._creates_namespace(self._namespace_of(manifest)):
             return await self._validate_in_default_namespace(manifest)
-        if response.code in NOT_ADMITTED_CODES and self._earlier_changes.affect_admission_of(manifest):
+        if response.code in NOT_ADMITTED_CODES and self._earlier_changes.may_lift(response, manifest):
             return TriedObject(manifest, why_unvalidated=describe_temporary_refusal(response, manifest))
         return interpret_response(response, manifest, live={})
 
@@ -160,7 +165,7 @@ class HelmUpgrade:
     async def _validate_hook(self, path: str, manifest: JSON) -> TriedObject:
         """Check a hook while the old hook, which Helm would delete first, still has its name."""
         response = await self._send_for_validation(path, manifest)
-        if response.code == HTTPStatus.FORBIDDEN and not self._earlier_changes.affect_admission_of(manifest):
+        if response.code == HTTPStatus.FORBIDDEN and not self._earlier_changes.may_lift(response, manifest):
             # A policy or a missing right lasts. But a quota may allow the new hook once the old hook is gone.
             return TriedObject(manifest, doubt=f"while the old hook exists, {describe_refusal(response, manifest)}")
         note = describe_temporary_refusal(response, manifest)

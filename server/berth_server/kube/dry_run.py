@@ -38,6 +38,8 @@ class DryRunClient:
         self._manager = manager
         self._documents: dict[str, JSON] = {}
         """The discovery and OpenAPI documents that were read so far, by path."""
+        self._lists: dict[tuple[str, str], list[JSON] | None] = {}
+        """The results of `list_like`, by path and media type."""
 
     async def get(self, path: str, *, only_metadata: bool = False) -> JSON:
         """Return the object at `path`, or an empty dict if there is none."""
@@ -52,6 +54,20 @@ class DryRunClient:
         """Return a list of objects: an empty dict if their kind is not served, and None without the right to list."""
         answer = await self._connection.request("GET", path, params=params, accept=JSON_TYPE)
         return None if answer.code == HTTPStatus.FORBIDDEN else _body_or_empty(answer)
+
+    async def list_like(self, example: JSON, namespace: str, *, only_metadata: bool = False) -> list[JSON] | None:
+        """Return the objects with the apiVersion and kind of `example`, or None without the right. Lists only once."""
+        type_fields = {"apiVersion": example["apiVersion"], "kind": example["kind"]}
+        path = await self.path_of(type_fields | {"metadata": {}}, namespace)
+        if not path:
+            return []
+        accept = METADATA_LIST if only_metadata else JSON_TYPE
+        if (path, accept) not in self._lists:
+            answer = await self._connection.request("GET", path.rstrip("/"), accept=accept)
+            self._lists[path, accept] = None
+            if answer.code != HTTPStatus.FORBIDDEN:
+                self._lists[path, accept] = [item | type_fields for item in _body_or_empty(answer).get("items") or ()]
+        return self._lists[path, accept]
 
     async def exists(self, path: str) -> bool | None:
         """Whether an object exists; None without the right to know. Only the metadata is read."""

@@ -3,8 +3,8 @@
     python -m testkit.cluster.forecasts SEED CASES FOLDER [helm [OTHER_BERTH]]
 
 The real outcomes are kept in the folder, so a second run only asks Berth again. With `helm`, the real Helm upgrades
-generated charts. The gate needs the cluster, so its answers are kept too. OTHER_BERTH is the path of the `berth` of
-another version, which then answers the same cases.
+generated charts beside Kueue, which `make judge-gate` builds. The gate needs the cluster, so its answers are kept too.
+OTHER_BERTH is the path of the `berth` of another version, which then answers the same cases.
 """
 
 import asyncio
@@ -58,7 +58,7 @@ def main_of_helm(seed: int, count: int, folder: Path, other_berth: Path | None =
         path = folder / f"{prefix}-{seed}-{first}-{first + len(charts)}.json"
         if not path.exists():
             with TemporaryDirectory() as scratch:
-                judged = asyncio.run(helm.judge_gate(require(), Path(scratch), charts, other_berth))
+                judged = asyncio.run(helm.judge_gate(require(), Path(scratch), charts, other_berth, with_kueue=True))
             path.write_bytes(msgspec.json.encode(judged))
         for case in msgspec.json.decode(path.read_bytes(), type=list[helm.GateCase]):
             cases.append(case)
@@ -69,6 +69,10 @@ def main_of_helm(seed: int, count: int, folder: Path, other_berth: Path | None =
     if other_berth:
         print(f"with {other_berth}:")
         _print_exit_codes([(case.outcome, case.other_exit_code) for case in cases])
+        passed = [case for case in cases if case.outcome == helm.HARMLESS and case.other_exit_code == 0]
+        print(
+            "harmless, and passed only by that version:", [case.chart.world.name for case in passed if case.exit_code]
+        )
 
 
 def _print_exit_codes(results: list[tuple[str, int]]) -> None:

@@ -12,6 +12,18 @@ from testkit.cluster.forecasts.worlds import JSON, ZONE, App, World, draw_app, u
 WIDGET: Final = {"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "widget"}, "spec": {"size": 1}}
 _LOOKUP: Final = "{{ dig `data` `password` (randAlpha 9 | b64enc) (lookup `v1` `Secret` .Release.Namespace `login`) }}"
 _GUARDED: Final = "example.com/guarded"
+_SERVICE_TYPES: Final = (
+    {"type": "ClusterIP"},
+    {"clusterIP": "None"},
+    {"type": "NodePort"},
+    {"type": "LoadBalancer"},
+    {"type": "LoadBalancer", "allocateLoadBalancerNodePorts": False},
+    {"type": "ExternalName", "externalName": "shop.example.com"},
+)
+_COUNTED: Final = (
+    *("services", "services.nodeports", "services.loadbalancers", "secrets", "count/configmaps"),
+    *("count/replicasets.apps", "count/controllerrevisions.apps", "count/jobs.batch"),
+)
 _CLAIM: Final = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
 
 
@@ -28,6 +40,8 @@ class Chart:
     """Strategic merge patches of that workload."""
     namespace_labels: dict[str, str] = field(default_factory=dict)
     """What the namespace gets after the install, to turn on Pod Security or the policy."""
+    room: dict[str, int] = field(default_factory=dict)
+    """How many more objects a quota allows after the install, by the quota's name for them."""
     traits: list[str] = field(default_factory=list)
 
     def add(self, thing: JSON) -> None:
@@ -204,6 +218,20 @@ def _equal_hooks(random: Random, chart: Chart) -> None:
     chart.new += hooks
 
 
+def _services(random: Random, chart: Chart) -> None:
+    """The upgrade adds Services of any type, or changes the type of one."""
+    for name in ("front", "admin")[: random.randint(1, 2)]:
+        ports = [{"name": f"p{port}", "port": port} for port in (80, 443)[: random.randint(1, 2)]]
+        spec = random.choice(_SERVICE_TYPES)
+        chart.new.append(_object("v1", "Service", name, spec=spec | {"ports": ports}))
+        if random.random() < 0.25:
+            chart.old.append(_object("v1", "Service", name, spec={"ports": ports}))
+
+
+def _object_quota(random: Random, chart: Chart) -> None:
+    chart.room = {resource: random.choice((0, 1, 1, 2, 4)) for resource in random.sample(_COUNTED, 4)}
+
+
 def _any_workload(random: Random, chart: Chart) -> JSON:
     return random.choice([thing for thing in chart.new if "template" in thing.get("spec", ())])
 
@@ -243,6 +271,8 @@ _TRAITS: Final[dict[Callable[[Random, Chart], None], float]] = {
     _pod_security: 0.25,
     _policy: 0.2,
     _reference: 0.25,
+    _services: 0.4,
+    _object_quota: 0.35,
 }
 
 

@@ -8,6 +8,7 @@ import asyncio
 import json
 import shlex
 from collections.abc import Sequence
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -20,6 +21,7 @@ from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.processes import install_crd
 from testkit.cluster.realistic.objects import eventually
 from testkit.cluster.terminal import Terminal
+from testkit.neighbours.programs import kueue
 
 HARMLESS, REFUSED, STUCK = "harmless", "refused", "stuck"
 _ARGUMENTS: Final = '"$RELEASE" "$CHART" --namespace "$NAMESPACE" --values values.yaml'
@@ -39,11 +41,18 @@ class GateCase:
 
 
 async def judge_gate(
-    binaries: Binaries, folder: Path, charts: Sequence[Chart], other_berth: Path | None = None
+    binaries: Binaries,
+    folder: Path,
+    charts: Sequence[Chart],
+    other_berth: Path | None = None,
+    *,
+    with_kueue: bool = False,
 ) -> list[GateCase]:
     """Play the charts side by side on a new API server. `other_berth` is the program of a version to compare with."""
     gate, _ = markdown.blocks((markdown.ROOT / "docs/tasks/forecast.md").read_text(), "bash")
-    async with court(binaries, folder) as opened:
+    async with court(binaries, folder) as opened, AsyncExitStack() as stack:
+        if with_kueue:
+            stack.enter_context(kueue(opened.cluster, with_pods=True))
         install_crd(opened.cluster, definition_of("Widget"))
         await opened.set_up([chart.world for chart in charts])
         await opened.objects.discover("admissionregistration.k8s.io/v1")
@@ -55,6 +64,7 @@ async def judge_gate(
         await in_parallel((release.edit() for release in releases), at_once=3)
         await opened.rest()
         await in_parallel((release.label_namespace() for release in releases), at_once=3)
+        await in_parallel((release.add_quota() for release in releases), at_once=3)
         answers = await in_parallel((release.terminal.run(gate) for release in releases), at_once=3)
         if other_berth is not None:
             await in_parallel((release.ask_other(other_berth, gate) for release in releases), at_once=3)
@@ -107,6 +117,24 @@ class _Release:
     async def label_namespace(self) -> None:
         namespace = {"kind": "Namespace", "metadata": {"name": self.chart.world.name}}
         await self._objects.patch(namespace, {"metadata": {"labels": self.chart.namespace_labels}})
+
+    async def add_quota(self) -> None:
+        """Create a quota on objects that leaves the chart's `room`. The real controller counts what is used."""
+        if not self.chart.room:
+            return
+        quota = {"kind": "ResourceQuota", "metadata": {"name": "objects", "namespace": self.chart.world.name}}
+        hard = dict.fromkeys(self.chart.room, "100")
+
+        async def is_in_force() -> bool:
+            status = (await self._objects.get(quota))["status"]
+            return status.get("hard") == hard and status.get("used", {}).keys() == hard.keys()
+
+        await self._objects.create(quota | {"spec": {"hard": hard}})
+        await eventually("the quota's usage", is_in_force)
+        used = (await self._objects.get(quota))["status"]["used"]
+        hard = {resource: str(int(used[resource]) + room) for resource, room in self.chart.room.items()}
+        await self._objects.patch(quota, {"spec": {"hard": hard}})
+        await eventually("the quota's limits", is_in_force)
 
     async def ask_other(self, program: Path, gate: str) -> None:
         """Run the gate with another `berth`."""

@@ -2,7 +2,7 @@
 
 import json
 from io import BytesIO
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import ANY, AsyncMock, Mock
 
 import pytest
 
@@ -58,7 +58,7 @@ def test_helms_progress_lines_are_skipped(tmp_path, monkeypatch, source, lines):
     printed = lines + json.dumps({"name": "r", "namespace": "ns", "version": 2, "manifest": named("a")})
     monkeypatch.chdir(tmp_path)
     (tmp_path / "release.json").write_text(printed)
-    assert read_release(source, BytesIO(printed.encode())) == HelmRelease("r", "ns", 2, named("a"))
+    assert read_release(source, BytesIO(printed.encode())) == HelmRelease("r", "ns", 2, named("a"), stored_bytes=ANY)
 
 
 def test_an_unchanged_custom_resource_may_have_the_name_of_a_built_in_kind():

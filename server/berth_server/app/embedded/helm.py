@@ -7,8 +7,9 @@ from berth.application.helm_objects import TriedObject
 from berth_server.api.ports import KubeError
 from berth_server.app.embedded.kubernetes import USER_AGENT
 from berth_server.app.errors import StartError
-from berth_server.gate.history import HistoryError, read_last_revision
+from berth_server.gate.history import HistoryError, check_new_revision, read_last_revision
 from berth_server.gate.pods import PodChecks
+from berth_server.gate.quotas import ObjectQuotas
 from berth_server.gate.upgrade import HelmUpgrade
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.retrying import RetryingConnection
@@ -38,7 +39,10 @@ async def try_release(
             client = DryRunClient(connection, "helm")
             last_revision = await read_last_revision(client, release, cluster_name)
             tried_objects = await HelmUpgrade(client, release, last_revision, force=force).run()
-            return await PodChecks(client, tried_objects, release.namespace).run()
+            quotas = ObjectQuotas(client, release.namespace)
+            helm_secret = await check_new_revision(release, quotas)
+            counted_objects = await quotas.check(tried_objects)
+            return helm_secret + await PodChecks(client, counted_objects, release.namespace).run()
     except (CredentialsError, HistoryError) as error:
         raise StartError(str(error)) from None
     except KubeError as error:

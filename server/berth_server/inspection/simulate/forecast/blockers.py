@@ -25,6 +25,7 @@ from berth_server.kinds.pod.messages import REMEDIES
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.plugins.culprits import join_first_few
+from berth_server.kinds.pod.volumes.claims import claim_with_missing_class
 from berth_server.objects.item import Item
 from berth_server.placement.cycle.admission import EXCEEDED_QUOTA
 
@@ -110,12 +111,18 @@ def _of_pending_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
     owner = rehearsal.owner_of(pod)
     verdict = with_why_pending(rehearsal, owner.result, [pod]).last  # the verdict on this Pod
     if verdict.reason in OF_CLAIMS:  # a problem of a claim, such as ClaimNotFound, for which no Node would help
-        return StepForecast(Completion.STUCK, verdict, f"the Pod needs {REMEDIES[verdict.reason]}")
+        return StepForecast(Completion.STUCK, verdict, _fix_for_claim(rehearsal.survey, pod.item, verdict))
     if pod.item.kind != POD:  # a Run
         return StepForecast(Completion.STUCK, verdict, "add a Runtime Pod that it fits on, or lower its requests")
     if owner.daemon_row(pod) is not None:  # a DaemonSet's Pod can use no other Node
         return StepForecast(Completion.STUCK, verdict, f"make room on the Pod's own Node, or {_ADVICE_TO_RELAX}")
     return _with_advice_on_new_node(verdict, _zones_that_help(rehearsal.survey, owner, pod, verdict))
+
+
+def _fix_for_claim(survey: Survey, pod: Item, verdict: Verdict) -> str:
+    if problem := claim_with_missing_class(pod, survey.fork.view(pod)):
+        return f"{problem}; create that class, or name another"
+    return f"the Pod needs {REMEDIES[verdict.reason]}"
 
 
 def _zones_that_help(survey: Survey, owner: Participant, pod: OwnedPod, verdict: Verdict) -> set[str]:

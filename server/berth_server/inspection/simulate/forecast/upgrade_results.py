@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
-from berth_server.api.simulation import StepResult
+from berth_server.api.simulation import Completion, StepResult
 from berth_server.api.verdict import Verdict
 from berth_server.inspection.simulate.existing import OLD_LIMITS
 from berth_server.inspection.simulate.forecast import blockers
@@ -18,6 +18,7 @@ from berth_server.inspection.simulate.forecast.release_workload import ReleaseWo
 from berth_server.inspection.simulate.forecast.templates import NEW
 from berth_server.kinds.pod.controllers.slotted import SlottedModel
 from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.volumes.claims import claim_with_missing_class
 from berth_server.objects.item import Item
 from berth_server.objects.updates import ReleasePhase, Strategy
 
@@ -56,6 +57,10 @@ async def build_workload_result(
     elif lacks_pods:
         result = _with_why_not_created(result, workload)
 
+    forecast = workload.forecast
+    if forecast == blockers.COMPLETES and (doubt := _doubt_about_storage_class(rehearsal, workload)):
+        forecast = replace(blockers.COMPLETES, outcome=Completion.DEPENDS, depends_on=doubt)
+
     return replace(
         result,
         placed=len(placements),
@@ -64,8 +69,16 @@ async def build_workload_result(
         caveats=[*result.caveats, *_rehearsal_caveats(rehearsal, workload)],
         existing=workload.bound_before,
         rollout=progress if workload.bound_before else None,
-        forecast=workload.forecast,
+        forecast=forecast,
     )
+
+
+def _doubt_about_storage_class(rehearsal: Rehearsal, workload: ReleaseWorkload) -> str:
+    """In a cluster without any StorageClass, a Pod is placed although the class of its new claim is missing."""
+    for pod in _distinct_created_items(workload):
+        if pod.kind == POD and (problem := claim_with_missing_class(pod, rehearsal.survey.fork.view(pod))):
+            return f"whether a volume appears: {problem}"
+    return ""
 
 
 def _is_unfinished(workload: ReleaseWorkload, *, lacks_pods: bool) -> bool:

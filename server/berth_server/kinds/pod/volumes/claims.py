@@ -19,6 +19,7 @@ from berth_server.kinds.pod.volumes.facts import (
     driver_named,
     volume_of,
 )
+from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import CSIDriver, CSIStorageCapacity, StorageClass
 from berth_server.kinds.pod.volumes.templates import existing_claims, planned_claims
 from berth_server.objects.item import Item
@@ -58,7 +59,28 @@ def refusal(item: Item, view: View) -> VolumeRefusal | None:
         if problem := _check_claim_is_ready(view, use, claim):
             return problem
 
+    # Without any StorageClass, the cluster may come from files that leave them out. That gives only a caveat.
+    unprovided = claim_with_missing_class(item, view)
+    if unprovided and view.index(StorageIndex).classes:
+        return VolumeRefusal("ClaimUnbound", UNBOUND_IMMEDIATE, unprovided, StorageClass.kind)
+
     return _check_volumes_exist(view, claims_with_known_binding.values())
+
+
+def claim_with_missing_class(item: Item, view: View) -> str:
+    """Describe an unbound claim of the Pod for which neither its StorageClass nor a volume exists, or return ""."""
+    claims = {use.name: claim_of(view, use) for use in existing_claims(item)} | dict(planned_claims(item, view))
+    for name, claim in claims.items():
+        if claim is None or claim.volume or not claim.storage_class or class_of(view, claim) is not None:
+            continue
+        if view.is_forbidden(StorageClass.kind) or view.is_forbidden(VOLUME):
+            return ""
+        # Volumes that were created by hand may share a class name for which there is no object.
+        index = view.index(StorageIndex)
+        is_volume_kept = ClaimUse(item.namespace, name) in index.volumes_by_claim_ref
+        if not is_volume_kept and index.free_volumes(claim.storage_class) is None:
+            return f"claim {name} has the StorageClass {claim.storage_class}, which does not exist"
+    return ""
 
 
 def _refuse_missing_claim(item: Item, use: ClaimUse) -> VolumeRefusal:
