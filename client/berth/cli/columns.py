@@ -137,8 +137,17 @@ def _minimum_cell(row: "inspection_pb.GroupSummary", _now: datetime) -> str:
     return str(row.minimum) if row.gang else ""
 
 
+def position(row: "inspection_pb.PendingItem") -> int:
+    """Return the position that every view shows. Twelve Runs that wait for Runtime Pods do not delay a waiting Pod."""
+    from berth.v1.inspection_service_pb2 import PENDING_STATE_ACTIVE  # noqa: PLC0415 - imports protobuf
+
+    if row.state == PENDING_STATE_ACTIVE:  # these are tried one after another, whatever their pool
+        return row.position
+    return row.pool_position or row.position  # an older server sends only the second
+
+
 def _position_cell(row: "inspection_pb.PendingItem", _now: datetime) -> str:
-    return str(row.position) if _is_queued(row) else ""
+    return str(position(row)) if _is_queued(row) else ""
 
 
 def _attempts_cell(row: "inspection_pb.PendingItem", _now: datetime) -> str:

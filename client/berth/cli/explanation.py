@@ -131,12 +131,7 @@ async def explain_pending_items(
         doubt = as_line(" ".join(answer.notes))  # why the workload may exist all the same
         raise ServerError("UNKNOWN_ITEM", pending_text.not_found(answer, workload, namespace), doubt)
 
-    cause_previews = []
-    for cause in answer.causes:
-        preview = await _preview_preemption_for(client, session, cause, profile)
-        drop_caveat_if_previewed(cause.example, preview)
-        cause_previews.append(preview)
-
+    cause_previews = [await preview_for_cause(client, session, cause, profile) for cause in answer.causes]
     preemptions = [preview_lines(preview) for preview in cause_previews]
     if workload:
         lines = list(pending_text.of_workload(answer, preemptions, workload, all_namespaces=not namespace))
@@ -152,10 +147,10 @@ def _knows_workload(answer: ExplainPendingResponse) -> bool:
     return has_pods or is_short_of_pods or answer.workload.exists
 
 
-async def _preview_preemption_for(
+async def preview_for_cause(
     client: Client, session: Session, cause: PendingCause, profile: str
 ) -> PreviewPreemptionResponse | None:
-    """Preview the preemption for the example of a cause, unless preemption is out of the question."""
+    """Preview the preemption for the example of a cause, if it may help. The example then loses its caveat."""
     if not cause.unschedulable:
         return None
     plan = cause.example.plan
@@ -167,7 +162,9 @@ async def _preview_preemption_for(
 
     example_key = cause.items[0]
     example = pb.Item(pod=example_key) if cause.kind == "Pod" else pb.Item(run=example_key)
-    return await previews.summary(client, session, example, profile)
+    preview = await previews.summary(client, session, example, profile)
+    drop_caveat_if_previewed(cause.example, preview)
+    return preview
 
 
 def _json_with_previews(

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from berth.cli.table import printable
+
 if TYPE_CHECKING:
     from berth.errors import BerthError
 
@@ -38,7 +40,7 @@ class CliError(click.ClickException):
 
     def show(self, file: object = None) -> None:  # noqa: ARG002 - click's signature
         """Print the error on standard error."""
-        click.echo(f"error: {self.message}", err=True)
+        click.echo(printable(f"error: {self.message}"), err=True)
 
 
 class CommandLineError(CliError):
@@ -58,7 +60,7 @@ class ServerError(CliError):
 
     def show(self, file: object = None) -> None:  # noqa: ARG002 - click's signature
         """Print the error in kubectl's format."""
-        click.echo(f"Error from server ({self.reason}): {self.message}", err=True)
+        click.echo(printable(f"Error from server ({self.reason}): {self.message}"), err=True)
 
 
 def failure_of(error: "BerthError", server: str, *, embedded: bool = False) -> CliError:
@@ -66,6 +68,8 @@ def failure_of(error: "BerthError", server: str, *, embedded: bool = False) -> C
 
     `server` names the server in the message. `embedded` is true if that server runs in this process, for --cluster.
     """
+    if too_large := input_too_large(error):
+        return too_large
     message = " ".join(error.message.split())
     if error.reason:  # only the server's own errors have a reason; the others come from gRPC
         return ServerError(error.reason, message)
@@ -81,6 +85,22 @@ def failure_of(error: "BerthError", server: str, *, embedded: bool = False) -> C
     if code == "UNIMPLEMENTED":
         return CliError(f"{server} does not support this call ({message}); check that it is a current Berth server")
     return ServerError(code, message)
+
+
+def input_too_large(error: "BerthError") -> CliError | None:
+    """Return an error that names the files of -f, if the request has exceeded a limit on its size."""
+    context = click.get_current_context(silent=True)
+    files = context.params.get("files") if context else None
+    if not files:
+        return None
+    names = ", ".join("stdin" if file == "-" else file for file in files)
+    if size := re.search(r"SERVER: Received message larger than max \(\d+ vs. (\d+)\)", error.message):
+        return CliError(
+            f"{names}: the manifests exceed the {int(size[1]) // 2**20} MiB of one request; give fewer or smaller ones"
+        )
+    if count := re.search(r"must have \d+ to (\d+) entries, not (\d+)", error.message):
+        return CliError(f"{names}: {count[2]} objects exceed the {count[1]} of one request; give fewer at a time")
+    return None
 
 
 def _explain_connection_error(message: str) -> str:

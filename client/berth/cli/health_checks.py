@@ -58,7 +58,14 @@ def check_health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
     yield _check_views_are_current(info)
     yield from _check_missing_views(info)
     yield from _check_undecodable_objects(info)
-    yield from check_trouble_counts(info)
+    serves_files = bool(info.cluster.name) and not info.cluster.api_server
+    for trouble in check_trouble_counts(info):
+        # Such as the demo, which shows trouble on purpose. No real Node is at risk.
+        yield (
+            Finding(trouble.check, State.OK, f"in the files that it serves, {trouble.says}")
+            if serves_files
+            else trouble
+        )
 
     peak_bytes = info.counts.get("memory_peak_bytes", 0)
     limit_bytes = info.counts.get("memory_limit_bytes", 0)

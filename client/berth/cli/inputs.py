@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from berth.cli.failures import UNCERTAIN, UNSCHEDULABLE, CliError, ServerError
+from berth.cli.failures import UNCERTAIN, UNSCHEDULABLE, CliError, ServerError, input_too_large
 from berth.cli.session import Session
 from berth.cli.settings import config_path
 from berth.cli.table import abridged_list, printable
@@ -116,7 +116,7 @@ def with_file_and_line(application: "Application", error: "BerthError", first_st
             count = len(error.violations)
             preface = f"{count} fields are wrong; the first is " if count > 1 else ""
             return CliError(_on_one_line(f"{preface}{message}"))
-    return ServerError(error.reason or error.code.name, _on_one_line(error.message))
+    return input_too_large(error) or ServerError(error.reason or error.code.name, _on_one_line(error.message))
 
 
 def _on_one_line(message: str) -> str:

@@ -36,20 +36,30 @@ def _sort_maps(content: dict[str, Any], descriptor: Any) -> None:
                 _sort_maps(child, nested)
 
 
+def as_json(content: object, indent: int | None = None) -> str:
+    """Return JSON that is safe to print."""
+    return json.dumps(content, indent=indent, ensure_ascii=not _is_printable(content))
+
+
+def _is_printable(content: object) -> bool:
+    """JSON and YAML escape ASCII's control characters, but not others, such as those that reverse a line of text."""
+    return json.dumps(content, ensure_ascii=False).isprintable()
+
+
 def print_data(content: Mapping[str, Any], output_format: str) -> None:
     """Print as json or yaml."""
     if output_format == "json":
-        click.echo(json.dumps(content, indent=2, ensure_ascii=False))
+        click.echo(as_json(content, indent=2))
         return
     import yaml  # noqa: PLC0415 - takes 15 ms
 
-    click.echo(yaml.safe_dump(content, sort_keys=False, allow_unicode=True), nl=False)
+    click.echo(yaml.safe_dump(content, sort_keys=False, allow_unicode=_is_printable(content)), nl=False)
 
 
 def print_record(content: Mapping[str, Any], output_format: str) -> None:
     """Print one record of a stream: a line of JSON, or a YAML document."""
     if output_format == "json":
-        click.echo(json.dumps(content, ensure_ascii=False))
+        click.echo(as_json(content))
     else:
         click.echo("---")
         print_data(content, output_format)

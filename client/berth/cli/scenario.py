@@ -18,6 +18,7 @@ it was made from. The origin keeps the *caveats*, which name what the simulation
 caveats from its application only when it is formatted.
 """
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final, Literal
@@ -187,6 +188,29 @@ class Scenario:
         if not self._has_auto_addition:
             return await self.simulate_once(client, profile)
 
+        report = await self._search(client, profile)
+        for other in await self._with_models_of_remedies(client, profile, report):
+            other_report = await other._search(client, profile)  # noqa: SLF001 - a Scenario too
+            if _added_count(other_report) < _added_count(report):
+                report = other_report
+        return report
+
+    async def _with_models_of_remedies(
+        self, client: Client, profile: str, report: SimulationReport
+    ) -> list["Scenario"]:
+        """Return a scenario for each Node of which `berth why` advises copies, if fewer may do than in `report`.
+
+        `nodes=auto` copies a typical Node, which may be in the wrong rack or lack a label.
+        """
+        automatic = next(addition for addition in self.add if addition.is_auto)
+        if automatic.name or not automatic.is_node or _added_count(report) <= 1:
+            return []
+        fixed = [addition for addition in self.add if not addition.is_auto]
+        advised = await replace(self, remedies=True, is_follow_up=True).simulate_once(client, profile)
+        models = [remedy.like for remedy in advised.answer.remedies if remedy.like]
+        return [replace(self, add=[*fixed, replace(automatic, name=model)], is_follow_up=True) for model in models]
+
+    async def _search(self, client: Client, profile: str) -> SimulationReport:
         async def simulate_adding(auto_count: int) -> SimulationReport:
             return await self.simulate_once(client, profile, auto_count)
 
@@ -296,6 +320,11 @@ class Scenario:
             drain=self.drain,
             without=self.without,
         )
+
+
+def _added_count(report: SimulationReport) -> float:
+    """Return with how many added candidates everything fits, which is infinite if it does not fit."""
+    return sum(added.count for added in report.answer.added) if report.answer.fits else math.inf
 
 
 def _add_caveat(workload: Workload, caveat: str) -> None:

@@ -63,7 +63,12 @@ _skip_option = click.option(
 )
 
 
-@workload.command(epilog=_EXAMPLES, no_args_is_help=False, context_settings={"max_content_width": 100})
+@workload.command(
+    short_help="Report the errors that an API server would return.",
+    epilog=_EXAMPLES,
+    no_args_is_help=False,
+    context_settings={"max_content_width": 100},
+)
 @click.argument("paths", nargs=-1, metavar="[FILE|DIR|-]...")
 @click.option(
     "-f",

@@ -27,10 +27,12 @@ class ItemAnswer:
 
     @property
     def style(self) -> str:
-        """The CSS class of the badge: `bad` if the item would not be placed, `good` if it is placed, else `idle`."""
+        """The CSS class of the badge: only an item that is placed and has no trouble is `good`."""
         if is_negative(self.verdict):
             return "bad"
-        return "good" if self.verdict.code == VERDICT_CODE_PLACED else "idle"
+        if self.verdict.code != VERDICT_CODE_PLACED:
+            return "idle"
+        return "warn" if self.answer.HasField("cause") or self.answer.phase == "Failed" else "good"
 
 
 async def read(client: Client, session: Session, item: Item, profile: str, rows: int) -> ItemAnswer:

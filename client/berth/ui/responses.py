@@ -38,6 +38,7 @@ _TITLE_BY_STATUS: Final = {
 _TITLE_BY_SECTION: Final = {
     "cluster": "Cluster",
     "waiting": "Waiting",
+    "reservations": "Reservations",
     "groups": "Groups",
     "what-if": "What if",
     "decisions": "Decisions",
@@ -123,7 +124,7 @@ def _visible_tabs(source: Source, info: GetServerInfoResponse | None, open_secti
     if info is None or not _has_groups(info):
         hidden_sections.add("groups")
     if not source.is_live:
-        hidden_sections.add("decisions")
+        hidden_sections.update(("reservations", "decisions"))
     hidden_sections.discard(open_section)
     return {section: title for section, title in _TITLE_BY_SECTION.items() if section not in hidden_sections}
 

@@ -23,7 +23,7 @@ from berth.client import Client
 from berth.embedded import EmbeddedError
 from berth.errors import BerthError
 from berth.ui.guard import START, Guard, add_headers
-from berth.ui.pages import cluster, decisions, groups, item, waiting, what_if
+from berth.ui.pages import cluster, decisions, groups, item, reservations, waiting, what_if
 from berth.ui.pages.page import Page, Query
 from berth.ui.rendering import STATIC, stylesheet
 from berth.ui.responses import ShowPage, respond_with_page
@@ -128,6 +128,7 @@ def _add_pages(router: web.UrlDispatcher, source: Source) -> None:
         ("/groups", "groups", groups.show_all),
         ("/{kind:podgroups|compositepodgroups}" + _OBJECT_PATH, "groups", groups.show),
         ("/what-if", "what-if", what_if.show),
+        ("/reservations", "reservations", reservations.show),
         ("/decisions", "decisions", decisions.Decisions().show),
         ("/{path:.*}", _NO_SECTION, _show_not_found),
     ]

@@ -98,7 +98,7 @@ async def _read_tree(source: Source, namespace: str, kind_and_name: groups.Named
         tree.preview = explanation.preview
 
     first_member = next(group_text.members_of(plan), None)
-    if first_member is not None and plan.root.domains:
+    if first_member is not None and plan.root.domains and plan.outcome != pb.GROUP_OUTCOME_SCHEDULED:
         with skip_if_unavailable(tree.notes, "the map"):
             scope = namespace if first_member.kind == "Run" else ""  # Nodes have no namespace
             inventory = await read_inventory(source, first_member.kind, scope)

@@ -11,11 +11,14 @@ from zlib import crc32
 
 from berth import listing
 from berth.cli import columns, pending_text
+from berth.cli.explanation import preview_for_cause
+from berth.cli.explanation_parts import preview_lines
 from berth.cli.failures import skip_if_unavailable
 from berth.ui.outline import Block, outline
 from berth.ui.pages.page import Page, Query, first
 from berth.ui.source import Reading, Source
 from berth.v1 import inspection_service_pb2 as pb
+from berth.v1.resources_pb2 import VERDICT_CODE_PLACED
 
 _ITEMS_IN_OVERVIEW: Final = 5
 """How many items of each cause the overview shows."""
@@ -32,6 +35,11 @@ class Row:
     name: str
     age: str
     entry: pb.PendingItem | None
+
+    @property
+    def position(self) -> int:
+        """The position in the queue, or 0 if it is unknown."""
+        return 0 if self.entry is None else columns.position(self.entry)
 
     @property
     def state(self) -> str:
@@ -51,6 +59,13 @@ class Cause:
     """The facts and remedies that `berth why` prints for the cause, as nested lines of text."""
     rows: list[Row]
     section: str
+
+    @property
+    def style(self) -> str:
+        """The CSS class of the badge, as on the pages of the items."""
+        if self.cause.unschedulable:
+            return "bad"
+        return "warn" if self.cause.example.verdict.code == VERDICT_CODE_PLACED else "idle"
 
 
 class Waiting(NamedTuple):
@@ -101,7 +116,8 @@ async def _read_from_server(source: Source, namespace: str, selector: str, cause
 
     shown_causes = []
     for cause in causes:
-        advice = outline(pending_text.advice(cause, preemption=()))
+        preview = await preview_for_cause(source.client, source.session, cause, profile="")
+        advice = outline(pending_text.advice(cause, preview_lines(preview)))
         rows = _rows_of(cause, ages, queue)
         shown_causes.append(Cause(_key_of(cause), cause, advice, rows, _section_of(cause, answer)))
     return Waiting(answer, shown_causes, notes)
@@ -180,5 +196,8 @@ def _key_of(cause: pb.PendingCause) -> str:
     if cause.unschedulable:
         pool = cause.example.plan.pool
         identity += [pool.namespace, pool.runtime]
+        group = cause.example.plan.unschedulable.group
+        if group:
+            identity += [cause.items[0].namespace, group]
     checksum = crc32(repr(tuple(identity)).encode())
     return f"{checksum:08x}"

@@ -34,7 +34,8 @@ def shell_command_for(program: str) -> str | None:
     """Return how a shell finds `program`, or None if it is not installed. The virtual environment's copy wins."""
     in_venv = Path(sys.executable).parent / program
     on_path = shutil.which(program)
-    if os.access(in_venv, os.X_OK) and on_path != str(in_venv):
+    is_same_program = on_path is not None and Path(on_path).resolve() == in_venv.resolve()  # pipx installs a link
+    if os.access(in_venv, os.X_OK) and not is_same_program:
         # The bare name would not run the virtual environment's copy, so give its path.
         path = os.path.relpath(in_venv) if in_venv.is_relative_to(Path.cwd()) else str(in_venv)
         return shlex.quote(path)

@@ -4,6 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from berth_server.inspection.explain.reason import FitReason
 from berth_server.inspection.explain.wait_cause import WaitCause
 from berth_server.inspection.reports.kueue import ADMISSION_GATE
 from berth_server.kinds.pod.advice import stalls
@@ -32,7 +33,7 @@ def group_by_cause(waiting_items: Sequence[WaitingItem]) -> Iterator[CauseGroup]
         # A caller may have the right to see one pool and not another. So a cause that describes candidates must not
         # span pools.
         scope = waiting.item.pool if waiting.wait.unschedulable else waiting.item.kind
-        groups[scope, waiting.wait.grouping_key].append(waiting)
+        groups[scope, _group_with_own_remedies(waiting), waiting.wait.grouping_key].append(waiting)
     most_urgent = sorted(groups.values(), key=_most_urgent_first)[:MAX_CAUSES]
 
     spare_entries = MAX_CAUSES - len(most_urgent)
@@ -43,6 +44,15 @@ def group_by_cause(waiting_items: Sequence[WaitingItem]) -> Iterator[CauseGroup]
             yield from parts
         else:
             yield group
+
+
+def _group_with_own_remedies(waiting: WaitingItem) -> tuple[str, str] | None:
+    """A gang of three needs three Nodes where a lone Pod needs one, so the two share no entry."""
+    item, wait = waiting
+    is_cause_of_whole_tree = FitReason.MEMBER_OF_GROUP.value in wait.reasons  # then the summary names the tree
+    if item.group and wait.unschedulable and not is_cause_of_whole_tree:
+        return item.namespace, item.group
+    return None
 
 
 def _most_urgent_first(group: CauseGroup) -> tuple[bool, bool, int]:

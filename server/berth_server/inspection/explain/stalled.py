@@ -21,6 +21,8 @@ from berth_server.objects.advice import REFUSED, Cause, MissingReplicas
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.steps import ShortSteps
+from berth_server.objects.template import no_complaint
+from berth_server.objects.updates import read_update_policy
 from berth_server.objects.workload import top_owner
 from berth_server.placement.context.reader import Reader
 
@@ -111,10 +113,35 @@ def _describe_controllers(reader: Reader, controllers: Sequence[Related]) -> lis
         uncreated_count = replicas.wanted - replicas.created
         entries.append(
             Stalled(
-                controller.namespace, kind, name, cause, missing=uncreated_count, wanted=replicas.wanted, lack=replicas
+                controller.namespace,
+                kind,
+                name,
+                _cause_of_taken_name(reader, controller) or cause,
+                missing=uncreated_count,
+                wanted=replicas.wanted,
+                lack=replicas,
             )
         )
     return entries
+
+
+def _cause_of_taken_name(reader: Reader, controller: Related) -> Cause | None:
+    """Return a cause if a foreign Pod has the name of a StatefulSet's next Pod. The controller reports that nowhere."""
+    if controller.kind != "StatefulSet" or not controller.controller:
+        return None
+    stored = msgspec.json.decode(controller.controller, type=StoredController)
+    first_ordinal = read_update_policy(stored.manifest(controller.namespace), "", no_complaint).first_ordinal
+    for ordinal in range(first_ordinal, first_ordinal + stored.replicas):
+        name = f"{controller.name}-{ordinal}"
+        uid = reader.state.item_uids.get((POD, controller.namespace, name))
+        if uid is None:  # this name is free, so the controller has another problem
+            return None
+        if f"StatefulSet/{controller.name}" not in reader.state.items[uid].owners:
+            fact = (
+                f"Delete Pod {name} or, if it has no other controller, give it the labels that the StatefulSet selects."
+            )
+            return Cause(NOT_CREATED, f"the name {name} is taken by a Pod that the StatefulSet does not own", [fact])
+    return None
 
 
 def _pod_of_requested_daemon_set(reader: Reader, request: ExplainPendingRequest) -> Item | None:

@@ -165,6 +165,10 @@ def _construct_record(record: Record, values: dict[str, Any]) -> Any:
     if unknown_names:
         raise UnknownNameError("field", f"{record.name}.{min(unknown_names)}")
 
+    for name, value in values.items():
+        if not isinstance(value, record.types[name]):
+            raise TypeError(f"{record.name}.{name} has a value of the wrong type")
+
     arguments = {fields[name].attribute: value for name, value in values.items()}
     try:
         return record.cls(**arguments)

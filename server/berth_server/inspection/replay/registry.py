@@ -4,11 +4,14 @@ The format's names are fixed, so that classes can move and be renamed. `app.dump
 """
 
 import dataclasses
+import inspect
+from collections import ChainMap
 from collections.abc import Mapping
 from dataclasses import MISSING
 from enum import Enum
 from functools import cached_property
-from typing import Any
+from types import UnionType
+from typing import Any, get_args, get_origin
 
 import msgspec
 
@@ -57,6 +60,12 @@ class Record:
         return by_stored_name
 
     @cached_property
+    def types(self) -> dict[str, tuple[type, ...]]:
+        """The classes that the value of each field may have, by the field's name in the format."""
+        annotations = ChainMap(*map(inspect.get_annotations, self.cls.__mro__))
+        return {name: _classes_of(annotations.get(field.attribute)) for name, field in self.fields.items()}
+
+    @cached_property
     def names(self) -> dict[str, str]:
         """The format's name for each attribute."""
         return {declared.attribute: name for name, declared in self.fields.items()}
@@ -83,6 +92,16 @@ def _fields_of_class(cls: Any) -> list[Field]:
         return [Field(declared.name, _default_of(declared, MISSING), declared.metadata) for declared in init_fields]
     # It is a named tuple.
     return [Field(name, cls._field_defaults.get(name, MISSING)) for name in cls._fields]
+
+
+def _classes_of(annotation: Any) -> tuple[type, ...]:
+    """Return the classes for `isinstance`. The elements of a container are not checked."""
+    if isinstance(annotation, UnionType):
+        return tuple(cls for option in get_args(annotation) for cls in _classes_of(option))
+    if annotation is float:
+        return float, int  # a tool such as jq writes 1.0 as 1
+    cls = get_origin(annotation) or annotation
+    return (cls,) if isinstance(cls, type) and cls is not Any else (object,)
 
 
 def _default_of(declared: Any, unset: object) -> object:

@@ -51,7 +51,7 @@ class NamedWorkload:
 
         With `has_cause`, the answer says already why the workload lacks Pods, so the facts do not repeat that.
         """
-        facts = [*self._facts(), *self._quote_condition("Progressing", "False")]
+        facts = [*self._facts(), *self._advice_on_quota(), *self._quote_condition("Progressing", "False")]
         if not has_cause:
             facts += self._quote_condition("ReplicaFailure", "True")
         # The cause in the answer for a CronJob is that of one of its Jobs.
@@ -123,6 +123,14 @@ class NamedWorkload:
                 yield f"Its rollingUpdate.partition is {policy.partition}, so the Pods below that are not updated."
             if policy.strategy is Strategy.ON_DELETE:
                 yield "Its updateStrategy is OnDelete, so a Pod is updated only when it is deleted."
+
+    def _advice_on_quota(self) -> Iterator[str]:
+        """Explain a Deployment that is ready and yet lacks Pods, because a quota has no room for its surge."""
+        failure = self._stored.condition("ReplicaFailure")
+        has_old_pods = self._kind == "Deployment" and self._pods.ready > self._pods.updated
+        if has_old_pods and failure and "exceeded quota" in (failure.message or ""):
+            yield "Its old Pods still run, and a quota has no room for the next Pod of its rollout."
+            yield "Raise the quota, or raise maxUnavailable so that an old Pod frees its share first."
 
     def _quote_condition(self, name: str, status: str) -> Iterator[str]:
         """Yield a sentence that quotes the condition `name`, if it has this status."""

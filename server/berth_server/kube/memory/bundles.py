@@ -34,8 +34,8 @@ from berth_server.kube.memory.unpack import Unpacker
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.frozen import Frozen
 
-_DUMP: Final = re.compile(rb'\s*\{\s*"berthDump"')
-"""The start of a file from `berth dump`."""
+_DUMP: Final = re.compile(rb'\s*\{\s*"(?:berthDump|assumed|header|shared)"')
+"""The start of a file from `berth dump`, also after a tool such as `jq -S` has reordered its keys."""
 _MAX_NAMES_IN_NOTE: Final = 3
 _PROGRESS_EVERY: Final = 1000
 """The number of objects between two lines of progress."""

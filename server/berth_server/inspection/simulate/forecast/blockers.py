@@ -17,7 +17,9 @@ from berth_server.inspection.simulate.forecast.new_nodes import NO_ZONE, zones_f
 from berth_server.inspection.simulate.forecast.participant import UNKNOWN_ROW, Participant, exists_in_cluster
 from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
 from berth_server.inspection.simulate.forecast.survey import Survey
-from berth_server.kinds.pod.advice.rejections import OF_CLAIMS, VOLUME_REACH
+from berth_server.kinds.pod.advice.new_tolerations import propose_tolerations
+from berth_server.kinds.pod.advice.proposals import nodes_to_uncordon
+from berth_server.kinds.pod.advice.rejections import OF_CLAIMS, VOLUME_REACH, NodeRejections
 from berth_server.kinds.pod.controllers.base import OwnedPod
 from berth_server.kinds.pod.controllers.eviction import BudgetModel
 from berth_server.kinds.pod.controllers.stateful_set import StatefulSetModel
@@ -110,19 +112,38 @@ def _of_pending_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
 
     owner = rehearsal.owner_of(pod)
     verdict = with_why_pending(rehearsal, owner.result, [pod]).last  # the verdict on this Pod
-    if verdict.reason in OF_CLAIMS:  # a problem of a claim, such as ClaimNotFound, for which no Node would help
-        return StepForecast(Completion.STUCK, verdict, _fix_for_claim(rehearsal.survey, pod.item, verdict))
     if pod.item.kind != POD:  # a Run
         return StepForecast(Completion.STUCK, verdict, "add a Runtime Pod that it fits on, or lower its requests")
+
+    # The verdict has only the first rejection of each Node, which often hides the one that matters.
+    cycle = rehearsal.survey.placer.evaluation(pod.item).cycle
+    rejections = NodeRejections(cycle, cycle.verdicts())
+    if fix := _fix_for_claims(rejections):  # no Node would help
+        return StepForecast(Completion.STUCK, verdict, fix)
     if owner.daemon_row(pod) is not None:  # a DaemonSet's Pod can use no other Node
         return StepForecast(Completion.STUCK, verdict, f"make room on the Pod's own Node, or {_ADVICE_TO_RELAX}")
-    return _with_advice_on_new_node(verdict, _zones_that_help(rehearsal.survey, owner, pod, verdict))
+    is_update = owner.result.step.update is not None  # a drain cordons on purpose
+    if is_update and nodes_to_uncordon(rejections):
+        return StepForecast(Completion.STUCK, verdict, "uncordon a Node; only a cordon keeps the Pod from one")
+    return _with_advice_on_new_node(verdict, _zones_that_help(rehearsal.survey, owner, pod, verdict), rejections)
 
 
-def _fix_for_claim(survey: Survey, pod: Item, verdict: Verdict) -> str:
-    if problem := claim_with_missing_class(pod, survey.fork.view(pod)):
+def _fix_for_claims(rejections: NodeRejections) -> str:
+    if problem := claim_with_missing_class(rejections.item, rejections.view):
         return f"{problem}; create that class, or name another"
-    return f"the Pod needs {REMEDIES[verdict.reason]}"
+    for reason in OF_CLAIMS:
+        if rejections.rejected_for([reason]).any():
+            return f"the Pod needs {REMEDIES[reason]}"
+    return ""
+
+
+def _fix_without_new_node(rejections: NodeRejections) -> str:
+    if any(propose_tolerations(rejections)):
+        return "give the Pod a toleration for the taint that keeps it from a Node"
+    for reason in VOLUME_REACH:
+        if (rejections.rejected_for([reason]) & ~rejections.rejected_for_other_than(VOLUME_REACH)).any():
+            return f"the Pod needs {REMEDIES[reason]}"
+    return _ADVICE_TO_RELAX
 
 
 def _zones_that_help(survey: Survey, owner: Participant, pod: OwnedPod, verdict: Verdict) -> set[str]:
@@ -133,11 +154,11 @@ def _zones_that_help(survey: Survey, owner: Participant, pod: OwnedPod, verdict:
     return survey.helpful_zones[cache_key]
 
 
-def _with_advice_on_new_node(verdict: Verdict, zones: set[str]) -> StepForecast:
+def _with_advice_on_new_node(verdict: Verdict, zones: set[str], rejections: NodeRejections) -> StepForecast:
     """Explain a Pod that fits nowhere. Advise a new Node only if there are `zones` in which that would help."""
     if not zones:
         is_tied_by_volume = verdict.reason in VOLUME_REACH
-        fix = f"the Pod needs {REMEDIES[verdict.reason]}" if is_tied_by_volume else _ADVICE_TO_RELAX
+        fix = f"the Pod needs {REMEDIES[verdict.reason]}" if is_tied_by_volume else _fix_without_new_node(rejections)
         return StepForecast(Completion.STUCK, verdict, f"{fix}; one more Node like the present ones would not help")
     anywhere = f"add a Node that the Pod fits on, or {_ADVICE_TO_RELAX}"
     in_zone = f"add a Node in zone {join_first_few(sorted(zones), ' or ')}, or {_ADVICE_TO_RELAX}"

@@ -5,6 +5,7 @@ here get the example as its `row`.
 """
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
@@ -174,6 +175,15 @@ def _describe_spread(rejections: NodeRejections) -> Iterator[str]:
         if len(pods_by_domain) < spread.min_domains:
             sentence += f" minDomains is {spread.min_domains}."
         yield sentence
+
+        untainted_domains = domain_counts(replace(spread, honors_taints=True), rejections.item, rejections.view)
+        lowest_untainted = min(untainted_domains.values(), default=0)
+        too_empty = [domain for count, domain in emptiest_first if count < lowest_untainted]
+        if too_empty and len(untainted_domains) >= spread.min_domains:
+            yield (
+                f"The tainted Nodes of {join_first_few(too_empty)} count too, although the Pod cannot use them."
+                " `nodeTaintsPolicy: Honor` in the constraint leaves them out."
+            )
 
 
 def _other_obstacles(rejections: NodeRejections, cause_reason: str, row: int) -> Iterator[str]:

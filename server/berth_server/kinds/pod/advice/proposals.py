@@ -37,20 +37,27 @@ def ladders(shortage: Shortage) -> Iterator[Ladder]:
 
 def _propose_nodes_back_in_service(rejections: NodeRejections) -> Iterator[Ladder]:
     """Propose to uncordon, and to repair, the Nodes that nothing else keeps the Pod from."""
-    # Spreading may reject a Node only for now, until other Pods of the request are placed.
-    is_otherwise_fine = ~rejections.rejected_for_other_than([CORDON, TAINT, "TopologySpread"])
-    # No repair removes a LASTING taint, which a whole node group has, or the temporary taint of a transition.
-    is_otherwise_fine &= ~rejections.tainted(*LASTING, TaintRole.TRANSITION)
-    is_otherwise_fine &= ~rejections.starting  # a new Node gets ready by itself
+    cordoned_nodes = nodes_to_uncordon(rejections)
+    if cordoned_nodes:
+        yield Ladder(cordoned_nodes, _propose_uncordon, is_set=True)  # any subset of the Nodes may do
 
-    is_only_cordoned = rejections.cordoned() & ~rejections.unhealthy
-    nodes_to_uncordon = _nodes_in(rejections, is_only_cordoned & is_otherwise_fine)
-    if nodes_to_uncordon:
-        yield Ladder(nodes_to_uncordon, _propose_uncordon, is_set=True)  # any subset of the Nodes may do
-
-    nodes_to_repair = _nodes_in(rejections, rejections.unhealthy & is_otherwise_fine)
+    nodes_to_repair = _nodes_in(rejections, rejections.unhealthy & _usable_once_in_service(rejections))
     if nodes_to_repair:
         yield Ladder(nodes_to_repair, _propose_repair, is_set=True)
+
+
+def nodes_to_uncordon(rejections: NodeRejections) -> list[Candidate]:
+    """Return the healthy Nodes that only a cordon keeps the Pod from."""
+    return _nodes_in(rejections, rejections.cordoned() & ~rejections.unhealthy & _usable_once_in_service(rejections))
+
+
+def _usable_once_in_service(rejections: NodeRejections) -> Mask:
+    # Spreading may reject a Node only for now, until other Pods of the request are placed.
+    is_usable = ~rejections.rejected_for_other_than([CORDON, TAINT, "TopologySpread"])
+    # No repair removes a LASTING taint, which a whole node group has, or the temporary taint of a transition.
+    is_usable &= ~rejections.tainted(*LASTING, TaintRole.TRANSITION)
+    is_usable &= ~rejections.starting  # a new Node gets ready by itself
+    return is_usable
 
 
 def _nodes_in(rejections: NodeRejections, mask: Mask) -> list[Candidate]:

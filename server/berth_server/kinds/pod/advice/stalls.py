@@ -112,7 +112,9 @@ def _cause_of_missing_pods(controller: Related, policies: Policies) -> Cause:
     )
     command = f"kubectl describe {controller.kind.lower()}/{controller.name} -n {controller.namespace}"
     return Cause(
-        missing.reason, clause, [*_describe_quota_usage(quotas), f"`{command}` shows the refusals of the API server."]
+        missing.reason,
+        clause,
+        [*_describe_quota_usage(quotas), f"If the API server refuses them, `{command}` shows why."],
     )
 
 
