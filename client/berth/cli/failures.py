@@ -98,7 +98,7 @@ def input_too_large(error: "BerthError") -> CliError | None:
         return CliError(
             f"{names}: the manifests exceed the {int(size[1]) // 2**20} MiB of one request; give fewer or smaller ones"
         )
-    if count := re.search(r"must have \d+ to (\d+) entries, not (\d+)", error.message):
+    if count := re.search(r"must have (?:\d+ to|at most) (\d+) entries, not (\d+)", error.message):
         return CliError(f"{names}: {count[2]} objects exceed the {count[1]} of one request; give fewer at a time")
     return None
 

@@ -7,6 +7,7 @@ It refuses a document that nests too deeply, or whose aliases (`*name`) would ex
 two limits: a fixed one for each document, and an `AliasBudget` that all documents of a source share.
 """
 
+import re
 from typing import Any, Final, NamedTuple
 
 import yaml
@@ -29,6 +30,8 @@ from berth.manifests.yaml_size import ExpandedSize, ExpandedSizeCounter
 MAX_DEPTH: Final = 500
 """The maximum nesting of mappings and lists. Code that walks the result may recurse this deep."""
 
+_TEMPLATE_ACTION: Final = re.compile(r"""[^"'#]*\{\{-? *(?:[.$/]|[a-zA-Z]+ )""")
+"""Matches a line with an action of a Go template outside quotes, such as `name: {{ .Release.Name }}`."""
 _MAX_VALUES_FROM_ALIASES: Final = 400_000
 """The most values that aliases may add to one document."""
 _CHARACTERS_PER_SHORT_VALUE: Final = 4
@@ -56,6 +59,17 @@ def yaml_value(text: str, aliases: AliasBudget | None = None, *, unique_keys: bo
     """
     budget = aliases or AliasBudget()
     budget.grow_with(text)
+    try:
+        return _read_document(text, budget, unique_keys=unique_keys)
+    except UnreadableError as error:
+        # The parser notices the braces of a template in their own line, or in the next.
+        nearby_lines = text.split("\n")[max(error.line - 2, 0) : error.line]
+        if any(_TEMPLATE_ACTION.match(line) for line in nearby_lines):
+            raise UnreadableError(error.line, "this is a template; render it first, as with `helm template`") from None
+        raise
+
+
+def _read_document(text: str, budget: AliasBudget, *, unique_keys: bool) -> Any:
     try:
         return _YamlDocumentReader(text, budget, unique_keys=unique_keys).read_document()
     except yaml.MarkedYAMLError as error:

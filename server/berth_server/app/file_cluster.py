@@ -11,6 +11,7 @@ from berth_server.app.cluster_access import Background, ClusterAccess
 from berth_server.app.demo.kubelet import Kubelet
 from berth_server.app.demo.play import Play
 from berth_server.config.settings import Settings
+from berth_server.kinds.pod.simulation.admission.handwritten import HandwrittenDefaults
 from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.lookup import FileLookup
 from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
@@ -51,7 +52,13 @@ def access_file_cluster(settings: Settings, scheme: Scheme, clock: Clock, log: L
 def _load_files(settings: Settings, scheme: Scheme, log: Log) -> LoadedCluster:
     as_of = settings.as_of or ""
     as_of_text = as_of if isinstance(as_of, str) else format_time(as_of)
-    loaded = load_cluster(settings.cluster, scheme, as_of=as_of_text, reporter=LoadReporter(note=log.warning))
+    loaded = load_cluster(
+        settings.cluster,
+        scheme,
+        as_of=as_of_text,
+        reporter=LoadReporter(note=log.warning),
+        defaults=HandwrittenDefaults,
+    )
     if settings.play is None:
         return loaded
     # `--play` runs in real time. Shift all timestamps by the same amount, so that stale heartbeats stay stale.

@@ -99,3 +99,25 @@ def test_only_changed_custom_resources_count(is_unchanged, want):
 def test_it_needs_a_real_cluster(flag):
     result = berth("simulate", flag, "-f", "-", "--cluster", "cluster.json")
     assert (result.exit_code, f"{flag} needs" in result.stderr) == (2, True)
+
+
+LAST_LINES = {
+    "harmless": (TriedObject(release(cpu="1", name="new")), 0, "1 of 1 workload fits"),
+    "no-workload": (TriedObject(WIDGET, is_unchanged=True), 0, "The upgrade changes no workload"),
+    "refused": (TriedObject(WIDGET, refusal="no"), 3, "The upgrade would fail: Widget widget is refused"),
+    "too-large": (TriedObject(release(cpu="9")), 3, "The upgrade would fail: Deployment ns/w "),
+    "doubt": (TriedObject(release(cpu="1"), doubt="a doubt"), 4, "Not certain: Deployment w: a doubt"),
+}
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(("tried", "want_code", "want_start"), LAST_LINES.values(), ids=LAST_LINES)
+def test_the_last_line_agrees_with_the_exit_code(tmp_path, monkeypatch, tried, want_code, want_start):
+    monkeypatch.setattr(helm_upgrade, "try_release", AsyncMock(return_value=[tried]))
+    read = helm_upgrade.read
+    monkeypatch.setattr(helm_upgrade, "read", lambda _, *rest, force: read(Mock(), *rest, force=force))
+    printed = json.dumps({"name": "r", "namespace": "ns", "version": 2})
+    cluster = Cluster(tmp_path, node_json("n1", cpu="4"))
+    result = cluster.ask("simulate", "--helm", "--exit-code", "--strict", "-f", "-", text=printed)
+    assert result.exit_code == want_code
+    assert result.stdout.splitlines()[-1].startswith(want_start)

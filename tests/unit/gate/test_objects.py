@@ -227,3 +227,9 @@ async def test_a_new_node_port_outside_the_usual_range_is_in_doubt(upgrade, old,
     before, after = (thing("Service", spec={"ports": [{"nodePort": port}]}) for port in (old, new))
     (tried,) = await upgrade([before], [after])
     assert ("nodePort" in tried.doubt) == want_doubt
+
+
+async def test_a_node_port_that_the_api_server_fills_in_is_no_finding():
+    stored = Response(201, msgspec.json.encode(thing("Service", spec={"ports": [{"nodePort": 32768}]})))
+    (tried,) = await HelmCluster(answer=lambda _: stored).upgrade(revision(2, [thing("Service")]))
+    assert not tried.doubt

@@ -11,6 +11,7 @@ from testkit.fakes.helm import HelmCluster, app, failure, refusing, revision, th
 
 SECURITY = 'pods "web-x" is forbidden: violates PodSecurity "baseline:latest": hostPort'
 POLICY = "ValidatingAdmissionPolicy 'guard' with binding 'all' denied request"
+WEBHOOK = 'admission webhook "a.b" denied the request'
 PODS = {"apiGroups": [""], "resources": ["pods"]}
 GUARD = thing("ValidatingAdmissionPolicy", "guard", spec={"matchConstraints": {"resourceRules": [PODS]}})
 RANGE = thing("LimitRange", spec={"limits": []})
@@ -59,6 +60,10 @@ REFUSALS = {
     "limit-changes": ("maximum cpu usage per Container is 1", [RANGE], [thing("LimitRange")], "note"),
     "limit-lifts-no-policy": (POLICY, [RANGE], [], "refusal"),
     "rollout-frees-quota": ('pods "web-x" is forbidden: exceeded quota: team', [], [], "note"),
+    "quota-of-many-namespaces": ('pods "web-x" is forbidden: exceeded quota: tenant', [], [], "doubt"),
+    "quota-without-status": ('pods "web-x" is forbidden: status unknown for quota: team', [], [], "doubt"),
+    "webhook-speaks-of-quota": (f"{WEBHOOK}: it is forbidden: exceeded quota: team", [], [], "refusal"),
+    "webhook-speaks-of-limits": (f"{WEBHOOK}: cpu must be less than 1", [RANGE], [], "refusal"),
     "no-right": ('User "ci" cannot create resource "pods" in API group ""', [], [], "doubt"),
 }
 
@@ -224,3 +229,31 @@ async def test_only_the_secret_of_the_last_revision_is_read():
     await cluster.upgrade(revision(2, [app(main={"envFrom": [{"secretRef": {"name": "login"}}]})]))
     read = [path for path in cluster.read_in_full if "secret" in path.lower()]
     assert read == ["/api/v1/namespaces/ns/secrets/sh.helm.release.v1.r.v1"]
+
+
+@pytest.mark.parametrize("needs_owner", [False, True], ids=["any-pod", "no-bare-pods"])
+@pytest.mark.parametrize("is_new", [False, True], ids=["updated", "new"])
+@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet", "CronJob"])
+async def test_a_webhook_finds_the_pod_s_owner(kind, is_new, needs_owner):
+    old = [] if is_new else [app(kind, "old")]
+    replica_set = put(thing("ReplicaSet", "web-1"), ("metadata", "ownerReferences"), [{}])
+    existing = [(one["kind"], one["metadata"]["name"]) for one in (*old, replica_set, ACCOUNT)]
+
+    def answer(body):
+        owners = [(one["kind"], one["name"]) for one in body["metadata"].get("ownerReferences", ())]
+        if owners and owners[0] not in existing:
+            return failure(WEBHOOK)
+        return refusing(POLICY)(body) if needs_owner and not owners else None
+
+    cluster = HelmCluster(old, answer=answer, listed={"ReplicaSet": [replica_set], "ServiceAccount": [ACCOUNT]})
+    assert verdict(await cluster.upgrade(revision(2, [app(kind)]))) == "passes"
+
+
+async def test_a_stateful_pod_is_admitted_under_its_name_and_comes_back_under_a_free_one():
+    def answer(body):
+        return failure("already exists", 409) if body["metadata"]["name"] in ("web-0", "web-1") else None
+
+    cluster = HelmCluster([app("StatefulSet", "old", replicas=2)], answer=answer)
+    (tried,) = await cluster.upgrade(revision(2, [app("StatefulSet", replicas=2)]))
+    assert [pod["metadata"]["name"] for pod in cluster.pods] == ["web-0", "web-2"]
+    assert admitted_spec(tried.body)

@@ -37,6 +37,7 @@ SAYS = {
     "/podgroups/lab/solver": ("rack-a1 3 of 4", "needs 8 gpu, has 6 free", "Nearest domains"),
     "/what-if": ("Would it fit?",),
     "/what-if?drain=worker-1": ("worker-1 2/4 Drained", "+1"),
+    "/reservations": ("No reservations",),
     "/decisions": ("Only a running Berth server makes decisions",),
 }
 
@@ -207,3 +208,10 @@ async def test_other_methods_are_refused(serve, method):
     site = await serve()
     async with site.http.request(method, site.url.with_query(None)) as response:
         assert response.status == 405
+
+
+@pytest.mark.costly
+async def test_a_reservation_is_listed(serve):
+    site = await serve()
+    await site.source.client.plan(pod("web-1", namespace="shop"), reserve=True)
+    assert re.search(r"shop/ web-1 Pod worker-4 Held \S+ \d+s", await site.text("/reservations"))

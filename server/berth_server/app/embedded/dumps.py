@@ -207,7 +207,7 @@ def _failing_with_start_error(source: str) -> Iterator[None]:
         raise StartError(f"{name}: {OUT_OF_MEMORY}") from None
     except (DumpError, ConfigError, PlacementError, CustomPluginError) as error:
         raise StartError(f"{name}: {error}") from None
-    except (AttributeError, LookupError, TypeError, ValueError, PluginError) as error:
+    except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError, PluginError) as error:
         # Decoding checks neither the elements of lists nor that records agree, so a bad dump can raise any of these.
         raise StartError(f"{name}: the dump is inconsistent ({error!r}); was it edited?") from error
 

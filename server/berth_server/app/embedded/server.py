@@ -26,6 +26,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.inspection.explain.reason import QueueSource
 from berth_server.kinds.pod.model.node import NODES, facts_of
 from berth_server.kinds.pod.model.requests import INVALID_RESOURCES
+from berth_server.kinds.pod.simulation.admission.handwritten import HandwrittenDefaults
 from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.errors import IsDumpError, ManifestError
 from berth_server.kube.memory.lookup import FileLookup
@@ -172,7 +173,7 @@ def _build_from_files(
     scheme = Scheme(kinds.followed, kinds.decoder)
 
     try:
-        loaded = load_cluster(sources[0], scheme, *sources[1:], reporter=reporter)
+        loaded = load_cluster(sources[0], scheme, *sources[1:], reporter=reporter, defaults=HandwrittenDefaults)
     except IsDumpError as error:  # the file is no manifest, but the output of `berth dump`
         if driver:
             raise StartError(f"{sources[0]}: a dump is read-only; serve it without a driver") from None

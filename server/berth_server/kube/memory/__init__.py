@@ -18,7 +18,7 @@ Loading files:
 - `manifest_object`: an object as it was read. `verbatim` keeps it as the bytes of its file.
 - `merging`: keeps one copy of each object.
 - `cluster_time`: chooses the cluster's current time.
-- `completion`: fills in priorities, UIDs and creation times.
+- `completion`: fills in defaults, priorities, UIDs and creation times.
 - `stamps`: shifts all timestamps to the present, for `--play`.
 - `errors`: the errors of loading.
 """

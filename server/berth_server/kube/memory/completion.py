@@ -1,12 +1,14 @@
-"""Fills in what an API server would have set in a hand-written manifest: its UID, creation time and priority.
+"""Fills in what an API server would have set in a hand-written manifest: its UID, creation time and defaults.
 
 An object with a resourceVersion was exported from a cluster, so admission has already set its priority.
 """
 
 import uuid
-from collections.abc import Callable, Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
+import msgspec
 from msgspec import structs
 
 from berth_server.kube.memory.manifest_object import JSON, ManifestObject
@@ -17,6 +19,11 @@ from berth_server.objects.priority_classes import PriorityClasses
 _UIDS: Final = uuid.uuid5(uuid.NAMESPACE_DNS, "berth.dev")
 """The UUIDv5 namespace of generated UIDs. Never change it: a file must always yield the same UIDs."""
 _WITH_PRIORITY: Final = ("Pod", POD_GROUP, COMPOSITE_POD_GROUP)
+_ObjectsOf = Callable[[str, str], Mapping[str, JSON]]
+"""Returns the objects of a kind and a namespace, by name."""
+_Complete = Callable[[str, str, bytes], JSON | None]
+"""Takes an object's kind, namespace and JSON. Returns the object with its defaults, or None if it lacks none."""
+DefaultsFactory = Callable[[_ObjectsOf], _Complete]
 
 
 def complete_for_store(manifest: ManifestObject, default_time: str) -> JSON | Verbatim:
@@ -50,6 +57,24 @@ def check_unique_uids(objects: Iterable[ManifestObject]) -> None:
 
 def _own_or_generated_uid(manifest: ManifestObject) -> str:
     return manifest.uid or str(uuid.uuid5(_UIDS, f"{manifest.kind}/{manifest.namespace}/{manifest.name}"))
+
+
+def with_defaults(objects: list[ManifestObject], defaults: DefaultsFactory) -> Iterator[ManifestObject]:
+    """Yield the objects, with the defaults of those that no API server has stored."""
+    by_scope: defaultdict[tuple[str, str], list[ManifestObject]] = defaultdict(list)
+    for manifest in objects:
+        by_scope[manifest.kind, manifest.namespace].append(manifest)
+    complete = defaults(lambda kind, namespace: {each.name: each.whole() for each in by_scope[kind, namespace]})
+
+    for manifest in objects:
+        completed = None if manifest.version else complete(manifest.kind, manifest.namespace, manifest.source())
+        if completed is None:
+            yield manifest
+        elif isinstance(manifest.raw, Verbatim):
+            source = msgspec.Raw(msgspec.json.encode(completed))
+            yield structs.replace(manifest, raw=structs.replace(manifest.raw, source=source, decoded=None))
+        else:
+            yield structs.replace(manifest, raw=completed)
 
 
 def with_priorities(objects: list[ManifestObject], note: Callable[[str], None]) -> Iterator[ManifestObject]:

@@ -36,6 +36,10 @@ class ManifestObject(msgspec.Struct, frozen=True, gc=False):
         """Return the object as decoded JSON."""
         return self.raw.whole() if isinstance(self.raw, Verbatim) else self.raw
 
+    def source(self) -> bytes:
+        """Return the JSON as it was read, which is cheap to search."""
+        return bytes(self.raw.source) if isinstance(self.raw, Verbatim) else msgspec.json.encode(self.raw)
+
     def resource(self, scheme: Scheme) -> Resource | None:
         """Return the decoded object, or None for a kind that Berth does not decode."""
         if self.kind not in scheme.decoder:

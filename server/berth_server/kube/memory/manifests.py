@@ -4,7 +4,7 @@ It loads all objects that Berth needs or fails, because a skipped object would c
 
 1. Read the files, and keep one copy of each object.
 2. Choose the cluster's current time. By default the clock is stopped at a time taken from the manifests.
-3. Fill in what an API server would have set: priorities, UIDs and creation times.
+3. Fill in what an API server would have set: defaults, priorities, UIDs and creation times.
 4. Warn of likely mistakes, such as an export of Nodes without their Pods.
 
 Specs are not validated here, and the store assigns new resource versions.
@@ -16,13 +16,17 @@ from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from typing import BinaryIO, Final
 
-import msgspec
-
 from berth.manifests.faults import FileWarning, shown
 from berth.manifests.quantities import RESOURCE_LISTS, doubtful_quantities
 from berth_server.kube.memory.bundles import BundleReader, LoadReporter
 from berth_server.kube.memory.cluster_time import infer_time, parse_as_of
-from berth_server.kube.memory.completion import check_unique_uids, complete_for_store, with_priorities
+from berth_server.kube.memory.completion import (
+    DefaultsFactory,
+    check_unique_uids,
+    complete_for_store,
+    with_defaults,
+    with_priorities,
+)
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifest_object import JSON, ManifestObject
 from berth_server.kube.memory.merging import merge_files
@@ -71,12 +75,13 @@ def load_cluster(
     now: datetime | None = None,
     stdin: BinaryIO | None = None,
     reporter: LoadReporter | None = None,
+    defaults: DefaultsFactory | None = None,
 ) -> LoadedCluster:
     """Load a file, a folder, an archive or stdin (`-`), and `more` of them. Raises ManifestError.
 
     `as_of` sets the cluster's current time: an RFC 3339 time or "now". If it is empty, the first of these that exists
     is used: the newest heartbeat, the newest creationTimestamp, `now`. `now` defaults to the system time, and `stdin`
-    to standard input.
+    to standard input. `defaults` knows what an API server fills into the objects of each kind.
     """
     now = now or datetime.now(UTC)
     given_time = parse_as_of(as_of, now) if as_of else None
@@ -92,7 +97,8 @@ def load_cluster(
     cluster_time = given_time or infer_time(manifests, now)
 
     default_creation_time = format_time(cluster_time.instant)
-    prioritized = with_priorities(manifests, reporter.note)
+    defaulted = list(with_defaults(manifests, defaults)) if defaults else manifests
+    prioritized = with_priorities(defaulted, reporter.note)
     objects = [complete_for_store(manifest, default_creation_time) for manifest in prioritized]
     check_unique_uids(manifest for manifest in manifests if manifest.kind in scheme.followed)
 
@@ -118,9 +124,7 @@ def _warn_of_first_doubtful_quantity(objects: Iterable[ManifestObject], reporter
             continue
 
         # Most objects repeat the quantities of an earlier object, and so need not be decoded.
-        raw = manifest.raw
-        encoded = raw.source if isinstance(raw, Verbatim) else msgspec.json.encode(raw)
-        resource_lists = _RESOURCE_LIST.findall(encoded)
+        resource_lists = _RESOURCE_LIST.findall(manifest.source())
         if checked_lists.issuperset(resource_lists):
             continue
         checked_lists.update(resource_lists)

@@ -20,7 +20,7 @@ from typing import Final
 from berth_server.kinds.pod.model.finalizers import deletion_of
 from berth_server.kinds.pod.model.limit_ranger import LIMIT_RANGER, defaulted_resources
 from berth_server.kinds.pod.model.node_selectors import parse_int64
-from berth_server.kinds.pod.model.objects import RESIZE_PENDING, PodCondition, PodStatus
+from berth_server.kinds.pod.model.objects import RESIZE_PENDING, PodCondition, PodSpec, PodStatus
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.readiness import obstacles_of, restarts_of
 from berth_server.kinds.pod.model.reports import Stall, shortened
@@ -96,7 +96,9 @@ def tolerations_of(item: Item) -> tuple[Toleration, ...]:
     return (*stated, IGNORES_PREEMPTING) if routing_of(item).is_ours else stated
 
 
-def build_routing(needs: PodNeeds, metadata: PodMeta, status: PodStatus, schedulers: Container[str]) -> Routing:
+def build_routing(
+    needs: PodNeeds, metadata: PodMeta, spec: PodSpec | None, status: PodStatus, schedulers: Container[str]
+) -> Routing:
     """Read the Routing of a Pod. `schedulers` are the scheduler names of this server."""
     is_runtime = bool((metadata.labels or {}).get(RUNTIME_LABEL))
     is_ours = needs.scheduler_name in schedulers
@@ -105,7 +107,7 @@ def build_routing(needs: PodNeeds, metadata: PodMeta, status: PodStatus, schedul
     # The Pod's own status has a reason, such as OutOfcpu, only if the failure is not that of a container.
     if status.phase == "Failed" and status.reason and status.reason != "DeadlineExceeded":
         routing = replace(routing, failed_by_node=True)
-    routing = _with_troubles(routing, metadata, status)
+    routing = _with_troubles(routing, metadata, spec, status)
 
     annotations = metadata.annotations
     if annotations and _DELETION_COST in annotations:
@@ -122,9 +124,9 @@ def _shared_routing(scheduler: str, gates: tuple[str, ...], is_runtime: bool, is
     return Routing(scheduler, gates, is_runtime, is_ours=is_ours)
 
 
-def _with_troubles(routing: Routing, metadata: PodMeta, status: PodStatus) -> Routing:
+def _with_troubles(routing: Routing, metadata: PodMeta, spec: PodSpec | None, status: PodStatus) -> Routing:
     """Add what explanations say about a Pod that is unready, has restarted or is being deleted."""
-    obstacles = _obstacles_if_in_trouble(status)
+    obstacles = _obstacles_if_in_trouble(spec, status)
     stall = _stall_of_pod(status, obstacles)
     if stall or obstacles:
         routing = replace(routing, stall=stall, obstacles=obstacles)
@@ -139,15 +141,15 @@ def _with_troubles(routing: Routing, metadata: PodMeta, status: PodStatus) -> Ro
     return routing
 
 
-def _obstacles_if_in_trouble(status: PodStatus) -> tuple[Stall, ...]:
+def _obstacles_if_in_trouble(spec: PodSpec | None, status: PodStatus) -> tuple[Stall, ...]:
     """Return what keeps a Pod from being ready. Most Pods are fine, and skip that search."""
     if status.phase == "Succeeded":
         return ()
     if status.phase == "Running":
         is_in_trouble = is_unready(status.conditions or ())
-        return obstacles_of(status) if is_in_trouble else ()
+        return obstacles_of(spec, status) if is_in_trouble else ()
     has_container_reports = status.container_statuses or status.init_container_statuses
-    return obstacles_of(status) if has_container_reports else ()
+    return obstacles_of(spec, status) if has_container_reports else ()
 
 
 def is_unready(conditions: Iterable[PodCondition]) -> bool:

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from berth_server.kinds.pod.model.objects import ContainerStatus, PodCondition, PodStatus
+from berth_server.kinds.pod.model.objects import ContainerStatus, PodCondition, PodSpec, PodStatus
 from berth_server.kinds.pod.model.reports import ContainerState, EarlierState, Stall, Terminated, shortened, time_of
 
 INIT_RUNNING: Final = "InitContainerRunning"
@@ -35,19 +35,19 @@ _GATE: Final = re.compile(r'readiness gate "([^"]+)"')
 """How a kubelet names each gate that is not met, in the message of the condition Ready."""
 
 
-def obstacles_of(status: PodStatus) -> tuple[Stall, ...]:
+def obstacles_of(spec: PodSpec | None, status: PodStatus) -> tuple[Stall, ...]:
     """Return the containers and readiness gates that a Pod waits for or has failed with, the likeliest cause first."""
     inits = [_describe_container(container, is_init=True) for container in status.init_container_statuses or ()]
     mains = [_describe_container(container, is_init=False) for container in status.container_statuses or ()]
     if status.phase == "Pending":
-        obstacles = _obstacles_to_start(inits, mains)
+        obstacles = _obstacles_to_start(inits, mains, spec)
     else:
         obstacles = _obstacles_after_start(inits, mains, status)
     obstacles.sort(key=lambda stall: _RANK_OF_REASON.get(stall.reason, 0))
     return tuple(obstacles)
 
 
-def _obstacles_to_start(inits: list[Stall], mains: list[Stall]) -> list[Stall]:
+def _obstacles_to_start(inits: list[Stall], mains: list[Stall], spec: PodSpec | None) -> list[Stall]:
     """Return the stuck containers of a Pending Pod or, if none is stuck, the init container that it waits for."""
     harmless_reasons = (_NO_REASON, COMPLETED, *_RUNNING_REASONS)
     stuck = [stall for stall in (*inits, *mains) if stall.reason not in harmless_reasons]
@@ -55,9 +55,14 @@ def _obstacles_to_start(inits: list[Stall], mains: list[Stall]) -> list[Stall]:
         return stuck
 
     # Init containers start in order, so the Pod waits for the last one that runs. Any earlier one is a sidecar.
+    declared = spec.init_containers if spec else None
+    sidecars = [container.name for container in declared or () if container.restart_policy == "Always"]
     for stall in reversed(inits):
-        if stall.reason in _RUNNING_REASONS:
-            return [replace(stall, reason=INIT_RUNNING)]
+        if stall.reason not in _RUNNING_REASONS:
+            continue
+        if stall.container in sidecars:  # it never finishes, and only has to pass its probe
+            return [stall] if stall.reason == NOT_READY else []
+        return [replace(stall, reason=INIT_RUNNING)]
     return []
 
 

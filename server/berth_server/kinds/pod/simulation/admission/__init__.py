@@ -6,6 +6,7 @@ seem to fit anywhere. In reading order:
 - `chain`: the entry point, which runs the steps in the API server's order.
 - `policies`: the LimitRanges, ResourceQuotas, RuntimeClasses and PriorityClasses of the cluster.
 - `values`: helpers that read and change JSON of any shape.
+- `handwritten`: applies the defaults to the objects of a cluster file.
 - `defaults`: the API server's defaults.
 - `limits`: the LimitRanger plugin.
 - `class_plugins`: the Priority and RuntimeClass plugins.

@@ -93,12 +93,17 @@ def apply_runtime_class(spec: JSON, policies: Policies, notes: AdmissionNotes) -
         notes.add_missing_class(RuntimeClass.kind, name, knows_all_classes=bool(classes))
         return
 
-    scheduling = at(classes[name], "scheduling")
+    add_runtime_class_fields(spec, name, classes[name], notes)
+
+
+def add_runtime_class_fields(spec: JSON, name: str, runtime_class: JSON, notes: AdmissionNotes) -> None:
+    """Like `apply_runtime_class`, for a class that is known to exist."""
+    scheduling = at(runtime_class, "scheduling")
     class_selector = at(scheduling, "nodeSelector")
     _check_node_selector(spec, name, class_selector, notes)
     fill_missing(spec, ("nodeSelector",), class_selector)
 
-    class_overhead = at(classes[name], "overhead", "podFixed")
+    class_overhead = at(runtime_class, "overhead", "podFixed")
     _check_overhead(spec, class_overhead, notes)
     fill_missing(spec, ("overhead",), class_overhead)
 

@@ -1,0 +1,104 @@
+"""Text from a file stays text, in every output format of every verb."""
+
+import json
+
+import click
+import pytest
+from click.testing import CliRunner
+
+from berth.cli import main
+from testkit.cli import NO_FILE
+
+BAD = "x\x1b[2J\x9b2J\x07\u202e\r\nforged<script>"
+RUNNING, WAITING, FITTING = (f"pod/{state}{BAD}" for state in ("running", "waiting", "fitting"))
+FILE = ("-f", "new.json")
+QUESTIONS = {
+    "why": [(), (RUNNING,), (WAITING,), FILE],
+    "get": [(what,) for what in ("pods", "nodes", "pending", "groups", "reservations")],
+    "describe": [(RUNNING,), (WAITING,), (f"node/{BAD}",)],
+    "simulate": [FILE, (*FILE, "--update", "--exit-code", "--strict"), ("--drain", BAD)],
+    "explain": [(WAITING,), (FITTING,), (RUNNING, "--html")],
+    "filter": [(WAITING,), (FITTING,)],
+    "score": [(WAITING,), (FITTING,)],
+    "preempt": [(WAITING, "--dry-run")],
+    "plan": [(FITTING,), (FITTING, WAITING), (FITTING, "--dry-run")],
+    "reserve": [(FITTING,)],
+    "bind": [(FITTING,)],
+    "release": [(BAD,)],
+    "top": [("--once",)],
+    "watch": [("decisions", "--once")],
+    "doctor": [()],
+    "version": [()],
+    "dump": [("-", "--no-redact")],
+    "replay": [("dump.json",)],
+    "workload": [("lint", "group.json")],
+}
+SERVERS_AND_SCRIPTS = {"ui", "demo", "completion"}
+
+
+def thing(kind, name, **rest):
+    return {"apiVersion": "v1", "kind": kind, "metadata": {"name": name, "labels": {BAD: BAD}}, **rest}
+
+
+def pod(name, status=None, **spec):
+    containers = [{"name": BAD, "image": BAD, "resources": {"requests": {"cpu": "1"}}}]
+    return thing("Pod", name + BAD, spec={"containers": containers, "schedulerName": "berth", **spec}, status=status)
+
+
+def write_files(folder):
+    trouble = {"status": "False", "reason": BAD, "message": BAD}
+    crashing = [{"name": BAD, "state": {"waiting": trouble}}]
+    size = {"allocatable": {"cpu": "4", "pods": "9", f"example.com/{BAD}": "1"}}
+    cluster = [
+        thing("Node", BAD, status=size),
+        thing("Node", "tainted", status=size, spec={"taints": [{"key": BAD, "value": BAD, "effect": "NoSchedule"}]}),
+        pod("running", {"phase": "Pending", "containerStatuses": crashing}, nodeName=BAD),
+        pod("waiting", {"conditions": [{"type": "PodScheduled", **trouble}]}, nodeSelector={"disk": BAD}),
+        pod("gated", schedulingGates=[{"name": BAD}]),
+        pod("fitting"),
+    ]
+    new = [
+        pod("new", priorityClassName=BAD),
+        pod("other", nodeSelector={"disk": BAD}),
+        thing(BAD, BAD, apiVersion="a.b/v1"),
+    ]
+    group = [thing("PodGroup", BAD, apiVersion="scheduling.k8s.io/v1beta1", spec={BAD: BAD})]
+    for name, objects in {"cluster": cluster, "new": new, "group": group}.items():
+        (folder / f"{name}.json").write_text("\n".join(map(json.dumps, objects)))
+
+
+def formats_of(verb, words):
+    command = main.get_command(click.Context(main), verb)
+    if isinstance(command, click.Group):
+        command = command.commands[words[0]]
+    choices = [choice for option in command.params if "-o" in option.opts for choice in option.type.choices]
+    return [("-o", choice) for choice in choices if "--html" not in words] or [()]
+
+
+def run(*words):
+    """With `color`, click strips no escape sequence, as on a terminal."""
+    return CliRunner(env=NO_FILE | {"NO_COLOR": "1"}).invoke(main, words, color=True, catch_exceptions=False)
+
+
+def test_no_verb_is_left_out():
+    assert set(main.list_commands(click.Context(main))) == QUESTIONS.keys() | SERVERS_AND_SCRIPTS
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("verb", QUESTIONS)
+def test_every_verb_in_every_format(tmp_path, monkeypatch, verb):
+    monkeypatch.chdir(tmp_path)
+    write_files(tmp_path)
+    source = ("--cluster", "cluster.json")
+    if verb == "replay":
+        run("dump", "dump.json", "--no-redact", *source)
+    for words in QUESTIONS[verb]:
+        for output in formats_of(verb, words):
+            result = run(verb, *words, *output, *(() if verb in ("replay", "workload") else source))
+            assert result.exit_code == 0 or result.stdout, (words, output, result.output)
+            lines = result.output.split("\n")
+            assert [line for line in lines if not line.isprintable() or line.startswith("forged")] == [], (
+                words,
+                output,
+            )
+            assert "--html" not in words or "<script>" not in result.output
