@@ -148,3 +148,15 @@ async def test_the_pods_get_a_dry_run(bare_cluster, tmp_path):
     assert (without_nodes.refusal, without_nodes.doubt) == ("", "")
     assert "selects no Node" in without_nodes.caveats[0]
     assert await terminal.output("kubectl get pods,deployments -o name") == ""
+
+
+async def test_a_list_that_fails_is_no_pass(bare_cluster, tmp_path):
+    terminal = Terminal(bare_cluster, tmp_path)
+    (tmp_path / "web.yaml").write_text(template_of([App("default", "web", "Deployment", replicas=0).manifest()]))
+    await terminal.output("""
+        kubectl create clusterrole little --verb list --resource pods,nodes
+        kubectl create clusterrolebinding little --clusterrole little --user ci
+    """)
+    done = await terminal.run("berth simulate --update --exit-code --strict -f web.yaml --cluster kubernetes --as ci")
+    assert done.returncode == 4
+    assert done.stdout.splitlines()[-1].startswith("Not certain: you may not list")

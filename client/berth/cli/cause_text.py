@@ -12,7 +12,7 @@ from berth.cli import advice_text, report_text
 from berth.cli.group_text import counted
 from berth.cli.item_text import caveat, nearest, remedies, remedy_verb
 from berth.cli.table import abridged_list, printable
-from berth.cli.terminal import coloured
+from berth.cli.terminal import ColouredText, coloured
 from berth.durations import span
 
 if TYPE_CHECKING:
@@ -25,8 +25,8 @@ _MAX_NAMESPACES: Final = 3
 def cause_heading(cause: "pb.PendingCause") -> str:
     """Format a line such as `3 Pods, waiting up to 5m: no Node has disktype=ssd`."""
     colour = "red" if cause.unschedulable else "yellow"
-    summary = coloured(printable(cause.summary), colour)
-    return f"{counted(cause.count, cause.kind)}{_waiting_time(cause)}: {summary}"
+    summary = coloured(cause.summary, colour)
+    return ColouredText(f"{counted(cause.count, printable(cause.kind))}{_waiting_time(cause)}: {summary}")
 
 
 def _waiting_time(cause: "pb.PendingCause") -> str:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from berth.amounts import rounded
 from berth.cli import columns, watch
-from berth.cli.table import Table, printable
+from berth.cli.table import Table
 from berth.cli.terminal import coloured
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ def _title_and_notes(frame: Frame) -> list[str]:
     notes = list(frame.notes)
     if frame.info.brake:
         notes.insert(0, f"Placement is paused: {frame.info.brake}")
-    return [title, *(coloured(printable(note), "yellow") for note in notes)]
+    return [title, *(coloured(note, "yellow") for note in notes)]
 
 
 def _build_tables(frame: Frame) -> list[Table]:

@@ -14,7 +14,7 @@ import click
 from berth import embedded
 from berth.cli import options
 from berth.cli.failures import CliError
-from berth.cli.printing import print_data, print_lines
+from berth.cli.printing import escape_json, print_data, print_lines
 from berth.cli.session import Session
 from berth.cli.table import printable
 from berth.cli.terminal import Progress, coloured
@@ -56,7 +56,7 @@ def dump(session: Session, path: str, *, no_redact: bool) -> None:
         size = 0
         with _open_destination(path) as file:
             async for part in session.with_timeout(client.dump(redact=not no_redact)):
-                size += file.write(part.chunk.encode())
+                size += file.write(escape_json(part.chunk).encode())
                 progress.text = f"dumping: {size / 2**20:.1f} MiB"
 
     session.call(save, progress)
@@ -136,8 +136,8 @@ def _differences(decisions: Sequence[dict[str, Any]]) -> Iterator[str]:
     for decision in decisions:
         if decision["comparison"] == "different":
             yield printable(f"{decision['id']} {decision['kind']} {decision['namespace']}/{decision['name']}")
-            yield coloured(printable(f"- {decision['recorded']['summary']}"), "red")
-            yield coloured(printable(f"+ {decision['replayed']['summary']}"), "green")
+            yield coloured(f"- {decision['recorded']['summary']}", "red")
+            yield coloured(f"+ {decision['replayed']['summary']}", "green")
 
 
 def _totals(decisions: Sequence[dict[str, Any]]) -> str:

@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from berth.cli.table import printable
 from berth.cli.terminal import coloured
 
 SHARED_NODES_REMEDY: Final = (
@@ -56,7 +57,7 @@ async def print_findings(findings: AsyncIterable[Finding]) -> bool:
     async for finding in findings:
         failed |= finding.state is State.FAILED
         state = coloured(f"{finding.state.value:<8}", _COLOURS[finding.state])
-        click.echo(f"{state} {finding.check:<12} {finding.says}")
+        click.echo(f"{state} {finding.check:<12} {printable(finding.says)}")
         if finding.remedy:
             # The remedy is aligned with the message above it.
             click.echo(f"{'':<8} {'':<12} -> {finding.remedy}")

@@ -7,13 +7,12 @@ they are about to call a server.
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeVar
 
-import click
 from google.protobuf.message import Message
 
 from berth.cli import group_text
 from berth.cli.failures import CliError, ServerError
 from berth.cli.options import ANY_GROUP
-from berth.cli.printing import print_data, print_lines, to_json_dict
+from berth.cli.printing import print_data, print_line, print_lines, to_json_dict
 from berth.cli.session import Session
 from berth.cli.verdicts import verdict_of
 from berth.client import Client
@@ -101,7 +100,7 @@ def reserve(
         _raise_if_blocked(named, answer.plan)
 
     if output_format == "name" and answer.held:
-        click.echo(_title(named))
+        print_line(_title(named))
     _print_answer(answer, [f"{_title(named)}: {_describe_reservation(answer)}"], output_format)
     return verdict_of(answer.plan)
 
@@ -143,7 +142,7 @@ def release(session: Session, named: Named, *, owner_token: str) -> None:
 
     count = session.call(ask)
     outcome = f"released {group_text.counted(count)}" if count else "there was nothing to release"
-    click.echo(f"{_title(named)}: {outcome}")
+    print_line(f"{_title(named)}: {outcome}")
 
 
 async def _reserve_and_bind(client: Client, session: Session, named: Named, owner_token: str) -> pb.BindGroupResponse:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import click
 
 from berth.cli.failures import UNCERTAIN, UNSCHEDULABLE, CliError, ServerError, input_too_large
+from berth.cli.printing import print_line
 from berth.cli.session import Session
 from berth.cli.settings import config_path
 from berth.cli.table import abridged_list, printable
@@ -82,7 +83,7 @@ def read_manifests(session: Session, files: Sequence[str], kinds_file: str, *, r
 def print_remarks(parsed: "Application") -> None:
     """Print the warnings and the count of skipped objects."""
     for warning in parsed.warnings:
-        click.echo(f"warning: {warning}", err=True)
+        print_line(f"warning: {warning}", err=True)
 
     total = parsed.skipped.total()
     if total:
@@ -127,7 +128,7 @@ def warn_of_invalid_fields(application: "Application", verdicts: Sequence["Verdi
     """Print the file and line of each invalid field. `verdicts` has the verdict on each step."""
     for line in application.invalid_fields(verdicts):
         if line not in application.warnings:  # those were printed when the files were read
-            click.echo(f"warning: {line}", err=True)
+            print_line(f"warning: {line}", err=True)
 
 
 def warn_of_refusal(name: str, verdict: "Verdict") -> None:

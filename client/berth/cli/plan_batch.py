@@ -13,8 +13,9 @@ from berth.cli import inputs
 from berth.cli.failures import CliError, ServerError
 from berth.cli.lookup import with_uid
 from berth.cli.manifests import name_of
-from berth.cli.printing import print_data, to_json_dict
+from berth.cli.printing import print_data, print_line, to_json_dict
 from berth.cli.session import Session
+from berth.cli.table import printable
 from berth.cli.verdicts import first_negative, verdict_of, verdict_of_item
 from berth.client import Client
 from berth.v1.placement_service_pb2 import PlanBatchResult, PlanRequest, PlanResponse
@@ -81,10 +82,10 @@ def _print_results(
         return
     for name, result in zip(names, results, strict=True):
         if result.HasField("failure"):
-            click.echo(f"{name}: ", err=True, nl=False)
+            click.echo(printable(f"{name}: "), err=True, nl=False)
             _error_of(session, result).show()
         elif output_format == "text":
-            click.echo(f"{name}: {_describe_outcome(result.response)}")
+            print_line(f"{name}: {_describe_outcome(result.response)}")
         else:
             _print_reservation_name(result.response)
 
@@ -93,7 +94,7 @@ def _print_reservation_name(answer: PlanResponse) -> None:
     """Print `reservation/ID` for `-o name`, or nothing if nothing is reserved."""
     reservation_id = answer.reserved.id or answer.already_reserved.id
     if reservation_id:
-        click.echo(f"reservation/{reservation_id}")
+        print_line(f"reservation/{reservation_id}")
 
 
 def _describe_outcome(answer: PlanResponse) -> str:

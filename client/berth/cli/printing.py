@@ -1,15 +1,19 @@
 """Prints responses as JSON, YAML, lines or tables. Field names follow the API's JSON mapping."""
 
 import json
+import re
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from berth.cli.table import Table
+from berth.cli.table import Table, printable
+from berth.cli.terminal import ColouredText
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
+
+_BEYOND_ASCII: Final = re.compile(r"[^\x00-\x7e]+")
 
 
 def to_json_dict(message: "Message") -> dict[str, Any]:
@@ -36,39 +40,40 @@ def _sort_maps(content: dict[str, Any], descriptor: Any) -> None:
                 _sort_maps(child, nested)
 
 
-def as_json(content: object, indent: int | None = None) -> str:
-    """Return JSON that is safe to print."""
-    return json.dumps(content, indent=indent, ensure_ascii=not _is_printable(content))
-
-
-def _is_printable(content: object) -> bool:
-    """JSON and YAML escape ASCII's control characters, but not others, such as those that reverse a line of text."""
-    return json.dumps(content, ensure_ascii=False).isprintable()
+def escape_json(text: str) -> str:
+    """Escape the control characters that JSON allows in a string, such as those that reverse a line of text."""
+    return _BEYOND_ASCII.sub(lambda run: run[0] if run[0].isprintable() else json.dumps(run[0])[1:-1], text)
 
 
 def print_data(content: Mapping[str, Any], output_format: str) -> None:
     """Print as json or yaml."""
     if output_format == "json":
-        click.echo(as_json(content, indent=2))
+        click.echo(escape_json(json.dumps(content, indent=2, ensure_ascii=False)))
         return
     import yaml  # noqa: PLC0415 - takes 15 ms
 
-    click.echo(yaml.safe_dump(content, sort_keys=False, allow_unicode=_is_printable(content)), nl=False)
+    is_printable = json.dumps(content, ensure_ascii=False).isprintable()  # YAML too allows some control characters
+    click.echo(yaml.safe_dump(content, sort_keys=False, allow_unicode=is_printable), nl=False)
 
 
 def print_record(content: Mapping[str, Any], output_format: str) -> None:
     """Print one record of a stream: a line of JSON, or a YAML document."""
     if output_format == "json":
-        click.echo(as_json(content))
+        click.echo(escape_json(json.dumps(content, ensure_ascii=False)))
     else:
         click.echo("---")
         print_data(content, output_format)
 
 
+def print_line(line: str, *, err: bool = False) -> None:
+    """Print a line without control characters, so that no name or message can control the terminal."""
+    click.echo(line if isinstance(line, ColouredText) else printable(line), err=err)
+
+
 def print_lines(lines: Iterable[str]) -> None:
     """Print lines."""
     for line in lines:
-        click.echo(line)
+        print_line(line)
 
 
 def print_table(table: Table, nothing: str, *, headers: bool = True) -> None:
@@ -76,4 +81,4 @@ def print_table(table: Table, nothing: str, *, headers: bool = True) -> None:
     if table.rows:
         print_lines(table.lines(headers=headers))
     else:
-        click.echo(nothing, err=True)
+        print_line(nothing, err=True)

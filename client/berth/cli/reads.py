@@ -13,7 +13,7 @@ import click
 from berth.cli import inputs, options
 from berth.cli.item_text import caveat, rejection_lines
 from berth.cli.one_item import OneItem
-from berth.cli.printing import print_data, print_lines, to_json_dict
+from berth.cli.printing import print_data, print_line, print_lines, to_json_dict
 from berth.cli.session import Session
 from berth.cli.table import Table
 
@@ -152,7 +152,7 @@ def _print_score_response(answer: "placement_pb.ScoreResponse", output_format: s
     else:
         _print_table_and_diagnosis(ranking(answer.rows, raw=output_format == "wide"), answer.diagnosis)
         for name in answer.unknown_candidates:
-            click.echo(f"{name}: no such candidate for this item", err=True)
+            print_line(f"{name}: no such candidate for this item", err=True)
     _print_caveats(answer.diagnosis)
 
 
@@ -199,11 +199,11 @@ def _print_table_and_diagnosis(table: Table, diagnosis: "pb.Diagnosis") -> None:
     if table.rows:
         print_lines(table.lines())
     if not diagnosis.feasible:
-        click.echo(f"No candidate fits: {diagnosis.considered} considered")
+        print_line(f"No candidate fits: {diagnosis.considered} considered")
         print_lines(rejection_lines(diagnosis))
 
 
 def _print_caveats(diagnosis: "pb.Diagnosis") -> None:
     """Print the caveats on standard error, so that standard output stays easy to parse."""
     for text in diagnosis.caveats:
-        click.echo(caveat(text), err=True)
+        print_line(caveat(text), err=True)

@@ -17,11 +17,8 @@ _EXAMPLES = """\b
 Examples:
   berth simulate -f job.yaml --exit-code         exit with 3 if it does not fit
   berth simulate -f app/ --add nodes=auto        find how many more Nodes it needs
-  berth simulate -f app/ --update                check an upgrade and its rollout
-  helm upgrade shop chart/ --dry-run=server -o json |
-    berth simulate --helm --exit-code --strict -f - --cluster kubernetes
-  berth simulate train-7 --add pods=2:gpu=8      add two Runtime Pods with 8 GPUs
-  berth simulate -f web.yaml --add worker-1=3 --drain worker-2 --without group/old
+  helm upgrade ... --dry-run=server -o json | berth simulate --helm -f - --cluster kubernetes
+  berth simulate -f web.yaml --update --add worker-1=3:gpu=8 --drain worker-2 --without group/old
 """
 
 
@@ -103,9 +100,9 @@ def simulate(
         application = inputs.read_manifests(session, files, kinds_file, required=not places_existing_objects)
         report = Scenario(session, application, **scenario_fields).run(profile)
 
-    doubt = inputs.first_doubt(report.data(), application) if strict else ""
-    is_gate = helm or (scenario_fields["update"] and exit_code)
-    report = report.with_objection(doubt, names_failure=is_gate)
+    if scenario_fields["update"]:
+        doubt = inputs.first_doubt(report.data(), application) if strict else ""
+        report = report.with_objection(doubt, names_failure=helm or exit_code or strict)
 
     data = report.data()
     if output_format in ("json", "yaml"):

@@ -73,7 +73,7 @@ class SimulationReport:
         is_update: True if a workload that exists replaces its running Pods.
         pod_set_reports: By the title of a gang that does not fit, the report of a second simulation, which has placed
             the gang's Pod sets without the gang. A Pod set is the Pods of one role, such as the workers.
-        objection: Why a gate or --strict fails, or empty.
+        objection: Why a gate fails, or empty.
     """
 
     application: Application
@@ -140,13 +140,15 @@ class SimulationReport:
         output += self.overall_remedy_lines()
 
         if not self.is_count_max:
-            if has_several and not is_brief:
-                output += ["", *_overview_table(sections).lines(), ""]
-            if self.objection and sections:
-                output.append(self._totals_line(sections))
-        if self.objection or not self.is_count_max:
-            output.append(self._last_line(sections))
+            output += self._closing_lines(sections, has_table=has_several and not is_brief)
         return [printable(line) for line in output]
+
+    def _closing_lines(self, sections: Sequence[_ReportSection], *, has_table: bool) -> Iterator[str]:
+        if has_table:
+            yield from ("", *_overview_table(sections).lines(), "")
+        if self.objection and sections:
+            yield self._totals_line(sections)
+        yield self._last_line(sections)
 
     def details(self, *, wide: bool = False, remedies: bool = False) -> Iterator[list[str]]:
         """Yield the lines of each of `results`."""

@@ -19,9 +19,16 @@ _REDRAW_SECONDS: Final = 0.2
 _CLEAR_LINE: Final = "\r\x1b[K"
 
 
-def coloured(text: str, colour: str) -> str:
+class ColouredText(str):
+    """Text whose only control characters are Berth's own colours, so that it is printed as it is."""
+
+    __slots__ = ()
+
+
+def coloured(text: str, colour: str) -> ColouredText:
     """Colour text unless NO_COLOR is set. `click.echo` strips the colour where the output is not a terminal."""
-    return text if os.environ.get("NO_COLOR") else click.style(text, fg=colour)
+    text = printable(text)
+    return ColouredText(text if os.environ.get("NO_COLOR") else click.style(text, fg=colour))
 
 
 def print_above_progress(line: str) -> None:

@@ -5,6 +5,7 @@ from importlib.metadata import version as version_of
 import click
 
 from berth.cli import options
+from berth.cli.printing import print_line
 from berth.cli.session import Session
 from berth.cli.table import printable
 from berth.revision import revision
@@ -21,24 +22,24 @@ Examples:
 @options.pass_read_session
 def version(session: Session, *, client_only: bool) -> None:
     """Print the version of this program and of the server."""
-    click.echo(f"client: {version_of('berth-scheduler')}{_built_from(revision())}")
+    print_line(f"client: {version_of('berth-scheduler')}{_built_from(revision())}")
     if client_only:
         return
     # `kubectl berth` falls back to reading the cluster itself if it finds no server for that cluster.
     if session.kubernetes is not None and session.kubernetes.is_fallback:
-        click.echo("server: none found, so other commands read the cluster of your kubeconfig")
+        print_line("server: none found, so other commands read the cluster of your kubeconfig")
         return
     if session.finds_no_server:  # the user chose no server, and none listens at the default address
-        click.echo(f"server: none at {session.settings.server}; choose one with --server or BERTH_SERVER")
+        print_line(f"server: none at {session.settings.server}; choose one with --server or BERTH_SERVER")
         return
     if session.cluster:
-        click.echo("server: none, because --cluster answers in this process")
+        print_line("server: none, because --cluster answers in this process")
         return
     info = session.call(lambda client: client.server_info())
     role = "leader" if info.leader else "not the leader"
-    click.echo(f"server: {info.version} (instance {info.instance}, {role}){_built_from(info.revision)}")
+    print_line(f"server: {info.version} (instance {info.instance}, {role}){_built_from(info.revision)}")
     if info.brake:
-        click.echo(f"placement is paused: {info.brake}")
+        print_line(f"placement is paused: {info.brake}")
 
 
 def _built_from(commit: str) -> str:

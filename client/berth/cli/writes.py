@@ -10,7 +10,7 @@ import click
 
 from berth.cli import options
 from berth.cli.lookup import candidate_for, with_uid
-from berth.cli.printing import print_data, to_json_dict
+from berth.cli.printing import print_data, print_line, to_json_dict
 from berth.cli.session import Session
 
 if TYPE_CHECKING:
@@ -87,9 +87,9 @@ def reserve(
     if output_format in ("json", "yaml"):
         print_data(to_json_dict(answer), output_format)
     elif output_format == "name":
-        click.echo(f"reservation/{reservation.id}")
+        print_line(f"reservation/{reservation.id}")
     else:
-        click.echo(f"{_format_item(item)}: reserved on {reservation.candidate.name}, id {reservation.id}")
+        print_line(f"{_format_item(item)}: reserved on {reservation.candidate.name}, id {reservation.id}")
 
 
 @click.command(epilog=_RELEASE_EXAMPLES)
@@ -109,7 +109,7 @@ def release(session: Session, reservation: str, owner_token: str) -> None:
     reservation_id = _parse_reservation_id(reservation, session)
     was_released = session.call(lambda client: client.release(reservation_id, owner_token=owner_token))
     outcome = "released" if was_released else "there was nothing to release"
-    click.echo(f"reservation/{reservation_id}: {outcome}")
+    print_line(f"reservation/{reservation_id}: {outcome}")
 
 
 # As in `reserve`, the two metavars form one phrase, so a bracket opens in the first and closes in the second.
@@ -183,7 +183,7 @@ def _print_bind(answer: "placement_pb.BindResponse", subject: str, output_format
     words = {messages.BIND_OUTCOME_BOUND: "bound", messages.BIND_OUTCOME_ALREADY_BOUND: "already bound"}
     outcome = words.get(answer.outcome, f"unknown outcome {answer.outcome} of the bind")
     place = f" to {answer.candidate.name}" if answer.candidate.name else ""
-    click.echo(f"{subject}: {outcome}{place}")
+    print_line(f"{subject}: {outcome}{place}")
 
 
 def _format_item(item: tuple[str, str]) -> str:

@@ -16,6 +16,7 @@ from berth.application.helm_objects import TriedObject, comparable_template
 from berth.application.values import JSON, api_group, get, mapping, sequence, text
 from berth_server.gate import messages
 from berth_server.gate.owners import owned_by
+from berth_server.kinds.pod.model.revisions import RESTARTED
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects.quantity import whole_units
 
@@ -68,7 +69,8 @@ class ObjectQuotas:
 
     async def _check_object(self, tried: TriedObject) -> TriedObject:
         namespace = tried.namespace or self._release_namespace
-        if tried.refusal and not messages.exceeded_quota(tried.refusal):
+        is_refused_otherwise = tried.refusal and not messages.exceeded_quota(tried.refusal)
+        if tried.is_unchanged or is_refused_otherwise:
             return tried
 
         before = await self._usage_of(tried.live, namespace)
@@ -91,7 +93,11 @@ class ObjectQuotas:
         if workload.refusal or workload.is_dropped or get(workload.body, "spec", "paused"):
             return workload
         revisions = await self._limited_revisions(workload)
-        if revisions is None or _template_in(workload.body) in map(_template_in, revisions):
+        if revisions is None:
+            return workload
+        # The result of a dry run has this annotation only if the chart changes it.
+        is_restarted = RESTARTED in mapping(workload.body, "spec", "template", "metadata", "annotations")
+        if not is_restarted and _template_in(workload.body) in map(_template_in, revisions):
             return workload
         revision = _revision_of(workload)
         usage = await self._usage_of(revision, workload.namespace or self._release_namespace)

@@ -64,8 +64,10 @@ async def court(binaries: Binaries, folder: Path) -> AsyncIterator["Court"]:
         "--pvclaimbinder-sync-period=3s",
         f"--flex-volume-plugin-dir={folder}/flex",
     )
+    # The network namespace of make judge-gate has no default route from which the API server could take its address.
+    api_flags = (*admission_flags(), "--advertise-address=127.0.0.1")
     with (
-        running(binaries, folder, folder / "none", flags=admission_flags()) as cluster,
+        running(binaries, folder, folder / "none", flags=api_flags) as cluster,
         controlling(cluster, *WORKLOADS, *_CONTROLLERS, flags=flags),
         scheduling(binaries.scheduler, cluster, folder, profiles=[], podMaxBackoffSeconds=1),
     ):

@@ -108,7 +108,11 @@ def test_another_profile_shows_as_a_difference(dump: Path, tmp_path: Path) -> No
         pytest.param(lambda text: text.replace('"ACTIVE"', '"NEW"'), 'unknown ItemStage "NEW"', id="new-member"),
         pytest.param(lambda text: text.replace('"groups":[', '"x":['), 'unknown section "x"', id="new-section"),
         pytest.param(lambda text: text.replace('"horizon":0,', ""), "Header.horizon is missing", id="missing-field"),
-        pytest.param(lambda text: text.replace('"labels":{}', '"labels":7'), "inconsistent", id="wrong-type"),
+        pytest.param(
+            lambda text: text.replace('"labels":{}', '"labels":7'),
+            "labels has a value of the wrong type",
+            id="wrong-type",
+        ),
     ],
 )
 def test_a_bad_dump_is_one_line(dump: Path, damage: Callable[[str], str], want: str) -> None:

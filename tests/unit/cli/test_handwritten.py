@@ -99,7 +99,8 @@ def test_a_rollout_that_a_quota_stops(tmp_path):
 def test_a_gang_shares_no_cause_with_a_lone_pod(tmp_path):
     members = [pod(name, THREE, schedulerName="berth") for name in "ab"]
     for member in members:
-        member["metadata"]["labels"] |= {"berth.dev/gang": "g", "berth.dev/gang-min": "2"}
+        member["metadata"]["labels"] |= {"berth.dev/pod-group-name": "g"}
+        member["metadata"]["annotations"] = {"berth.dev/min-count": "2"}
     cluster = Cluster(tmp_path, node(), pod("old", THREE, nodeName="n1"), pod("p", THREE), *members)
     assert "3 Pods Pending in namespace ns, 2 causes" in cluster.ask("why").stdout
 
@@ -139,7 +140,7 @@ def test_only_a_healthy_pod_is_green(tmp_path, ready, want):
     assert f'</h1><span class="badge {want}">' in page
 
 
-@pytest.mark.parametrize("verb", ["simulate", "why", "plan"])
+@pytest.mark.parametrize("verb", ["simulate", "why", "plan --dry-run"])
 @pytest.mark.parametrize(("count", "size"), [(1001, 1), (1, 5_000_000)], ids=["many", "large"])
 def test_oversized_input_names_its_file(tmp_path, verb, count, size):
     pods = [pod(f"p{number}", {"image": "i" * size}) for number in range(count)]

@@ -1,5 +1,6 @@
 """Text from a file stays text, in every output format of every verb."""
 
+import asyncio
 import json
 
 import click
@@ -7,6 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from berth.cli import main
+from berth.embedded import serving
 from testkit.cli import NO_FILE
 
 BAD = "x\x1b[2J\x9b2J\x07\u202e\r\nforged<script>"
@@ -22,8 +24,8 @@ QUESTIONS = {
     "score": [(WAITING,), (FITTING,)],
     "preempt": [(WAITING, "--dry-run")],
     "plan": [(FITTING,), (FITTING, WAITING), (FITTING, "--dry-run")],
-    "reserve": [(FITTING,)],
-    "bind": [(FITTING,)],
+    "reserve": [(FITTING, BAD)],
+    "bind": [(FITTING, BAD)],
     "release": [(BAD,)],
     "top": [("--once",)],
     "watch": [("decisions", "--once")],
@@ -86,15 +88,16 @@ def test_no_verb_is_left_out():
 
 @pytest.mark.costly
 @pytest.mark.parametrize("verb", QUESTIONS)
-def test_every_verb_in_every_format(tmp_path, monkeypatch, verb):
+async def test_every_verb_in_every_format(tmp_path, monkeypatch, verb):
     monkeypatch.chdir(tmp_path)
     write_files(tmp_path)
-    source = ("--cluster", "cluster.json")
     if verb == "replay":
-        run("dump", "dump.json", "--no-redact", *source)
+        await asyncio.to_thread(run, "dump", "dump.json", "--no-redact", "--cluster", "cluster.json")
     for words in QUESTIONS[verb]:
         for output in formats_of(verb, words):
-            result = run(verb, *words, *output, *(() if verb in ("replay", "workload") else source))
+            async with serving("cluster.json") as address:
+                source = () if verb in ("replay", "workload") else ("--server", address)
+                result = await asyncio.to_thread(run, verb, *words, *output, *source)
             assert result.exit_code == 0 or result.stdout, (words, output, result.output)
             lines = result.output.split("\n")
             assert [line for line in lines if not line.isprintable() or line.startswith("forged")] == [], (

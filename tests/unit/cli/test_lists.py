@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 import yaml
 
+from berth.cli.columns import position
+from berth.v1.inspection_service_pb2 import PendingItem
 from testkit.builders import ago, run, runtime_pod
 from testkit.cli import Cluster, berth
 from testkit.pods import node_json, pod_json
@@ -190,3 +192,10 @@ def test_maps_are_printed_in_order(tmp_path: Path, what: str, form: str) -> None
     amounts = {f"resource-{letter}": 1 for letter in "hcfadgbe"}
     cluster = Cluster(tmp_path, runtime_pod("p", capacity=amounts), run("r", requests=amounts))
     assert re.findall(r"resource-\w", cluster.ask("get", what, "-o", form).stdout) == sorted(amounts)
+
+
+@pytest.mark.parametrize(
+    ("state", "in_pool", "want"), [("UNSCHEDULABLE", 2, 2), ("UNSCHEDULABLE", 0, 9), ("ACTIVE", 2, 9)]
+)
+def test_a_waiting_item_has_its_position_in_its_pool(state, in_pool, want):
+    assert position(PendingItem(state=f"PENDING_STATE_{state}", position=9, pool_position=in_pool)) == want

@@ -28,7 +28,7 @@ def cluster_with(limit, old=(), **rest):
 
 
 TWO = [service("a"), service("b")]
-SECRET = "Secret sh.helm.release.v1.r.v2"
+STORED_RELEASE = "Secret sh.helm.release.v1.r.v2"
 CASES = {
     "room-for-both": (quota("services", 2), [], TWO, {}),
     "room-for-one": (quota("services", 1), [], TWO, {"Service b": "refusal"}),
@@ -43,7 +43,7 @@ CASES = {
         {},
     ),
     "balancer": (quota("services.loadbalancers", 0), [], [service("a", "LoadBalancer")], {"Service a": "refusal"}),
-    "helms-secret": (quota("secrets", 1, 1), [], [], {SECRET: "refusal"}),
+    "helms-secret": (quota("secrets", 1, 1), [], [], {STORED_RELEASE: "refusal"}),
     "after-helms-secret": (quota("secrets", 2, 1), [], [thing("Secret")], {"Secret data": "refusal"}),
     "replica-set": (quota(REPLICA_SETS, 1, 1), [app(image="old")], [app()], {"Deployment web": "refusal"}),
     "rollback": (quota(REPLICA_SETS, 1, 1), [app()], [app(image="earlier")], {}),
@@ -64,10 +64,12 @@ async def test_only_a_controller_waits_for_a_raised_quota(resource, want):
 
 async def test_quotas_that_cannot_be_listed_are_a_doubt():
     cluster = cluster_with(quota("secrets", 9), served={"/resourcequotas": failure("forbidden")})
-    assert findings(await cluster.upgrade(revision(2, TWO))) == {SECRET: "doubt"}
+    assert findings(await cluster.upgrade(revision(2, TWO))) == {STORED_RELEASE: "doubt"}
 
 
-@pytest.mark.parametrize(("kib", "want"), [(900, {}), (1024, {SECRET: "doubt"}), (1200, {SECRET: "refusal"})])
+@pytest.mark.parametrize(
+    ("kib", "want"), [(900, {}), (1024, {STORED_RELEASE: "doubt"}), (1200, {STORED_RELEASE: "refusal"})]
+)
 async def test_the_release_must_fit_into_a_secret(kib, want):
     release = msgspec.structs.replace(revision(2, []), stored_bytes=kib * 1024)
     assert findings(await HelmCluster().upgrade(release)) == want

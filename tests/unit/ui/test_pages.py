@@ -11,6 +11,7 @@ import grpc
 import pytest
 from aiohttp import BytesIOPayload
 
+from berth import listing
 from berth.errors import BerthError
 from berth.items import pod, pod_group
 from berth.ui.pages.what_if import link
@@ -213,5 +214,6 @@ async def test_other_methods_are_refused(serve, method):
 @pytest.mark.costly
 async def test_a_reservation_is_listed(serve):
     site = await serve()
-    await site.source.client.plan(pod("web-1", namespace="shop"), reserve=True)
+    (web,) = [each async for each in listing.pods(site.source.client, namespace="shop", names=["web-1"])]
+    await site.source.client.plan(pod("web-1", namespace="shop", uid=web.key.uid))
     assert re.search(r"shop/ web-1 Pod worker-4 Held \S+ \d+s", await site.text("/reservations"))
