@@ -20,7 +20,7 @@ PAGES = {
     "/groups": "solver",
     "/podgroups/lab/solver": "needs 4 members in one rack",
     "/what-if": "Would it fit?",
-    "/decisions": "Reserved",
+    "/decisions": "Placed",
 }
 
 
@@ -108,7 +108,7 @@ def test_a_page_follows_the_server_and_survives_its_absence(browser, sockets):
             with berth.SyncClient(address, deadline=60) as client:
                 uid = client.list_pods(namespace="shop", names=["db-0"]).pods[0].key.uid
                 client.plan(berth.pod("db-0", namespace="shop", uid=uid))
-            browser.until(lambda: "shop/db-0 Pod Reserved on worker-6" in browser.text())
+            browser.until(lambda: "shop/db-0 Pod Placed on worker-6" in browser.text())
 
             server.close()
             browser.until(lambda: "No answer from Berth" in browser.text("#offline"))
