@@ -12,7 +12,7 @@ from berth_server.groups.model.objects import CompositePodGroup, PodGroup, group
 from berth_server.groups.model.tree import Leaf
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
-from berth_server.kinds.pod.preemption import BLOCKING_FILTERS, blocking_keys, blocking_nodes
+from berth_server.kinds.pod.preemption import BLOCKING_FILTERS, REACH_FILTERS, blocking_keys, blocking_nodes, reach_of
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
@@ -60,9 +60,8 @@ class World:
 
     async def choose(self, kind, namespace, name, **rules):
         tree, priority = self.preemptor(kind, namespace, name)
-        units = Units(
-            self.state,
-            priority,
-            VictimRules(blocking_keys, blocking_nodes, BLOCKING_FILTERS, **rules),
-        )
-        return await choose(self.context(), units, tree, alone=kind == "Pod")
+        return await choose(self.context(), self.units(priority, **rules), tree, alone=kind == "Pod")
+
+    def units(self, priority: int, **rules: object) -> Units:
+        victim_rules = VictimRules(blocking_keys, blocking_nodes, BLOCKING_FILTERS, reach_of, REACH_FILTERS, **rules)
+        return Units(self.state, priority, victim_rules)

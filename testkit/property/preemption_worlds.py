@@ -22,7 +22,7 @@ class RandomWorld:
     def __init__(self, rng: Random, *, nodes: int, workloads: int, members: int, rules: bool) -> None:
         self._rng = rng
         self._rules = rules
-        self._free = {f"n{at}": Counter(cpu=rng.randint(4, 8), memory=rng.randint(4, 8)) for at in range(nodes)}
+        self._free = {f"n{at}": self._capacity() for at in range(nodes)}
         self.objects = [self._node(at, name) for at, name in enumerate(self._free)]
         for number in range(workloads):
             self.objects += self._workload(f"w{number}", rng.choice(("ns", "ns", "other")))
@@ -30,6 +30,9 @@ class RandomWorld:
             self.objects.append(budget_json(app, rng.randint(0, 2), namespace=rng.choice(("ns", "other")), app=app))
         self.kind = rng.choice(("Pod", "PodGroup", "PodGroup", "CompositePodGroup"))
         self.objects += self._preemptor(members)
+
+    def _capacity(self) -> Counter[str]:
+        return Counter(cpu=self._rng.randint(4, 8), memory=self._rng.randint(4, 8))
 
     def _node(self, at: int, name: str) -> Json:
         rack = at % max(2, len(self._free) // 3)
@@ -92,6 +95,33 @@ class RandomWorld:
         ]
         found = {"labels": {"app": rng.choice(_APPS)}}
         return found | rng.choice([{}, {}, *rules]) | {"port": rng.random() < 0.3} if self._rules else found
+
+
+class CrowdedWorld(RandomWorld):
+    """3 to 30 Nodes of about seven Pods each, and a preemptor of up to 10 Pods that may differ or be surplus."""
+
+    def __init__(self, rng: Random, *, rules: bool = True, nodes: int = 0) -> None:
+        self._share_with_rules = 0.2  # if most running Pods had rules, few preemptors could go anywhere
+        nodes = nodes or rng.randint(3, 30)
+        super().__init__(rng, nodes=nodes, workloads=6 * nodes, members=8, rules=rules)
+
+    def _capacity(self) -> Counter[str]:
+        return super()._capacity() + Counter(cpu=7, memory=7)
+
+    def _template(self) -> Json:
+        template = super()._template()
+        has_rules = self._share_with_rules == 1 or self._rng.random() >= 1 - self._share_with_rules
+        return template if has_rules else {"labels": template["labels"]}
+
+    def _preemptor(self, members: int) -> Iterator[Json]:
+        rng = self._rng
+        self._share_with_rules = 1
+        objects = list(super()._preemptor(members))
+        yield from objects
+        for group in (each["metadata"]["name"] for each in objects if each["kind"] == "PodGroup"):
+            if rng.random() < 0.4:
+                ask = Counter(cpu=rng.randint(1, 4), memory=rng.randint(1, 4))
+                yield _pod(f"{group}-extra", group, ask, priority=PRIORITY, **self._template())
 
 
 def _pod(name: str, group: str, ask: Counter[str], *, port: bool = False, **more: Any) -> Json:

@@ -9,6 +9,7 @@ For example, four Nodes in the zones a, b, a and none have the codes [0, 1, 0, A
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -76,6 +77,11 @@ class Domains:
         padded = np.zeros(len(by_domain) + 1, np.int64)  # the rows without the label read the last entry
         padded[:-1] = by_domain
         return padded.take(self._padded_codes)
+
+
+WHOLE_POOL: Final = "*"
+ONE_CANDIDATE: Final = ""
+"""These two stand for topology keys: one with all candidates in one domain, and one with a domain for each."""
 
 
 def domains_of(candidates: Sequence[Candidate], key: str) -> Domains:

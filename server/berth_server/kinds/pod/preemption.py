@@ -18,17 +18,21 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.plugins.inter_pod_affinity import InterPodAffinity
+from berth_server.kinds.pod.plugins.node_ports import NodePorts
 from berth_server.kinds.pod.plugins.pod_topology_spread import PodTopologySpread
 from berth_server.kinds.pod.related import NAMESPACE, TERMINATING
 from berth_server.kinds.pod.volumes.taken_slots import VOLUME_TERMS
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
+from berth_server.state.domains import ONE_CANDIDATE, WHOLE_POOL
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 from berth_server.state.view_sources import Departed
 
 BLOCKING_FILTERS: Final = frozenset({InterPodAffinity.NAME, PodTopologySpread.NAME})
 """The filters that `blocking_keys` describes."""
+REACH_FILTERS: Final = BLOCKING_FILTERS | {NodePorts.NAME}
+"""The filters that `reach_of` describes."""
 _RESOLVABLE: Final = frozenset(reason for plugin in PLUGINS for reason in getattr(plugin, "RESOLVABLE", ()))
 """The reasons for a rejection that an eviction might remove, such as a host port that is in use."""
 
@@ -120,6 +124,23 @@ def blocking_keys(placed: Item, pending: Item) -> list[str]:
     keys = [term.topology_key for term in anti_affinity_of_placed if term.selector.matches(pending.labels)]
     keys += [term.topology_key for term in anti_affinity_of_pending if term.selector.matches(placed.labels)]
     keys += [spread.topology_key for spread in pending_needs.spreads if spread.selector.matches(placed.labels)]
+    return keys
+
+
+def reach_of(placed: Item, pending: Item) -> list[str]:
+    """Return the topology keys within whose domains a placed Pod may change what REACH_FILTERS say of a pending one."""
+    if pending.kind != POD:
+        return [WHOLE_POOL]
+    needs = needs_of(pending)
+    # A spread compares all domains, and an affinity is waived if no Pod matches it anywhere.
+    selectors = [term.selector for term in needs.affinities.required]
+    selectors += [spread.selector for spread in needs.spreads]
+    if any(selector.matches(placed.labels) for selector in selectors):
+        return [WHOLE_POOL]
+
+    keys = blocking_keys(placed, pending)
+    if needs.host_ports and needs_of(placed).host_ports:
+        keys.append(ONE_CANDIDATE)
     return keys
 
 

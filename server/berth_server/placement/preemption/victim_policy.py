@@ -10,7 +10,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from berth_server.config.preemption import PreemptionConfig
-from berth_server.kinds.pod.preemption import BLOCKING_FILTERS, blocking_keys, blocking_nodes
+from berth_server.kinds.pod.preemption import BLOCKING_FILTERS, REACH_FILTERS, blocking_keys, blocking_nodes, reach_of
 from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP
@@ -93,6 +93,8 @@ class VictimPolicy:
             blocking_keys=blocking_keys,
             blocking_candidates=blocking_nodes,
             blocking_filters=BLOCKING_FILTERS,
+            reach_of=reach_of,
+            reach_filters=REACH_FILTERS,
             can_evict=self._can_evict,
             can_await=self._can_await,
             hard_budgets=self._config.hard_budgets,

@@ -3,19 +3,26 @@
 import gzip
 import json
 from pathlib import Path
+from random import Random
 
 import pytest
 
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.model.outcome import Placed
+from berth_server.placement.preemption.search.constraints import ConstraintChecker
 from berth_server.placement.preemption.search.index import current_index
 from berth_server.placement.preemption.search.problem import Problem
 from berth_server.placement.preemption.search.scenario import Scenario
+from berth_server.placement.preemption.search.shapes import shapes_of
 from berth_server.placement.preemption.search.units import Units
 from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
 from berth_server.placement.preemption.search.victim_search import VictimSearch
+from berth_server.placement.preemption.search.work import FILTER_WORK, SEARCH_WORK
 from testkit.builders import ago, metadata
 from testkit.group_objects import member_pod, pod_group
 from testkit.pods import budget_json, node_json, pod_json
 from testkit.preemption import World
+from testkit.property.preemption_worlds import PRIORITY, CrowdedWorld, RandomWorld
 
 WORLDS = json.loads(gzip.decompress((Path(__file__).parents[3] / "vectors/preemption.json.gz").read_bytes()))
 
@@ -140,3 +147,33 @@ async def test_the_index_leaves_out_earlier_victims_until_they_are_spared():
             Units(state, 9, VictimRules(in_flight=InFlight(evicting))), state.view(victim).pool, ["cpu"], pause
         )
         assert set(index.slots.count_by_priority) == priorities
+
+
+@pytest.mark.parametrize("number", range(6))
+async def test_a_search_on_a_small_cluster_runs_the_filters_a_bounded_number_of_times(number, monkeypatch):
+    crowded = CrowdedWorld(Random(number), nodes=8)
+    cycles = []
+    cycle = PlacementContext.cycle
+    monkeypatch.setattr(PlacementContext, "cycle", lambda *arguments: cycles.append(1) or cycle(*arguments))
+    await World(crowded.objects).choose(crowded.kind, "ns", "job")
+    assert 0 < len(cycles) <= 2 * SEARCH_WORK // FILTER_WORK
+
+
+@pytest.mark.parametrize("number", range(8))
+async def test_the_remembered_verdicts_are_those_of_the_filters(seed, number):
+    """The checker leaves out the victims and members that cannot matter. The filters get all of them."""
+    rng = Random(f"{seed}/{number}")
+    generated = RandomWorld(rng, nodes=6, workloads=18, members=4, rules=True)
+    world = World(generated.objects)
+    members = [item for item in world.state.items.values() if not item.assigned]
+    scenario = Scenario(world.context(), world.units(PRIORITY))
+    shapes = await shapes_of(scenario.context, members, world.state.view(members[0]).columns)
+    checker = ConstraintChecker(scenario, members, shapes)
+    nodes = sorted(world.state.candidates)
+    units = list(dict.fromkeys(unit for node in nodes for unit in scenario.units.on(node)))
+    for _ in range(40):
+        victims = rng.sample(units, rng.randint(0, len(units)))
+        member, *earlier = (Placed(item, rng.choice(nodes)) for item in rng.sample(members, len(members)))
+        remembered = await checker.find_rejection(checker.circumstances(member, victims, earlier))
+        real = await scenario.find_rejection(victims, earlier, member, shapes[member.item.uid].capacity_codes)
+        assert (remembered is None) == (real is None)

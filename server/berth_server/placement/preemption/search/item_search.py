@@ -178,9 +178,11 @@ class ItemSearch:
 
     async def _try_covers_with_blockers(self, row: int, max_priority: int) -> int:
         """Try the covers of a row on which more than capacity is in the way. Return the work that this took."""
+        work_before = self._scenario.work
         found = await self._problem.cover_finder.find(CoverRequest(self._item, row, max_priority))
+        work = self._scenario.work - work_before
         await self._offer_all(row, found.covers)
-        return found.work
+        return work
 
     async def _try_covers_of_capacity(self, row: int, max_priority: int, bound: Cost) -> int:
         """Try the covers of a row that lacks only capacity. Return the work that this took."""

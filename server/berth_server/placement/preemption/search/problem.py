@@ -11,6 +11,7 @@ from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.tree import Tree
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.capacity import FreeCapacity
+from berth_server.placement.preemption.search.constraints import ConstraintChecker
 from berth_server.placement.preemption.search.cost import NO_PRIORITY
 from berth_server.placement.preemption.search.fullness import Fullness
 from berth_server.placement.preemption.search.harm import HarmMeter
@@ -27,8 +28,6 @@ _ROWS_PER_WORK: Final = 50
 """Ranking is vectorized, so this many rows cost as much as reading one unit in Python."""
 _WORK_PER_MEMBER: Final = 400
 """What placing one member may cost: a batch of rows with their covers."""
-_MAX_BACKTRACKING_WORK: Final = 20_000
-"""Caps the work beyond greedy placements. Small groups can be solved exactly, and large ones at no sensible cost."""
 
 
 class Problem:
@@ -72,7 +71,8 @@ class Problem:
 
         self.ranking_work = len(view.columns) // _ROWS_PER_WORK
         """The work of ranking the rows for one member."""
-        self.work_limit = _work_limit(len(self.members), len(view.columns), self.ranking_work)
+        self.greedy_work = (_WORK_PER_MEMBER + 2 * self.ranking_work) * len(self.members) + len(view.columns)
+        """Enough for a greedy placement, which costs each member its covers and two rankings."""
 
         items = [member.item for member in self.members]
         resources = resources_of(context, items, view)
@@ -83,7 +83,8 @@ class Problem:
         fullness = Fullness(context, items_in_domains, view, occupants.slots, preemptor_priority)
         self.ranking = NeedRanking(context, steps, shapes, view, self.capacity, fullness)
         """Says which rows and domains to try first."""
-        self.cover_finder = CoverFinder(scenario, self.capacity, shapes, simple=self.simple)
+        self.constraints = ConstraintChecker(scenario, items, shapes)
+        self.cover_finder = CoverFinder(scenario, self.capacity, shapes, self.constraints, simple=self.simple)
         """Finds the sets of victims with which a member fits a row."""
         self.harm_meter = HarmMeter(scenario, steps, view, fullness)
         """Decides between solutions of equal cost."""
@@ -93,14 +94,6 @@ def _priorities_to_try(occupants: OccupantIndex, preemptor_priority: int) -> lis
     """Return the limits on a victim's priority that a search can try, ascending. The first allows no victim at all."""
     lower = [priority for priority in occupants.slots.count_by_priority if priority < preemptor_priority]
     return [NO_PRIORITY, *sorted(lower)]
-
-
-def _work_limit(members: int, rows: int, ranking_work: int) -> int:
-    """Return the work that a search may do for one priority. It always covers a few greedy placements."""
-    # A greedy placement costs each member its covers and two rankings.
-    greedy_work = (_WORK_PER_MEMBER + 2 * ranking_work) * members + rows
-    backtracking_work = min(_WORK_PER_MEMBER * members**2, _MAX_BACKTRACKING_WORK)
-    return greedy_work + backtracking_work
 
 
 def resources_of(context: PlacementContext, members: Sequence[Item], view: View) -> list[str]:

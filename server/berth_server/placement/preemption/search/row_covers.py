@@ -5,29 +5,25 @@ may be *blockers*, which keep the member away by something else, such as a host 
 
 1. Find the blockers that must go.
 2. Subtract what the blockers free from what the row lacks, and list the covers of the rest.
-3. Check the smallest of these covers with all filters.
+
+Such a cover may still evict what the member has affinity to, so a search checks each cover that it uses.
 
 That is costly, so the search for a single item first asks `is_hopeless`, and skips the rows that no eviction opens.
 """
 
 from collections.abc import Collection, Hashable, Sequence
-from collections.abc import Set as AbstractSet
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from berth_server.framework.recheck import CandidateGone, Rejected
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.capacity import Deficit, FreeCapacity
+from berth_server.placement.preemption.search.constraints import Circumstances, ConstraintChecker
 from berth_server.placement.preemption.search.covers import Cover, Covers
 from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.shapes import FILTER_PASSED, MemberShape
 from berth_server.placement.preemption.search.sparing import find_needed
 from berth_server.placement.preemption.search.victim_unit import Unit
-
-_FILTER_WORK: Final = 10
-"""The work of running the filters once. It needs a new view and PreFilter, as much as a step of the search."""
-_MAX_VERIFIED: Final = 8
-"""How many covers of a row the filters check. All free enough, so if the smallest fail, larger ones rarely pass."""
 
 
 class CoverRequest(NamedTuple):
@@ -37,7 +33,7 @@ class CoverRequest(NamedTuple):
     row: int
     max_priority: int
     """The highest priority that a victim may have."""
-    only: AbstractSet[Unit] | None = None
+    only: frozenset[Unit] | None = None
     """If this is given, no other unit may be a victim."""
     victims: Collection[Unit] = ()
     """The units that are evicted for the earlier members."""
@@ -58,14 +54,19 @@ class RowCovers(NamedTuple):
     covers: list[Cover]
     complete: bool
     """Whether `covers` certainly has every cover of the row."""
-    work: int
 
 
 class CoverFinder:
     """Finds covers for the members of one preemptor."""
 
     def __init__(
-        self, scenario: Scenario, capacity: FreeCapacity, shapes: dict[str, MemberShape], *, simple: bool
+        self,
+        scenario: Scenario,
+        capacity: FreeCapacity,
+        shapes: dict[str, MemberShape],
+        constraints: ConstraintChecker,
+        *,
+        simple: bool,
     ) -> None:
         """`shapes` has each member's shape by UID. `simple` says that only capacity can reject the members."""
         self._scenario = scenario
@@ -73,11 +74,14 @@ class CoverFinder:
         self._shapes = shapes
         self._simple = simple
         self._cached_covers: dict[Hashable, RowCovers] = {}
+        self._constraints = constraints
+        self._cached_blockers: dict[Hashable, list[Unit] | None] = {}
 
     async def find(self, request: CoverRequest) -> RowCovers:
         """Return the minimal sets of further units with which the member fits the row."""
         candidate = self._capacity.columns.uids[request.row]
         await self._scenario.context.pause()  # finding the units of a row can take a cycle for each
+        self._scenario.work += 2
         deficit = self._capacity.deficit(request.item, request.row)
         if not self._simple:
             return await self._find_with_filters(request, Placed(request.item, candidate), deficit)
@@ -110,25 +114,26 @@ class CoverFinder:
         least_important_first = reversed(units)
         offers = [(unit, self._capacity.freed_by(unit)[row]) for unit in least_important_first]
         covers = Covers(deficit, offers)
-        self._cached_covers[key] = RowCovers(covers.minimal, covers.complete, work=1)  # a repeat is only a lookup
-        return RowCovers(covers.minimal, covers.complete, work=1 + len(units) + covers.steps)
+        self._cached_covers[key] = RowCovers(covers.minimal, covers.complete)
+        self._scenario.work += len(units) + covers.steps
+        return self._cached_covers[key]
 
     async def _find_with_filters(self, request: CoverRequest, member: Placed, deficit: Deficit) -> RowCovers:
         local_units = request.admitted(self._scenario.units.on(member.candidate))
-        blockers = await self._find_blockers(request, member, local_units)
+        self._scenario.work += 2
+        given = self._constraints.circumstances(member, request.victims, request.placed)
+        question = (given.placement_id, given.victims, request.max_priority, request.only)
+        if question not in self._cached_blockers:
+            self._cached_blockers[question] = await self._find_blockers(request, given, local_units)
+        blockers = self._cached_blockers[question]
         if blockers is None:
-            # No evictions lift the rejection. Finding that out took about three runs of the filters.
-            return RowCovers([], complete=False, work=3 * _FILTER_WORK)
+            return RowCovers([], complete=False)  # no evictions lift the rejection
 
         remaining_deficit = self._deficit_without(blockers, request.row, deficit)
         other_units = [unit for unit in local_units if unit not in blockers]
         for_capacity = self._cover_deficit(request.row, remaining_deficit, other_units)
-        smallest = sorted(for_capacity.covers, key=len)[:_MAX_VERIFIED]
-        covers = [(*blockers, *cover) for cover in smallest]
-
-        verified = await self._verify(request, member, covers)
-        filter_runs = 1 + len(covers) + 2 * len(blockers)  # the first check, each cover, and about two for each blocker
-        return RowCovers(verified, complete=False, work=for_capacity.work + _FILTER_WORK * filter_runs)
+        covers = [(*blockers, *cover) for cover in for_capacity.covers]
+        return RowCovers(covers, complete=False)
 
     def _deficit_without(self, evicted: list[Unit], row: int, deficit: Deficit) -> Deficit:
         """Return what is left of a row's deficit once these units are gone."""
@@ -139,36 +144,27 @@ class CoverFinder:
                 remaining = tuple(max(lacking - amount, 0.0) for lacking, amount in zip(remaining, freed, strict=True))
         return remaining
 
-    async def _verify(self, request: CoverRequest, member: Placed, covers: list[Cover]) -> list[Cover]:
-        """Return the covers with which the member passes all filters."""
-        if len(self._shapes) == 1:
-            return covers  # the search confirms each complete placement, and that is enough for a single member
-        verified = []
-        for cover in covers:
-            victims = [*request.victims, *cover]
-            if await self._scenario.passes(victims, request.placed, member):
-                verified.append(cover)
-        return verified
-
-    async def _find_blockers(self, request: CoverRequest, member: Placed, local_units: list[Unit]) -> list[Unit] | None:
+    async def _find_blockers(
+        self, request: CoverRequest, given: Circumstances, local_units: list[Unit]
+    ) -> list[Unit] | None:
         """Return a minimal set of units without which only capacity rejects a member, or None if none is found."""
-        scenario = self._scenario
-        capacity_codes = self._shapes[member.item.uid].capacity_codes
-        if await scenario.passes(request.victims, request.placed, member, capacity_codes):
+        if await self._constraints.find_rejection(given) is None:
             return []
-        sufficient = await self._find_sufficient_removal(request, member, local_units)
+        relevant_units = self._constraints.relevant_units(given.member, local_units)
+        sufficient = await self._find_sufficient_removal(request, given, relevant_units)
         if sufficient is None:
             return None
 
         async def can_stay(_batch: Sequence[Unit], still_removed: Collection[Unit]) -> bool:
-            return await self._rejection_without(still_removed, request, member) is None
+            return await self._constraints.find_rejection(given, still_removed) is None
 
-        return await find_needed(scenario.units.reprieve_order(sufficient), can_stay)
+        return await find_needed(self._scenario.units.reprieve_order(sufficient), can_stay)
 
     async def _find_sufficient_removal(
-        self, request: CoverRequest, member: Placed, local_units: list[Unit]
+        self, request: CoverRequest, given: Circumstances, local_units: list[Unit]
     ) -> set[Unit] | None:
         """Like `_find_blockers`, but the set need not be minimal."""
+        member = given.member
         by_topology = request.admitted(await self._scenario.blockers.find(member.item, member.candidate))
         local_with_terms = [unit for unit in local_units if _has_terms(unit)]
         likely_blockers = {*by_topology, *local_with_terms}
@@ -177,10 +173,9 @@ class CoverFinder:
         # Removing everything can also remove what the member has affinity to, so try the likely blockers alone too.
         last_rejection = None
         for removed in (everything, likely_blockers):
-            if removed:
-                last_rejection = await self._rejection_without(removed, request, member)
-                if last_rejection is None:
-                    return removed
+            last_rejection = await self._constraints.find_rejection(given, removed)
+            if last_rejection is None:
+                return removed
 
         # The member may even need one of the likely blockers, so try keeping one at a time.
         worth_keeping = [unit for unit in local_units if unit in likely_blockers]
@@ -189,16 +184,9 @@ class CoverFinder:
             worth_keeping = [unit for unit in worth_keeping if _may_reach_other_rows(unit)]
         for kept in worth_keeping:
             removed = likely_blockers - {kept}
-            if removed and await self._rejection_without(removed, request, member) is None:
+            if await self._constraints.find_rejection(given, removed) is None:
                 return removed
         return None
-
-    async def _rejection_without(
-        self, removed: Collection[Unit], request: CoverRequest, member: Placed
-    ) -> CandidateGone | Rejected | None:
-        """Return what rejects a member, apart from capacity, if the `removed` units go as well."""
-        capacity_codes = self._shapes[member.item.uid].capacity_codes
-        return await self._scenario.find_rejection([*request.victims, *removed], request.placed, member, capacity_codes)
 
     def _rejecting_filters(self, item: Item, row: int) -> set[str]:
         """Return the names of the filters that reject a member on a row before any eviction."""

@@ -95,9 +95,11 @@ class GreedyRowScan:
         """Return a row's cheapest cover, and what that adds to the cost. The price is infinite if there is no cover."""
         branch = self._round.branch
         found = await self._round.find_covers(member, row)
-        if not found.covers:
+        for cover in sorted(found.covers, key=branch.cover_sort_key):
+            if await self._round.passes_constraints(member, row, cover):
+                break
+        else:
             return (), inf
-        cover = min(found.covers, key=branch.cover_sort_key)
         cost = branch.cost_with(cover)
         added_violations = cost.violations - branch.violations
         added_items = cost.items - branch.evicted_items

@@ -10,7 +10,7 @@ back, because the next question usually differs by only a few units. So `is_simp
 context see what the last question has left, and the caller must discard the trial afterwards.
 """
 
-from collections.abc import Collection, Container, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Container, Hashable, Iterable, Sequence
 from typing import NamedTuple
 
 from berth_server.framework.cycle import Cycle
@@ -23,6 +23,9 @@ from berth_server.placement.preemption.search.mobility import Mobility
 from berth_server.placement.preemption.search.sparing import Slack, find_needed
 from berth_server.placement.preemption.search.units import Units
 from berth_server.placement.preemption.search.victim_unit import Unit
+from berth_server.placement.preemption.search.work import FILTER_WORK
+
+_Check = Callable[[Collection[Unit], Sequence[Placed]], Awaitable[bool]]
 
 
 class _CachedCycle(NamedTuple):
@@ -39,6 +42,10 @@ class Scenario:
     def __init__(self, context: PlacementContext, units: Units) -> None:
         self.context = context
         self.units = units
+        self.work = 0
+        """The work of all searches for the preemptor so far. Each part adds what it does."""
+        self._has_claims: dict[Hashable, bool] = {}
+        """Whether a Reserve plugin applies to the members of a template."""
         # All searches for the preemptor share the caches of these two.
         self.blockers = BlockerIndex(context, units)
         self.mobility = Mobility(context, units.state)
@@ -49,16 +56,10 @@ class Scenario:
         self._cached_cycle: _CachedCycle | None = None
         """The last cycle of `find_rejection`, to reuse for the next candidate. Any change of the trial drops it."""
 
-    async def passes(
-        self, victims: Collection[Unit], earlier: Sequence[Placed], member: Placed, ignored_codes: Container[int] = ()
-    ) -> bool:
-        """Whether a member passes the filters on its candidate, without `victims` and after the `earlier` members."""
-        return await self.find_rejection(victims, earlier, member, ignored_codes) is None
-
     async def find_rejection(
         self, victims: Collection[Unit], earlier: Sequence[Placed], member: Placed, ignored_codes: Container[int]
     ) -> CandidateGone | Rejected | None:
-        """Like `passes`, but return why the member does not pass, or None if it does."""
+        """Return why a member fails on its candidate, without `victims` and after the `earlier` members, or None."""
         await self.context.pause()
         await self.switch_trial_to(victims, earlier)
         return refilter(self._cycle_of(member.item), member.candidate, ignored_codes)
@@ -68,15 +69,19 @@ class Scenario:
         cached = self._cached_cycle
         if cached is not None and cached.item is item and cached.generation == generation:
             return cached.cycle
-        self._cached_cycle = _CachedCycle(item, generation, self.context.cycle(item))
+        self._cached_cycle = _CachedCycle(item, generation, self._new_cycle(item))
         return self._cached_cycle.cycle
+
+    def _new_cycle(self, item: Item) -> Cycle:
+        self.work += FILTER_WORK
+        return self.context.cycle(item)
 
     async def all_fit(self, victims: Collection[Unit], placed: Sequence[Placed]) -> bool:
         """Whether all members, placed in order, pass all filters once `victims` are gone."""
         await self.switch_trial_to(victims)
         for member in placed:
             await self.context.pause()
-            cycle = self.context.cycle(member.item)
+            cycle = self._new_cycle(member.item)
             if refilter(cycle, member.candidate) is not None:
                 return False
             self._place_with_claims(member, cycle)
@@ -98,8 +103,12 @@ class Scenario:
         slack = Slack(self.context, placed)
         return [unit for unit in victims if not slack.try_put_back([unit])]
 
-    async def spare(self, victims: Sequence[Unit], placed: Sequence[Placed]) -> list[Unit]:
-        """Put back each unit, in order, that the placement does not need. Return the units that must still go."""
+    async def spare(self, victims: Sequence[Unit], placed: Sequence[Placed], check: _Check | None = None) -> list[Unit]:
+        """Put back each unit, in order, that the placement does not need. Return the units that must still go.
+
+        `check` replaces `all_fit`. It may ignore capacity.
+        """
+        all_fit = check or self.all_fit
         await self.switch_trial_to(victims)
         slack = Slack(self.context, placed)  # reads from the trial what is free without all the victims
 
@@ -107,7 +116,7 @@ class Scenario:
             await self.context.pause()
             if not slack.try_put_back(batch):
                 return False
-            if await self.all_fit(still_removed, placed):
+            if await all_fit(still_removed, placed):
                 return True
             slack.evict_again(batch)
             return False
@@ -145,6 +154,7 @@ class Scenario:
                     trial.drop_checkpoints()
                     await self.context.pause()
         self._removed = removed
+        self.work += changed_items
 
     def _switch_placed_to(self, placed: Sequence[Placed]) -> None:
         """Keep the placements that the trial and `placed` both begin with, and replace the rest."""
@@ -156,13 +166,16 @@ class Scenario:
 
     def place(self, member: Placed) -> None:
         """Place one more member, until the next `switch_trial_to`."""
-        cycle = self.context.cycle(member.item)
+        template = member.item.template
         # Only Reserve plugins choose volumes and devices, and only on a candidate that has passed their filters.
-        if cycle.profile.reservers and not refilter(cycle, member.candidate):
-            self._place_with_claims(member, cycle)
-        else:
-            self.context.trial.place(member.item, member.candidate, ())
-            self._record_placed(member)
+        if self._has_claims.get(template, True):
+            cycle = self._new_cycle(member.item)
+            self._has_claims[template] = bool(cycle.reservers())
+            if not refilter(cycle, member.candidate):
+                self._place_with_claims(member, cycle)
+                return
+        self.context.trial.place(member.item, member.candidate, ())
+        self._record_placed(member)
 
     def _place_with_claims(self, member: Placed, passed_cycle: Cycle) -> None:
         """Place a member that has passed the filters, and let it take its volumes and devices."""
@@ -174,6 +187,7 @@ class Scenario:
     def _record_placed(self, member: Placed) -> None:
         self._cached_cycle = None
         self._placed.append(member)
+        self.work += 2  # placing it, and taking it back
 
 
 def _starts_with(placed: Sequence[Placed], prefix: list[Placed]) -> bool:

@@ -39,6 +39,8 @@ class MemberShape:
     """
     verdicts: NDArray[np.uint8]
     """The code of each filter on each row, indexed by [filter, row]."""
+    wide_filters: frozenset[str]
+    """The names of the active filters that read more than the row."""
 
 
 class LayoutChangedError(Exception):
@@ -83,7 +85,8 @@ def _compute_shape(cycle: Cycle, *, has_siblings: bool) -> MemberShape:
     simple = cycle.cycle_state.row_local and not cycle.item.terms
     if simple and _requests_unknown_resource(cycle):
         possible[:] = False
-    return MemberShape(possible, simple, capacity_codes, verdicts)
+    wide_filters = frozenset(plugin.NAME for plugin, _, _ in cycle.cycle_state.filters if not plugin.ROW_LOCAL)
+    return MemberShape(possible, simple, capacity_codes, verdicts, wide_filters)
 
 
 def _codes_of_row_local_filters(profile: Profile) -> frozenset[int]:

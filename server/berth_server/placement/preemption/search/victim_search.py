@@ -5,9 +5,9 @@ a row (candidate) and a *cover* (a minimal set of further victims that frees eno
 cost so far, plus a lower bound for the remaining members, cannot beat the best solution.
 
 1. Find the lowest priority whose victims could free enough.
-2. Search one *round* with victims up to that priority, in two passes. The greedy pass gives each member the cheapest
-   row that it finds, which yields a first solution. The full pass then backtracks through the alternatives.
-3. If there is no solution yet, or the best one breaks a budget, search another round with the next priority.
+2. A *round* admits the victims up to one priority. In each round, from the lowest up, a greedy pass gives each member
+   the cheapest row that it finds. That ends with the first solution that breaks no budget.
+3. Full passes backtrack through the alternatives of the rounds that can still win. These rounds share SEARCH_WORK.
 
 For example, two Pods of 4 cpu must share a rack, and all Nodes have 4 cpu and are full. In rack a each Node runs one
 Pod, and in rack b four Pods, all of priority 0. The bounds are 2 and 8 victims. The greedy pass finds a solution with 2
@@ -18,20 +18,22 @@ from abc import ABC, abstractmethod
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import AsyncGenerator, Hashable
-from collections.abc import Set as AbstractSet
 from contextlib import aclosing
 from math import inf
+from typing import Final
 
 from berth_server.placement.preemption.search.best import BestSoFar
-from berth_server.placement.preemption.search.cost import Cost, Solution, cost_of
+from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost, Solution, cost_of
 from berth_server.placement.preemption.search.covers import Cover
 from berth_server.placement.preemption.search.problem import Problem
-from berth_server.placement.preemption.search.row_options import FullRowScan, GreedyRowScan
+from berth_server.placement.preemption.search.row_options import FullRowScan, GreedyRowScan, RowChoice
 from berth_server.placement.preemption.search.search_round import SearchRound
 from berth_server.placement.preemption.search.steps import MemberStep, SearchScope, SearchStep
 from berth_server.placement.preemption.search.victim_unit import Unit
-from berth_server.placement.preemption.search.work import MAX_PRIORITIES, STEP_WORK, sample_priorities
+from berth_server.placement.preemption.search.work import SEARCH_WORK, STEP_WORK, SUBSET_WORK, sample_priorities
 
+_DETOURS: Final = (0, 1, 2, 4, inf)
+"""How far the full passes of a round may depart from the cheapest choices. A member's third choice is two detours."""
 _Choices = AsyncGenerator[bool, None]
 """The choices of one step. Advancing the generator takes its last choice back, makes the next one, and yields True."""
 
@@ -39,7 +41,7 @@ _Choices = AsyncGenerator[bool, None]
 class VictimSearch:
     """One search for one set of members. After `run`, `best` has the result, and `exact` says whether it is optimal."""
 
-    def __init__(self, problem: Problem, best: Solution | None = None, only: AbstractSet[Unit] | None = None) -> None:
+    def __init__(self, problem: Problem, best: Solution | None = None, only: frozenset[Unit] | None = None) -> None:
         """`best` is a solution to beat. With `only`, no other unit is considered."""
         self.exact = problem.simple  # the bounds prove an optimum only if capacity alone decides
         self._problem = problem
@@ -55,14 +57,29 @@ class VictimSearch:
 
     async def run(self) -> None:
         """Search one round for each priority that is worth it. Raises PinnedError and PluginError."""
-        priorities = self._sufficient_priorities()
-        skips_priorities = len(priorities) > MAX_PRIORITIES
-        for max_priority in sample_priorities(priorities):
-            if self._is_solved_below(max_priority):
-                return
-            if skips_priorities and max_priority != priorities[0]:
+        sufficient = self._sufficient_priorities()
+        priorities = sample_priorities(sufficient)
+        scenario = self._problem.scenario
+        end_of_work = scenario.work + (SEARCH_WORK if self._only is None else SUBSET_WORK)
+
+        # A greedy solution gives a group's search a bound to prune with. One member needs none.
+        if len(self._problem.members) > 1:
+            for max_priority in priorities:
+                if self._is_solved_below(max_priority):
+                    break
+                work = max(self._problem.greedy_work, (end_of_work - scenario.work) // 3)
+                await self._place_greedily(self._new_round(max_priority, work))
+
+        open_priorities = [priority for priority in priorities if not self._is_solved_below(priority)]
+        while open_priorities:
+            # The last round admits the most victims, and is the likeliest to succeed. So it gets the most work.
+            shares = 2 * len(open_priorities) - 1
+            work = (end_of_work - scenario.work) // shares
+            max_priority = open_priorities.pop(0)
+            await self._backtrack(self._new_round(max_priority, work))
+            if len(priorities) < len(sufficient) and max_priority != sufficient[0]:
                 self.exact = False  # a lower priority that was skipped may have had a solution
-            await self._search_round(max_priority)
+            open_priorities = [priority for priority in open_priorities if not self._is_solved_below(priority)]
 
     def _sufficient_priorities(self) -> list[int]:
         """Return the priorities up to which the victims could free enough, in ascending order."""
@@ -73,6 +90,8 @@ class VictimSearch:
 
         # A higher priority only admits more victims, so bisection finds the lowest that could be enough.
         priorities = self._problem.priorities
+        if self._only is not None:
+            priorities = sorted({NO_PRIORITY, *(unit.priority for unit in self._only)})
         first = bisect_left(priorities, True, key=could_be_enough)
         return priorities[first:]
 
@@ -82,14 +101,24 @@ class VictimSearch:
             return False
         return self.best.cost.priority < priority
 
-    async def _search_round(self, max_priority: int) -> None:
-        self._problem.ranking.switch_admitted_to(max_priority, self._only)
-        search_round = SearchRound(self._problem, self._best, max_priority, self._only)
-        # A greedy solution gives a group's search a bound to prune with. One member needs none.
-        if len(self._problem.members) > 1:
+    def _new_round(self, max_priority: int, work: int) -> SearchRound:
+        return SearchRound(self._problem, self._best, max_priority, self._only, work)
+
+    async def _place_greedily(self, search_round: SearchRound) -> None:
+        """Run greedy passes until one has broken no further member's constraints."""
+        fragile_uids = self._problem.constraints.fragile_uids
+        known_count = -1
+        while known_count < len(fragile_uids) and not search_round.stop_if_out_of_work():
+            known_count = len(fragile_uids)
             await _GreedyPass(search_round).walk()
-            search_round.cap_remaining_work_if_solved()
-        await _FullPass(search_round, self._visits_by_likeness).walk()
+
+    async def _backtrack(self, search_round: SearchRound) -> None:
+        """Run full passes with ever more detours. A plain depth-first walk would vary only the last members."""
+        for detours in _DETOURS:
+            full_pass = _FullPass(search_round, self._visits_by_likeness, detours)
+            await full_pass.walk()
+            if not full_pass.has_skipped or search_round.stop_if_out_of_work():
+                break
         if not search_round.is_exhaustive:
             self.exact = False
 
@@ -187,10 +216,11 @@ class _SearchPass(ABC):
         placed = tuple(self._branch.placed)
         if not self._problem.simple:
             # The covers were chosen member by member, and a later member or victim can break an earlier one's affinity.
-            self._round.spend(STEP_WORK * len(placed))
-            if not await scenario.all_fit(victims, placed):
+            all_pass = self._problem.constraints.all_pass
+            if not await all_pass(victims, placed):
                 return None
-            victims = await scenario.spare(scenario.units.reprieve_order(victims), placed)
+            victims = await scenario.spare(scenario.units.reprieve_order(victims), placed, all_pass)
+            self._round.spend(STEP_WORK + len(victims))
         return Solution(placed, tuple(victims), cost_of(scenario.units, victims))
 
 
@@ -220,10 +250,13 @@ class _GreedyPass(_SearchPass):
 
 
 class _FullPass(_SearchPass):
-    """Tries every promising domain, row and cover, until the round's work is used up."""
+    """Tries every promising domain, row and cover that its detours allow, until the round's work is used up."""
 
-    def __init__(self, search_round: SearchRound, visits_by_likeness: Counter[Hashable]) -> None:
+    def __init__(self, search_round: SearchRound, visits_by_likeness: Counter[Hashable], detours: float) -> None:
         super().__init__(search_round)
+        self._detours_left = detours
+        self.has_skipped = False
+        """Whether the limit on detours may have kept the pass from a choice."""
         self._scan = FullRowScan(search_round, visits_by_likeness)
 
     def _compares_domains_of(self, scope: SearchScope) -> bool:  # noqa: ARG002
@@ -233,17 +266,35 @@ class _FullPass(_SearchPass):
         branch_bound = self._bound_from(member)
         if not self._round.is_promising(branch_bound):
             return
+        detours_left = self._detours_left
+        is_last = member is self._problem.steps[-1]
+        async with aclosing(self._list_choices(member, branch_bound)) as choices:
+            async for row, cover in choices:
+                self._branch.add(member.item, row, cover)
+                yield True
+                self._branch.undo()
+                if self._detours_left <= 0 and not is_last:
+                    self.has_skipped = True
+                    break
+                self._detours_left -= 1
+        self._detours_left = detours_left
+
+    async def _list_choices(self, member: MemberStep, branch_bound: Cost) -> AsyncGenerator[RowChoice, None]:
+        """Yield the rows and covers that can still win, roughly the cheapest first."""
         excluded_rows = []
-        async with aclosing(self._scan.list_options(member)) as options:
+        options = self._scan.list_options(member)
+        try:
             async for option in options:
                 for cover in option.covers:
-                    if self._is_worth_evicting(cover, branch_bound):
-                        self._branch.add(member.item, option.row, cover)
-                        yield True
-                        self._branch.undo()
+                    if not self._is_worth_evicting(cover, branch_bound):
+                        break
+                    if await self._round.passes_constraints(member, option.row, cover):
+                        yield RowChoice(option.row, cover)
                 if not self._is_worth_trying(branch_bound):
                     break
-                if self._problem.simple:  # equal members are interchangeable only if capacity alone decides
+                if self._problem.simple:
                     self._scan.exclude_for_equal_members(member, option.row)
                     excluded_rows.append(option.row)
-        self._scan.include_again(member, excluded_rows)
+        finally:
+            await options.aclose()
+            self._scan.include_again(member, excluded_rows)

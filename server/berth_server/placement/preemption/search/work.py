@@ -2,15 +2,21 @@
 
 A search cannot try everything, so it must stop at some point. The limits count *work* instead of time, so that the same
 cluster gives the same victims on every machine and in a replay. Reading one unit of victims is a work of 1, and so is
-trying one partial set of victims.
+trying one partial set of victims. The other charges are in proportion to their time in a profile.
 """
 
 from typing import Final
 
 import numpy as np
 
+SEARCH_WORK: Final = 10_000
+"""The work of one search for a group, which is about a quarter of a second. Greedy passes may need more."""
+SUBSET_WORK: Final = SEARCH_WORK // 5
+"""The work of a second search, among the victims of the first."""
 STEP_WORK: Final = 10
 """The work of choosing a row or a domain, which takes several array operations."""
+FILTER_WORK: Final = 20
+"""The work of running the filters once, with a new view and PreFilter."""
 SKIP_WORK: Final = STEP_WORK // 2
 """The work of looking at a row and passing it over."""
 MAX_TIE_WORK: Final = 300
