@@ -13,7 +13,7 @@ import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem
-from berth_server.app.embedded.server import listening
+from berth_server.app.embedded.hosting import listening
 from berth_server.auth.authorizing_inspection import AuthorizingInspection
 from berth_server.auth.callers import Caller, calling
 from berth_server.config.file import Config

@@ -12,7 +12,9 @@ The first of these rules that applies decides:
 import asyncio
 import os
 import socket
-from collections.abc import Mapping
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -177,11 +179,32 @@ def _format_objection(address: str, what_it_serves: str) -> str:
 def _context_namespace(source: Kubernetes) -> str:
     """Return the namespace of the kubeconfig's context. Raises CliError if the kubeconfig cannot be read."""
     try:
-        with Progress("reading the kubeconfig"):
+        with Progress("reading the kubeconfig"), _without_system_cas():
             return embedded.context_namespace(source.kubeconfig, source.context)
     except embedded.EmbeddedError as error:
         lead = "found no Berth server, and cannot read the cluster directly: " if source.is_fallback else ""
         raise CliError(lead + printable(str(error))) from None
+
+
+@contextmanager
+def _without_system_cas() -> Iterator[None]:
+    """Hide the system's file of CAs during the first import of aiohttp, which would parse it twice.
+
+    That takes a tenth of a short command's time, for two TLS contexts that Berth never uses. The block must not
+    connect.
+    """
+    if "aiohttp" in sys.modules:
+        yield
+        return
+    original = os.environ.get("SSL_CERT_FILE")
+    os.environ["SSL_CERT_FILE"] = os.devnull
+    try:
+        yield
+    finally:
+        if original is None:
+            del os.environ["SSL_CERT_FILE"]
+        else:
+            os.environ["SSL_CERT_FILE"] = original
 
 
 def _accepts(address: str) -> bool:

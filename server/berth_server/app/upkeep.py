@@ -5,16 +5,19 @@ that fit but were never requeued.
 """
 
 import asyncio
+from typing import TYPE_CHECKING
 
 from berth_server.config.queue import QueueConfig
 from berth_server.inspection import gauges
-from berth_server.placement.binding.settle import Sleep
 from berth_server.placement.recovery import sweep
 from berth_server.placement.service import PlacementService
 
+if TYPE_CHECKING:
+    from berth_server.placement.binding.settle import Sleep
+
 
 async def upkeep(
-    service: PlacementService, queue: QueueConfig, *, rescues: bool = True, sleep: Sleep = asyncio.sleep
+    service: PlacementService, queue: QueueConfig, *, rescues: bool = True, sleep: "Sleep" = asyncio.sleep
 ) -> None:
     """Run until cancelled. With `rescues`, also requeue Runs whose Runtime Pod was lost before they started."""
     # A round runs the cheap checks. The sweeps, which look for pending work that fits, run only in some rounds.

@@ -86,13 +86,14 @@ def build_parts(
     cluster: ClusterAccess | None = None,
     may_evict: bool = True,
     has_metrics: bool = True,
+    only_explains: bool = False,
     revision: str = "",
 ) -> Parts:
     """Build everything but the gRPC server. Raises StartError, or ManifestError for unreadable manifests.
 
     If `cluster` is given, it replaces the cluster in the settings. Without `may_evict`, the service runs with
     preemption turned off, so it evicts nothing. A forecast can still show a preemption. `revision` names the source
-    code of this build, for the metrics and the server's information.
+    code of this build, for the metrics and the server's information. `PlacementService` describes `only_explains`.
     """
     tracer = _build_tracer(settings)
     kinds = Kinds(build_kinds(settings, config), groups_of(settings, config))
@@ -132,11 +133,11 @@ def build_parts(
         recorder=cluster.recorder,
         tracer=NoTracer() if tracer is None else tracer,
     )
-    service = PlacementService(dependencies)
+    service = PlacementService(dependencies, only_explains=only_explains)
 
     return Parts(
         service=service,
-        background=_background_tasks(settings, config, service, cluster, log),
+        background={} if only_explains else _background_tasks(settings, config, service, cluster, log),
         inspector=_build_inspector(service, config, cluster, revision),
         metrics=metrics,
         registry=registry,

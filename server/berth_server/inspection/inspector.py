@@ -6,6 +6,7 @@ This module builds the parts that answer, and passes each call on to them.
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import replace
 from datetime import datetime
+from typing import TYPE_CHECKING
 
 from typing_extensions import override
 
@@ -32,9 +33,10 @@ from berth_server.inspection.server_info import count_objects, describe_profiles
 from berth_server.inspection.simulate.simulator import Simulator
 from berth_server.objects.installed import version_of
 from berth_server.objects.timestamps import format_time, micros
-from berth_server.placement.preemption.planner import PreemptionPlanner
-from berth_server.placement.preemption.previewer import Previewer
 from berth_server.placement.service import PlacementService
+
+if TYPE_CHECKING:
+    from berth_server.placement.preemption.planner import PreemptionPlanner
 
 
 class Inspector(Inspection):
@@ -78,7 +80,7 @@ class Inspector(Inspection):
         reader = service.reader
         queue = QueueView(reader, service.queue, queue_source)
         self._simulator = Simulator(reader, self._preemption_planner)
-        self._explainer = Explainer(reader, service.reservations, queue, service.binding.health, self._as_of_micros)
+        self._explainer = Explainer(reader, service.reservations, queue, service.why_paused, self._as_of_micros)
         self._reports = ReportStep(reader, lookup, self._as_of_micros)
         self._pending_explainer = PendingExplainer(service, self._explainer, self._reports)
         self._lister = StateLister(service, self._pending_explainer)
@@ -110,13 +112,9 @@ class Inspector(Inspection):
 
     @override
     async def preview_preemption(self, request: preemption.PreviewRequest) -> preemption.PreviewResult:
-        # The preview says so if a live server has preemption turned off. A cluster from files never evicts anyway.
-        is_live = self._as_of is None
-        is_off = is_live and self._service.preemption.post_filter is None
-        previewer = Previewer(self._preemption_planner(), request.read, is_off=is_off)
-        return await previewer.preview(request.what)
+        return await self._service.preemption.preview(request, self._preemption_planner(), is_live=self._as_of is None)
 
-    def _preemption_planner(self) -> PreemptionPlanner:
+    def _preemption_planner(self) -> "PreemptionPlanner":
         """Return the scheduler's planner, with the cluster's time, which stands still if it was loaded from files."""
         planner = self._service.preemption.planner
         # A snapshot or a reader evicts nothing itself, but answers for a scheduler that may.
@@ -156,7 +154,7 @@ class Inspector(Inspection):
         """Return why some items are not placed although they may fit, or "" if nothing is paused."""
         left_to_others = [kind.eligibility.left_to_other for kind in self._service.kinds]
         reasons = [why.detail for why in left_to_others if why is not None]
-        reasons.append(self._service.binding.health.reason())
+        reasons.append(self._service.why_paused())
         return "; ".join(filter(None, reasons))
 
     @override

@@ -95,4 +95,4 @@ def _count_reservations(service: PlacementService) -> dict[str, int]:
 
 
 def _count_pending(service: PlacementService) -> dict[str, int]:
-    return {f"pending_{name}": count for name, count in service.queueing.work.counts().items()}
+    return {f"pending_{name}": count for name, count in service.queue_counts().items()}

@@ -1,6 +1,6 @@
 """The scheduler. It takes cluster events and requests as plain values, without protobuf or Kubernetes JSON.
 
-Start with `service`, which builds the packages below and passes each call to one of them. Most packages build their
+Start with `service`, which passes each call to one of the packages below. Most packages build their
 own objects in a `parts.py`. A package imports only from packages that are listed before it.
 
 Shared by all:
@@ -25,6 +25,6 @@ On top of these:
 
 - `callers`: serves controllers that reserve through the API, and renew a reservation until they bind it.
 - `recovery`: checks periodically for lost wake-ups, lost assignments and partly bound groups.
-- `service`: implements the API with all of the above.
+- `scheduler`, `service`: build all of the above, and implement the API with them.
 - `extender`: keeps kube-scheduler's Pods away from the capacity that Berth holds.
 """

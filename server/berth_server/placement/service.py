@@ -1,4 +1,4 @@
-"""The front door of the scheduler: builds its packages, and implements the port `Service` with them.
+"""The front door of the scheduler: implements the port `Service` with the packages that `scheduler` builds.
 
 The gRPC listener and the driver call these methods. A method decides nothing itself. It checks that this replica leads,
 if the call needs that, and passes the request to the package that does the work. `api.ports.Service` documents each
@@ -11,6 +11,8 @@ comes from a *caller*, such as a controller, and gets the additional steps of th
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import cached_property
+from typing import TYPE_CHECKING
 
 from typing_extensions import override
 
@@ -36,36 +38,36 @@ from berth_server.api.requests import (
     WaitRequest,
 )
 from berth_server.objects.item import Item
-from berth_server.placement.binding.parts import BindingParts
-from berth_server.placement.binding.releaser import ClaimReleaser
-from berth_server.placement.callers.parts import CallerParts
-from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.parts import ContextParts, Dependencies
 from berth_server.placement.cycle.descriptions import reservation_info
-from berth_server.placement.cycle.parts import CycleParts
-from berth_server.placement.cycle.plan import Planner
 from berth_server.placement.cycle.reads import filter_candidates, score_candidates
-from berth_server.placement.groups.parts import GroupParts
-from berth_server.placement.preemption.parts import PreemptionParts
-from berth_server.placement.queueing.parts import QueueingParts, queueing_hints
-from berth_server.placement.recovery.parts import RecoveryParts
-from berth_server.placement.standing.keeper import Gatherer, StandingKeeper
-from berth_server.placement.status.parts import StatusParts
-from berth_server.placement.writes.parts import WriteParts
-from berth_server.queue.unschedulable import Signature
-from berth_server.state.reservation_records import End, Reservation
+from berth_server.placement.queueing.hints import queueing_hints
+
+if TYPE_CHECKING:
+    from berth_server.placement.binding.parts import BindingParts
+    from berth_server.placement.callers.parts import CallerParts
+    from berth_server.placement.cycle.parts import CycleParts
+    from berth_server.placement.groups.parts import GroupParts
+    from berth_server.placement.preemption.parts import PreemptionParts
+    from berth_server.placement.queueing.parts import QueueingParts
+    from berth_server.placement.recovery.parts import RecoveryParts
+    from berth_server.placement.scheduler import Scheduler
+    from berth_server.placement.standing.keeper import StandingKeeper
+    from berth_server.placement.status.parts import StatusParts
+    from berth_server.placement.writes.parts import WriteParts
 
 
 class PlacementService(Service):
     """Implements `ports.Service`, on one event loop. Its attributes are for `app` and `inspection`."""
 
-    def __init__(self, given: Dependencies) -> None:
+    def __init__(self, given: Dependencies, *, only_explains: bool = False) -> None:
+        """With `only_explains`, the queue stays empty. That is enough for questions about items that are placed."""
         context = ContextParts(
             given,
             queueing_hints(given.kinds, given.engines),
-            signature=self._signature,
-            reservation_ended=self._reservation_ended,
-            lease_expired=self._attempt_expired,
+            signature=lambda uid: self.scheduler.signature(uid),  # noqa: PLW0108 - the scheduler comes later
+            reservation_ended=lambda *ended: self.scheduler.reservation_ended(*ended),  # noqa: PLW0108
+            lease_expired=lambda attempt: self.scheduler.attempt_expired(attempt),  # noqa: PLW0108
         )
         self.store = given.store
         self.kinds = given.kinds
@@ -81,66 +83,80 @@ class PlacementService(Service):
         self.decisions = context.decisions
         self.telemetry = context.telemetry
 
-        self._build_packages(context, given)
+        self._context = context
+        self._scheduler: Scheduler | None = None
+        if not only_explains:
+            self._scheduler = self.scheduler  # its queue must see every item from the first list on
 
-    def _build_packages(self, context: ContextParts, given: Dependencies) -> None:
-        """Have each package build its own objects, after the packages that it uses."""
-        # The way of an item from the queue to its candidate.
-        self.writes = WriteParts(context)
-        dispatcher = self.writes.dispatcher
-        self.cycle = CycleParts(context)
-        self.status = StatusParts(context, self.writes.reconciler, members=self._waiting_members)
-        reporter = self.status.reporter
-        self.binding = BindingParts(context, dispatcher, reporter, self.cycle.reserver, self._end_attempt)
-        health = self.binding.health
-        self.queueing = QueueingParts(context, dispatcher, reporter, health)
-        tree_keys = self.queueing.keys
+    @property
+    def scheduler(self) -> "Scheduler":
+        """The packages that decide and write. They are slow to import, so they load on first use."""
+        if self._scheduler is None:
+            from berth_server.placement.scheduler import Scheduler  # noqa: PLC0415
 
-        # PostFilter, which runs if an item does not fit. Claims whose allocation is in the way are freed first.
-        # Preemption runs only if there is no such claim.
-        self.preemption = PreemptionParts(context, self.writes, reporter, health, self.cycle.rivals)
-        claim_writer = self.binding.claim_writer
-        self._post_filter = ClaimReleaser(self.reader, claim_writer, given.log, self.preemption.post_filter)
-        self._planner = Planner(context, self.cycle, self._post_filter)
+            self._scheduler = Scheduler(self._context)
+        return self._scheduler
 
-        # A gang's PostFilter also notes where some of its members already fit, for the standing reservations.
-        self.standing = StandingKeeper(context, health)
-        group_post_filter = Gatherer(self.standing, self._post_filter)
-        self.groups = GroupParts(
-            context,
-            self.cycle,
-            group_post_filter,
-            decided=self.status.group_reporter.decided,
-            report=tree_keys.report_later,
-        )
+    @cached_property
+    def writes(self) -> "WriteParts":
+        """Sends every write."""
+        return self.scheduler.writes
 
-        self.callers = CallerParts(
-            context, self.cycle.quota, self.groups.holds, reporter, self.binding, self.queueing.work, self.preemption
-        )
-        self.recovery = RecoveryParts(context, self.writes, self.cycle, self.groups, tree_keys)
+    @cached_property
+    def cycle(self) -> "CycleParts":
+        """Chooses and reserves for one item."""
+        return self.scheduler.cycle
 
-    # --- callbacks, with which a package reaches one that is built after it -----------------------------------------
+    @cached_property
+    def groups(self) -> "GroupParts":
+        """Chooses and reserves for a tree of groups."""
+        return self.scheduler.groups
 
-    def _signature(self, uid: str) -> Signature:
-        """Return what two queue keys must have in common to wait as one class, or None if the key waits alone."""
-        signature = self.queueing.signature(uid)
-        # The keys of a class share PostFilter's result too, so they must also agree in what PostFilter reads.
-        return None if signature is None else (*signature, self._post_filter.class_key(uid))
+    @cached_property
+    def status(self) -> "StatusParts":
+        """Shows why items and groups wait."""
+        return self.scheduler.status
 
-    def _reservation_ended(self, reservation: Reservation, end: End) -> None:
-        self.binding.reservation_ended(reservation, end)
-        self.callers.reservation_ended(reservation, end)
-        self.queueing.handlers.reservation_ended(reservation, end)
+    @cached_property
+    def binding(self) -> "BindingParts":
+        """Writes assignments."""
+        return self.scheduler.binding
 
-    def _attempt_expired(self, attempt: Attempt) -> None:
-        self.queueing.requeuer.lose(attempt)
+    @cached_property
+    def queueing(self) -> "QueueingParts":
+        """Fills the queue, and hands out its keys."""
+        return self.scheduler.queueing
 
-    def _waiting_members(self, uid: str) -> list[Item]:
-        """Return the waiting members of the tree whose root has this UID."""
-        return self.queueing.keys.waiting(uid)
+    @cached_property
+    def preemption(self) -> "PreemptionParts":
+        """Chooses and evicts victims."""
+        return self.scheduler.preemption
 
-    async def _end_attempt(self, attempt_id: str) -> None:
-        await self.queueing.work.done(attempt_id)
+    @cached_property
+    def standing(self) -> "StandingKeeper":
+        """Keeps capacity for what has waited long."""
+        return self.scheduler.standing
+
+    @cached_property
+    def callers(self) -> "CallerParts":
+        """Serves the controllers that reserve."""
+        return self.scheduler.callers
+
+    @cached_property
+    def recovery(self) -> "RecoveryParts":
+        """Runs the periodic checks."""
+        return self.scheduler.recovery
+
+    def why_paused(self, item: Item | None = None) -> str:
+        """Return why the brake holds back the item, or else any workload. Return "" if it does not."""
+        if self._scheduler is None:
+            return ""
+        health = self._scheduler.binding.health
+        return health.reason() if item is None else health.reason_for(item)
+
+    def queue_counts(self) -> dict[str, int]:
+        """Return how many keys are in each state of the queue."""
+        return {} if self._scheduler is None else self._scheduler.queueing.work.counts()
 
     # --- the service ----------------------------------------------------------------------------------------------
 
@@ -156,7 +172,8 @@ class PlacementService(Service):
         """
         await self.ingest.start(needs_all=needs_all)
         # If this replica already leads, restore the reservations that the previous leader has stored.
-        self.callers.take_over()
+        if self._scheduler is not None:
+            self.callers.take_over()
 
     async def derive_standing_reservations(self) -> None:
         """Compute the standing reservations that the previous leader had. Call this once the replica leads.
@@ -173,7 +190,8 @@ class PlacementService(Service):
 
     async def drain(self) -> None:
         """Wait until all writes in flight have finished, without cancelling any."""
-        await self.writes.dispatcher.tasks.drain()
+        if self._scheduler is not None:
+            await self.writes.dispatcher.tasks.drain()
 
     async def follow(self) -> None:
         """Wait for the watch tasks. If one crashes, raise its exception."""
@@ -181,9 +199,10 @@ class PlacementService(Service):
 
     async def stop(self) -> None:
         """Stop watching the cluster, and abandon the binds that wait for claims."""
-        self.writes.dispatcher.tasks.cancel()
-        self.cycle.warm_ups.cancel()
-        await self.binding.pre_binder.stop()
+        if self._scheduler is not None:
+            self.writes.dispatcher.tasks.cancel()
+            self.cycle.warm_ups.cancel()
+            await self.binding.pre_binder.stop()
         await self.ingest.stop()
 
     @override
@@ -201,7 +220,7 @@ class PlacementService(Service):
             if reserves_for_caller:
                 # The Pod may be so new that Kubernetes has yet to create its claims.
                 await self.callers.new_claims.wait_for_item(request.item, request.read)
-            plan = await self._planner.plan(request)
+            plan = await self.scheduler.planner.plan(request)
             self.callers.answers.report_plan(request, plan)
             return plan
 
@@ -211,7 +230,7 @@ class PlacementService(Service):
     ) -> Sequence[results.PlanResult | results.Failure]:
         reserves = any(isinstance(request, PlanRequest) and not request.dry_run for request in batch)
         with self._as_leader(writes=reserves):
-            plans = await self._planner.plan_batch(batch, independent=independent)
+            plans = await self.scheduler.planner.plan_batch(batch, independent=independent)
             for request, plan in zip(batch, plans, strict=True):
                 if isinstance(request, PlanRequest) and not isinstance(plan, results.Failure):
                     self.callers.answers.report_plan(request, plan)

@@ -27,8 +27,11 @@ class Ledger:
     def charge(self, candidate: str, item: str, requests: Requests) -> None:
         """Charge `requests` to `candidate` for `item`, replacing the item's previous charge there."""
         self.discharge(candidate, item)
-        self._charges.setdefault(candidate, {})[item] = requests
-        sums = self._sums.setdefault(candidate, {})
+        if candidate not in self._charges:
+            self._charges[candidate] = {}
+            self._sums[candidate] = {}
+        self._charges[candidate][item] = requests
+        sums = self._sums[candidate]
         for resource, amount in requests:
             sums[resource] = sums.get(resource, 0) + amount
 

@@ -95,7 +95,10 @@ class Occupancy:
 
     def occupy(self, uid: str, presences: dict[str, Presence]) -> None:
         """Make an item occupy exactly these candidates. `presences` is stored, so the caller must not change it."""
-        before = self._where.get(uid, {})
+        before = self._where.get(uid)
+        if before is None:
+            self._occupy_first(uid, presences)
+            return
         if before == presences:
             return
         if presences:
@@ -104,6 +107,14 @@ class Occupancy:
             del self._where[uid]
         for candidate in {**before, **presences}:  # the old and the new candidates, each once
             self._replace_presence(uid, candidate, before.get(candidate), presences.get(candidate))
+
+    def _occupy_first(self, uid: str, presences: dict[str, Presence]) -> None:
+        """Place an item that occupied nothing, as every item of a first list. There is nothing to compare."""
+        if presences:
+            self._where[uid] = presences
+        for candidate, presence in presences.items():
+            self._add_presence(uid, candidate, presence)
+            self._on_change(candidate, uid, None, presence)
 
     def snapshot(self) -> dict[str, dict[str, Presence]]:
         """Return a shallow copy of the presences of all items."""

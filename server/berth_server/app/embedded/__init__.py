@@ -2,6 +2,7 @@
 
 Starting a server:
 
+- `hosting`: the configuration and the socket of each.
 - `server`: on a cluster from files.
 - `cluster`: lets a test change that cluster.
 - `dumps`: on a dump, also to replay its decisions.

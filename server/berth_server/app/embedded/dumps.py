@@ -25,13 +25,12 @@ from berth_server.api.decisions import Result
 from berth_server.api.errors import PlacementError
 from berth_server.app.components import build_kinds, build_metrics, engines_of, groups_of
 from berth_server.app.dump_records import RECORDS
+from berth_server.app.embedded.hosting import read_config
 from berth_server.app.errors import StartError
 from berth_server.app.plugins import observe_plugins, reads_in
 from berth_server.app.wiring import Parts
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import Config, ProfileConfig
-from berth_server.config.kinds import PodsConfig
-from berth_server.config.loading import load_config
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.contracts import CustomPluginError, PluginError
@@ -155,18 +154,6 @@ def _plugins_in(config: Config) -> list[str]:
     for profile in config.profiles:
         names.extend(plugin.name for plugin in profile.plugins)
     return names
-
-
-def read_config(path: str, warn: Callable[[str], None], scheduler_path: str = "") -> Config:
-    """Return the defaults with the profiles, preemption and routing of the given files. Raises StartError."""
-    try:
-        config = load_config(path, scheduler_path)
-    except ConfigError as error:
-        raise StartError(str(error)) from None
-    for warning in config.warnings:
-        warn(warning)
-    pods = config.pods if config.pods.routing.enabled else PodsConfig()
-    return Config(config.profiles, pods=pods, preemption=config.preemption)
 
 
 def _with_dumped_profiles(user_config: Config, dumped_profiles: Sequence[ProfileConfig]) -> Config:

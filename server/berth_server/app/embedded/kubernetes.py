@@ -19,12 +19,11 @@ from berth_server.api.ports import KubeError, RefusedError
 from berth_server.api.server_info import ClusterInfo
 from berth_server.app.cluster_access import ClusterAccess
 from berth_server.app.components import build_kinds, groups_of
-from berth_server.app.embedded.dumps import read_config
 from berth_server.app.embedded.gaps import GapError, Gaps
+from berth_server.app.embedded.hosting import listening, read_config
 from berth_server.app.embedded.listing import start_on_all_namespaces, try_start_on_namespace
 from berth_server.app.embedded.question import Question
 from berth_server.app.embedded.routing import with_routing
-from berth_server.app.embedded.server import listening
 from berth_server.app.errors import StartError
 from berth_server.app.plugins import filter_warnings
 from berth_server.app.wiring import Parts, build_parts
@@ -197,20 +196,28 @@ async def _start_service(
         store, origin="a snapshot", frozen_at=as_of, fixed_info=info, lookup=lookup, queue_source=QueueSource.NONE
     )
 
-    def new_parts() -> Parts:
-        parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=cluster, may_evict=False, has_metrics=False)
+    def new_parts(*, only_explains: bool) -> Parts:
+        parts = build_parts(
+            _SETTINGS,
+            config,
+            StdlibLog(),
+            cluster=cluster,
+            may_evict=False,
+            has_metrics=False,
+            only_explains=only_explains,
+        )
         stack.push_async_callback(parts.service.stop)
         stack.push_async_callback(parts.service.drain)
         return parts
 
     # A question about particular objects can often be answered from their namespace alone.
     if question.names:
-        parts = new_parts()
+        parts = new_parts(only_explains=True)
         if await try_start_on_namespace(question, store, parts.service):
             return store, parts
 
     # The whole cluster needs a new service, because a service takes over existing nominations only when it starts.
-    parts = new_parts()
+    parts = new_parts(only_explains=False)
     await start_on_all_namespaces(question, store, parts.service)
     return store, parts
 

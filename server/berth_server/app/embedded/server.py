@@ -8,18 +8,16 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from berth.manifests.faults import FileWarning
 from berth_server.app.cluster_access import ClusterAccess
 from berth_server.app.components import build_kinds, groups_of
 from berth_server.app.embedded.cluster import EmbeddedCluster
-from berth_server.app.embedded.dumps import read_config, restored_parts
+from berth_server.app.embedded.dumps import restored_parts
+from berth_server.app.embedded.hosting import listening, read_config
 from berth_server.app.errors import StartError
 from berth_server.app.plugins import filter_warnings
 from berth_server.app.wiring import Parts, build_parts
-from berth_server.config.addresses import UnixAddress
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds
@@ -35,8 +33,6 @@ from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS
 from berth_server.observability.host_log import StdlibLog
-from berth_server.rpc.deadlines import CallDeadlines
-from berth_server.rpc.server import RpcServer, build_server
 
 
 @asynccontextmanager
@@ -110,29 +106,6 @@ class _ServerTasks:
 
 def _log_note(note: str) -> None:
     logging.getLogger(__name__).warning("note: %s", note)
-
-
-@asynccontextmanager
-async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcServer]:
-    """Serve on a private socket until the block ends. The caller starts and stops the service.
-
-    `grace` is the time in seconds that clients get to disconnect; a gRPC client logs a line if it is cut off.
-    """
-    with TemporaryDirectory(prefix="berth-") as folder:
-        server = build_server(
-            # The name is short, because the path of a unix socket is limited to about 100 bytes.
-            [UnixAddress(Path(folder) / "s")],
-            parts.service,
-            parts.inspector,
-            parts.metrics,
-            deadlines=CallDeadlines(clock=parts.service.clock),
-            audit=StdlibLog(),
-        )
-        await server.start()
-        try:
-            yield server
-        finally:
-            await server.stop(grace)
 
 
 def _note_missing_groups(parts: Parts, lacking: frozenset[str], reporter: LoadReporter) -> None:

@@ -8,7 +8,7 @@ deeper, with a clause such as "it needs 3 cpu, more than is free". It is returne
 `Advisor` may find a root cause behind it. The `Advisor` then adds the cause and the remedies to the answer.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
@@ -39,7 +39,6 @@ from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
-from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import build_plan_result, dry_run
@@ -62,13 +61,18 @@ class Explainer:
     """Answers Explain from the current state."""
 
     def __init__(
-        self, reader: Reader, reservations: Reservations, queue: QueueView, health: BindHealth, as_of: int | None
+        self,
+        reader: Reader,
+        reservations: Reservations,
+        queue: QueueView,
+        why_paused: Callable[[Item], str],
+        as_of: int | None,
     ) -> None:
         """`as_of` is the frozen time, in wall microseconds, of a cluster that was loaded from files."""
         self.queue = queue
         self._reader = reader
         self._reservations = reservations
-        self._health = health
+        self._why_paused = why_paused
         self._as_of = as_of
 
     def now(self) -> int:
@@ -133,7 +137,7 @@ class Explainer:
             queue=self.queue.source,
             ineligibility=self._reader.ineligibility(item),
             place=place,
-            brake=self._health.reason_for(item),
+            brake=self._why_paused(item),
             wait=self.queue.wait_of(item),
         )
 

@@ -22,6 +22,7 @@ from collections import Counter
 from collections.abc import Callable, Container, Mapping, Sequence
 from copy import copy
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from berth_server.api.preemption import PreviewOutcome, PreviewResult
 from berth_server.api.results import SnapshotInfo
@@ -37,11 +38,13 @@ from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.search.result import NoPreemption, Preemption
 from berth_server.placement.preemption.summary import NO_BUDGETS, EvictionSummary
 from berth_server.state.fork import Fork
 from berth_server.state.trial import Trial
+
+if TYPE_CHECKING:
+    from berth_server.placement.preemption.planner import PreemptionPlanner
 
 
 class Preemptor:
@@ -49,7 +52,7 @@ class Preemptor:
 
     def __init__(
         self,
-        planner: PreemptionPlanner,
+        planner: "PreemptionPlanner",
         reader: Reader,
         fork: Fork,
         engines: Mapping[str, Engine],

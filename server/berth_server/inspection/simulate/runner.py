@@ -17,7 +17,7 @@ get stuck on the way.
 """
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from berth_server.api.requests import HypotheticalItem, InlineGroup
 from berth_server.api.results import SnapshotInfo
@@ -36,9 +36,10 @@ from berth_server.inspection.simulate.tree_placer import TreePlacer
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.state.fork import Fork
 
+if TYPE_CHECKING:
+    from berth_server.placement.preemption.planner import PreemptionPlanner
 Subject = Item | Group | IncompleteTree | InlineGroup
 """The object that a step places. An item that is not in the cluster has no UID."""
 _Steps = Sequence[tuple[Step, Subject]]
@@ -69,7 +70,7 @@ class Runner:
         snapshot: SnapshotInfo,
         request: SimulateRequest,
         limits: SimulationLimits,
-        planner: PreemptionPlanner,
+        planner: "PreemptionPlanner",
     ) -> None:
         """`reader` must read the fork."""
         read = request.read

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, closing
 from dataclasses import replace
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from berth_server.api.errors import invalid_field
 from berth_server.api.requests import (
@@ -39,9 +39,10 @@ from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.state.fork import Fork
 
+if TYPE_CHECKING:
+    from berth_server.placement.preemption.planner import PreemptionPlanner
 AT_ONCE: Final = 2
 """The limit on concurrent simulations. Each keeps a copy of the state and takes time from the event loop."""
 MAX_SECONDS: Final = 30.0
@@ -72,9 +73,9 @@ class Simulation(Frozen):
 class Simulator:
     """Runs simulations on the event loop, yielding to other tasks at intervals."""
 
-    def __init__(self, reader: Reader, planner: Callable[[], PreemptionPlanner] | None = None) -> None:
+    def __init__(self, reader: Reader, planner: Callable[[], "PreemptionPlanner"]) -> None:
         """`planner` returns the server's planner, for requests that preempt, update or drain."""
-        self._planner = planner or (lambda: PreemptionPlanner(reader))
+        self._planner = planner
         self._reader = reader
         self._trees = Trees(reader)
         # Manifests of groups can be simulated even if the cluster does not serve the group API.

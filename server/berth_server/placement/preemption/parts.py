@@ -2,12 +2,14 @@
 
 from dataclasses import replace
 
+from berth_server.api.preemption import PreviewRequest, PreviewResult
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.rivals import Rivals
 from berth_server.placement.preemption.default_preemption import DefaultPreemption
 from berth_server.placement.preemption.ongoing import Ongoing
 from berth_server.placement.preemption.planner import PreemptionPlanner
+from berth_server.placement.preemption.previewer import Previewer
 from berth_server.placement.preemption.search.victim_rules import InFlight
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.status.reporter import Reporter
@@ -27,9 +29,16 @@ class PreemptionParts:
         self._reservations = context.reservations
         self.tainter = Tainter(context.reader, context.ingest, writes.reconciler)
         self.planner = PreemptionPlanner(context.reader, config, self._in_flight, rivals=rivals)
+        self.default_planner = PreemptionPlanner(context.reader)
+        """For the simulations of remedies. It has the default settings, and knows of no eviction under way."""
         self.post_filter: DefaultPreemption | None = None
         if config.enabled:
             self.post_filter = DefaultPreemption(context, self.planner, self.tainter, writes, reporter, health)
+
+    async def preview(self, request: PreviewRequest, planner: PreemptionPlanner, *, is_live: bool) -> PreviewResult:
+        """Implement PreviewPreemption. For a live cluster, the answer says so if preemption is off."""
+        is_off = is_live and self.post_filter is None
+        return await Previewer(planner, request.read, is_off=is_off).preview(request.what)
 
     def resume(self) -> None:
         """Take over the taints and evictions of the previous leader, once this replica leads."""

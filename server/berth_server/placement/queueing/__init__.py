@@ -6,6 +6,7 @@ In the order in which a key meets them:
 
 - `event_handlers`: adds, removes and wakes keys when the cluster changes.
 - `group_keys`: keeps one key for each tree of groups that has pending members.
+- `hints`: which events wake a rejected key.
 - `work_queue`: Pop and Done, between which a driver has its attempt on a key.
 - `requeuer`: decides at Done whether the key waits again, and reports why.
 

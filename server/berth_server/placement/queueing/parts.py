@@ -1,31 +1,17 @@
-"""Builds the objects that fill the queue and hand out its keys, and the table of queueing hints."""
-
-from typing import Final
+"""Builds the objects that fill the queue and hand out its keys."""
 
 from berth_server.framework.contracts import PluginError
-from berth_server.framework.eligibility import IneligibleReason
-from berth_server.framework.engine import Engines
-from berth_server.framework.kinds import Kinds
-from berth_server.framework.profile import merged_hints
-from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
-from berth_server.placement.groups.rejections import HINTS as HINTS_OF_GROUPS
 from berth_server.placement.queueing.event_handlers import EventHandlers
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.queueing.requeuer import Requeuer
 from berth_server.placement.queueing.work_queue import WorkQueue
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import Dispatcher
-from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.queue.unschedulable import Signature
-
-_CANDIDATE_LOST: Final = frozenset(
-    QueueingHint(change, Scope.POOL) for change in (ChangeKind.CANDIDATE_UNAVAILABLE, ChangeKind.CANDIDATE_REMOVED)
-)
-"""These events let no item fit, but they change why it waits."""
 
 
 class QueueingParts:
@@ -77,21 +63,3 @@ class QueueingParts:
         if why_left_to_caller(self._reader, [item]):
             return None
         return self._reader.signature(item)
-
-
-def queueing_hints(kinds: Kinds, engines: Engines) -> QueueingHints:
-    """Return, for each rejection reason, the cluster events that wake a key which was rejected for it."""
-    # A key whose pool has no candidate at all is rejected with the reason `messages.none`, and waits for a new one.
-    hints_without_plugin = {kind.messages.none: frozenset({ADDED}) for kind in kinds}
-    # A caveat comes from the item itself, a related object such as an unbound claim, or another item's affinity term.
-    changes = ChangeKind.RELATED_CHANGED, ChangeKind.TARGET_REMOVED
-    hints_of_caveats = frozenset(QueueingHint(change, Scope.NAMESPACE) for change in changes)
-    hints_without_plugin[IneligibleReason.NOT_JUDGED.value] = hints_of_caveats
-
-    hints_of_plugins = []
-    for engines_by_kind in engines.values():
-        for kind_name, engine in engines_by_kind.items():
-            hints_of_plugins.append(engine.profile.hints)
-            if kind_name in kinds and kinds[kind_name].messages.follows_availability:
-                hints_of_plugins.append(dict.fromkeys(engine.profile.hints, _CANDIDATE_LOST))
-    return merged_hints([*hints_of_plugins, hints_without_plugin, HINTS_OF_GROUPS])

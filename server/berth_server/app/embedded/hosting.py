@@ -1,0 +1,52 @@
+"""What every embedded server needs: a configuration and a socket. It must not import the readers of files."""
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from berth_server.app.errors import StartError
+from berth_server.app.wiring import Parts
+from berth_server.config.addresses import UnixAddress
+from berth_server.config.faults import ConfigError
+from berth_server.config.file import Config
+from berth_server.config.kinds import PodsConfig
+from berth_server.config.loading import load_config
+from berth_server.observability.host_log import StdlibLog
+from berth_server.rpc.deadlines import CallDeadlines
+from berth_server.rpc.server import RpcServer, build_server
+
+
+def read_config(path: str, warn: Callable[[str], None], scheduler_path: str = "") -> Config:
+    """Return the defaults with the profiles, preemption and routing of the given files. Raises StartError."""
+    try:
+        config = load_config(path, scheduler_path)
+    except ConfigError as error:
+        raise StartError(str(error)) from None
+    for warning in config.warnings:
+        warn(warning)
+    pods = config.pods if config.pods.routing.enabled else PodsConfig()
+    return Config(config.profiles, pods=pods, preemption=config.preemption)
+
+
+@asynccontextmanager
+async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcServer]:
+    """Serve on a private socket until the block ends. The caller starts and stops the service.
+
+    `grace` is the time in seconds that clients get to disconnect; a gRPC client logs a line if it is cut off.
+    """
+    with TemporaryDirectory(prefix="berth-") as folder:
+        server = build_server(
+            # The name is short, because the path of a unix socket is limited to about 100 bytes.
+            [UnixAddress(Path(folder) / "s")],
+            parts.service,
+            parts.inspector,
+            parts.metrics,
+            deadlines=CallDeadlines(clock=parts.service.clock),
+            audit=StdlibLog(),
+        )
+        await server.start()
+        try:
+            yield server
+        finally:
+            await server.stop(grace)

@@ -1,0 +1,86 @@
+"""Builds the packages that decide and write, on top of the objects that they share."""
+
+from berth_server.objects.item import Item
+from berth_server.placement.binding.parts import BindingParts
+from berth_server.placement.binding.releaser import ClaimReleaser
+from berth_server.placement.callers.parts import CallerParts
+from berth_server.placement.context.attempts import Attempt
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.cycle.parts import CycleParts
+from berth_server.placement.cycle.plan import Planner
+from berth_server.placement.groups.parts import GroupParts
+from berth_server.placement.preemption.parts import PreemptionParts
+from berth_server.placement.queueing.parts import QueueingParts
+from berth_server.placement.recovery.parts import RecoveryParts
+from berth_server.placement.standing.keeper import Gatherer, StandingKeeper
+from berth_server.placement.status.parts import StatusParts
+from berth_server.placement.writes.parts import WriteParts
+from berth_server.queue.unschedulable import Signature
+from berth_server.state.reservation_records import End, Reservation
+
+
+class Scheduler:
+    """The objects of all packages. `PlacementService` passes each call to one of them."""
+
+    def __init__(self, context: ContextParts) -> None:
+        """Have each package build its own objects, after the packages that it uses."""
+        given = context.given
+
+        # The way of an item from the queue to its candidate.
+        self.writes = WriteParts(context)
+        dispatcher = self.writes.dispatcher
+        self.cycle = CycleParts(context)
+        self.status = StatusParts(context, self.writes.reconciler, members=self._waiting_members)
+        reporter = self.status.reporter
+        self.binding = BindingParts(context, dispatcher, reporter, self.cycle.reserver, self._end_attempt)
+        health = self.binding.health
+        self.queueing = QueueingParts(context, dispatcher, reporter, health)
+        tree_keys = self.queueing.keys
+
+        # PostFilter, which runs if an item does not fit. Claims whose allocation is in the way are freed first.
+        # Preemption runs only if there is no such claim.
+        self.preemption = PreemptionParts(context, self.writes, reporter, health, self.cycle.rivals)
+        claim_writer = self.binding.claim_writer
+        self._post_filter = ClaimReleaser(context.reader, claim_writer, given.log, self.preemption.post_filter)
+        self.planner = Planner(context, self.cycle, self._post_filter)
+
+        # A gang's PostFilter also notes where some of its members already fit, for the standing reservations.
+        self.standing = StandingKeeper(context, health)
+        group_post_filter = Gatherer(self.standing, self._post_filter)
+        self.groups = GroupParts(
+            context,
+            self.cycle,
+            group_post_filter,
+            decided=self.status.group_reporter.decided,
+            report=tree_keys.report_later,
+        )
+
+        self.callers = CallerParts(
+            context, self.cycle.quota, self.groups.holds, reporter, self.binding, self.queueing.work, self.preemption
+        )
+        self.recovery = RecoveryParts(context, self.writes, self.cycle, self.groups, tree_keys)
+
+    # --- callbacks, with which a package reaches one that is built after it -----------------------------------------
+
+    def signature(self, uid: str) -> Signature:
+        """Return what two queue keys must have in common to wait as one class, or None if the key waits alone."""
+        signature = self.queueing.signature(uid)
+        # The keys of a class share PostFilter's result too, so they must also agree in what PostFilter reads.
+        return None if signature is None else (*signature, self._post_filter.class_key(uid))
+
+    def reservation_ended(self, reservation: Reservation, end: End) -> None:
+        """Notify each package that keeps records of reservations."""
+        self.binding.reservation_ended(reservation, end)
+        self.callers.reservation_ended(reservation, end)
+        self.queueing.handlers.reservation_ended(reservation, end)
+
+    def attempt_expired(self, attempt: Attempt) -> None:
+        """Requeue the key of an attempt that its driver has not finished in time."""
+        self.queueing.requeuer.lose(attempt)
+
+    def _waiting_members(self, uid: str) -> list[Item]:
+        """Return the waiting members of the tree whose root has this UID."""
+        return self.queueing.keys.waiting(uid)
+
+    async def _end_attempt(self, attempt_id: str) -> None:
+        await self.queueing.work.done(attempt_id)
