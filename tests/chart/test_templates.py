@@ -27,6 +27,7 @@ ALL: Final[Json] = {
     "groups": {"podGroup": "v1beta1", "compositePodGroup": "v1beta1"},
     "extraObjects": [{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "{{ .Release.Name }}-more"}}],
 }
+ASKERS: Final[Json] = {"askers": [{"namespace": "a", "name": "python"}, {"namespace": "b", "name": "bash"}]}
 USUAL: Final = {
     "ServiceAccount",
     "Secret",
@@ -87,8 +88,7 @@ def test_what_is_rendered(chart: Chart, values: Json, want_more: set[str], want_
 def test_every_template_is_covered(chart: Chart) -> None:
     """The values in `ALL`, with the remote driver, askers and routing, render every template that has objects."""
     text = chart.render(
-        ALL | {"driver": "remote", "askers": [{"namespace": "a", "name": "b"}]},
-        flags=["--set=routing.enabled=true,kinds.pod.runtimePods=true"],
+        ALL | ASKERS | {"driver": "remote"}, flags=["--set=routing.enabled=true,kinds.pod.runtimePods=true"]
     ).text
     sources = set(re.findall(r"^# Source: berth/(.+)$", text, re.MULTILINE))
     files = {str(path.relative_to(CHART)) for path in (CHART / "templates").rglob("*.yaml")}
@@ -106,6 +106,19 @@ def test_no_tls_port_is_declared_as_plain_text(chart: Chart) -> None:
 def test_the_namespace_can_be_overridden(chart: Chart) -> None:
     """The release namespace appears in no object, subject, name or alert."""
     assert not re.search(r"\bplacing\b", chart.render(ALL | {"namespaceOverride": "other"}).text)
+
+
+def test_askers_get_the_servers_ca_and_may_only_view_their_own_namespace(chart: Chart) -> None:
+    rendered = chart.render(ASKERS)
+    ca = base64.b64decode(rendered["Secret"]["data"]["ca.crt"]).decode()
+    assert rendered.named("ConfigMap", "berth-connection")["data"]["ca.crt"] == ca
+    granted = {
+        (binding["metadata"]["namespace"], subject["name"], binding["roleRef"]["name"])
+        for binding in rendered.all("RoleBinding")
+        if binding["metadata"]["name"] == "berth-askers"
+        for subject in binding["subjects"]
+    }
+    assert granted == {("a", "python", "berth-viewer"), ("b", "bash", "berth-viewer")}
 
 
 def test_a_cluster_may_lack_the_prometheus_operator(chart: Chart) -> None:
@@ -259,6 +272,8 @@ def test_the_monitor_scrapes_as_the_server_asks(chart: Chart) -> None:
         pytest.param(
             {"metrics": {"tls": True}, "tls": {"mode": "disabled"}}, "metrics.tls: needs a certificate", id="no TLS"
         ),
+        pytest.param(ASKERS | {"tls": {"mode": "secret", "secretName": "s"}}, "tls.caBundle: ", id="askers, no CA"),
+        pytest.param(ASKERS | {"tls": {"mode": "disabled"}}, "askers: ", id="askers without TLS"),
         pytest.param({"serviceAccount": {"create": False}}, "serviceAccount.name: name the account", id="no account"),
     ],
 )

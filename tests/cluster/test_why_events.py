@@ -4,6 +4,8 @@ The controllers write their own Events. Those of kubelets, provisioners and auto
 """
 
 import asyncio
+import subprocess
+import sys
 from datetime import UTC, datetime
 from functools import partial
 from random import Random
@@ -171,3 +173,21 @@ async def test_an_unknown_gang_is_not_blamed_on_the_configuration(cluster):
         result = await asyncio.to_thread(berth, "why", "group/g", "--server", str(rpc.addresses[0]))
         await server.service.stop()
     assert "there is no group default/g: no Pod has a label that declares it" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("namespace", "case", "loads_it"),
+    [
+        pytest.param("placed", CASES["secret"], False, id="placed"),
+        pytest.param("mistyped", CASES["secret"]._replace(subject="pod/typo"), False, id="mistyped"),
+        pytest.param("waiting", CASES["scale-up"], True, id="waiting"),
+    ],
+)
+def test_only_a_pod_that_waits_loads_the_scheduler(cluster, namespace, case, loads_it):
+    staged(cluster, namespace, case)
+    program = "import atexit, sys; from berth.cli import main; atexit.register(lambda: print(*sys.modules)); main()"
+    words = "why", case.subject, "-n", namespace, "--cluster=kubernetes", f"--kubeconfig={cluster.kubeconfig()}"
+    done = subprocess.run([sys.executable, "-c", program, *words], text=True, capture_output=True, check=False)
+    loaded = done.stdout.split()
+    assert "berth_server.placement.service" in loaded, done.stderr
+    assert ("berth_server.placement.scheduler" in loaded) == loads_it
