@@ -172,8 +172,8 @@ def _doubts_in(data: Any, title: str) -> Iterator[str]:
     title = data.get("title", title)
     # The patterns check the types because a map, such as that of labels, may have the same keys.
     match data:
-        case {"forecast": {"dependsOn": str(cause)}}:
-            yield f"{title} depends on {cause}"
+        case {"forecast": "depends", "fits": bool()}:
+            yield f"{title} may get stuck"
         case {"caveats": [caveat, *_]}:
             yield f"{title}: not evaluated: {caveat.removeprefix('not_judged: ')}"
         case {"invalidFields": [invalid, *_]}:

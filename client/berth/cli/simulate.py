@@ -101,7 +101,9 @@ def simulate(
         report = Scenario(session, application, **scenario_fields).run(profile)
 
     if scenario_fields["update"]:
-        doubt = inputs.first_doubt(report.data(), application) if strict else ""
+        answer = report.data()
+        # The workloads come first, because they have the titles that the text shows.
+        doubt = inputs.first_doubt([answer["workloads"], answer], application) if strict else ""
         report = report.with_objection(doubt, names_failure=helm or exit_code or strict)
 
     data = report.data()

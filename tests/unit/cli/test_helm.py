@@ -9,6 +9,7 @@ import pytest
 from berth.application import InputError
 from berth.application.helm import HelmRelease, ReleaseHook, of_upgrade, read_release
 from berth.application.helm_objects import TriedObject
+from berth.application.values import put
 from berth.cli import helm_upgrade
 from testkit.cli import Cluster, berth
 from testkit.cluster.forecasts.charts import WIDGET
@@ -106,6 +107,11 @@ LAST_LINES = {
     "no-workload": (TriedObject(WIDGET, is_unchanged=True), 0, "The upgrade changes no workload"),
     "refused": (TriedObject(WIDGET, refusal="no"), 3, "The upgrade would fail: Widget widget is refused"),
     "too-large": (TriedObject(release(cpu="9")), 3, "The upgrade would fail: Deployment ns/w "),
+    "caveat": (
+        TriedObject(put(release(cpu="1"), ("spec", "template", "spec", "schedulerName"), "other")),
+        4,
+        "Not certain: Deployment ns/w: not evaluated",
+    ),
     "doubt": (TriedObject(release(cpu="1"), doubt="a doubt"), 4, "Not certain: Deployment w: a doubt"),
 }
 

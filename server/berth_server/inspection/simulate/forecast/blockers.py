@@ -125,7 +125,8 @@ def _of_pending_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
     is_update = owner.result.step.update is not None  # a drain cordons on purpose
     if is_update and nodes_to_uncordon(rejections):
         return StepForecast(Completion.STUCK, verdict, "uncordon a Node; only a cordon keeps the Pod from one")
-    return _with_advice_on_new_node(verdict, _zones_that_help(rehearsal.survey, owner, pod, verdict), rejections)
+    other_fix = _fix_without_new_node(rejections)  # first, because trying new Nodes outdates `rejections`
+    return _with_advice_on_new_node(verdict, _zones_that_help(rehearsal.survey, owner, pod, verdict), other_fix)
 
 
 def _fix_for_claims(rejections: NodeRejections) -> str:
@@ -154,11 +155,11 @@ def _zones_that_help(survey: Survey, owner: Participant, pod: OwnedPod, verdict:
     return survey.helpful_zones[cache_key]
 
 
-def _with_advice_on_new_node(verdict: Verdict, zones: set[str], rejections: NodeRejections) -> StepForecast:
+def _with_advice_on_new_node(verdict: Verdict, zones: set[str], other_fix: str) -> StepForecast:
     """Explain a Pod that fits nowhere. Advise a new Node only if there are `zones` in which that would help."""
     if not zones:
         is_tied_by_volume = verdict.reason in VOLUME_REACH
-        fix = f"the Pod needs {REMEDIES[verdict.reason]}" if is_tied_by_volume else _fix_without_new_node(rejections)
+        fix = f"the Pod needs {REMEDIES[verdict.reason]}" if is_tied_by_volume else other_fix
         return StepForecast(Completion.STUCK, verdict, f"{fix}; one more Node like the present ones would not help")
     anywhere = f"add a Node that the Pod fits on, or {_ADVICE_TO_RELAX}"
     in_zone = f"add a Node in zone {join_first_few(sorted(zones), ' or ')}, or {_ADVICE_TO_RELAX}"
