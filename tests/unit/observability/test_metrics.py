@@ -34,6 +34,7 @@ WANT_FAMILIES = {
     "berth_preemption_budget_violations": "counter",
     "berth_evictions": "counter",
     "berth_eviction_errors": "counter",
+    "berth_queue_order_lapses": "counter",
     "berth_standing_reservations": "gauge",
     "berth_standing_reservation_changes": "counter",
     "berth_partly_bound_groups": "gauge",
