@@ -22,8 +22,6 @@ pytestmark = pytest.mark.cluster
 AGE = "berth_watch_last_event_age_seconds"
 RESTARTS = "berth_watch_restarts_total"
 DEPTH = 2000
-REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
-TERM = {"topologyKey": "kruntimes.io/runtime-pod"}
 
 
 @asynccontextmanager
@@ -146,11 +144,10 @@ async def test_gone(shared_cluster: Cluster, code: int, body: JSON) -> None:
 async def test_a_deeply_nested_run(shared_cluster: Cluster) -> None:
     """One tenant's Run is read at any depth and blocks no other Run, from a watch and from the initial list."""
     async with watching(shared_cluster) as (here, berth):
-        raw = run_manifest(
-            here.namespace, "deep", affinity={"runAffinity": {REQUIRED: [{**TERM, "labelSelector": {}}]}}
-        )
-        nested = b'{"matchLabels":' * DEPTH + b"{}" + b"}" * DEPTH
-        body = msgspec.json.encode(raw).replace(b'"labelSelector":{}', b'"labelSelector":' + nested)
+        raw = run_manifest(here.namespace, "deep", runtime="none", source={})
+        nested = b'{"inline":' * DEPTH + b"{}" + b"}" * DEPTH
+        body = msgspec.json.encode(raw).replace(b'"source":{}', b'"source":' + nested)
+        assert nested in body
         answer = await here.api.connection.request("POST", path_of("Run", here.namespace), body=body)
         assert answer.code == 201
         view = berth.service.ingest.views["Run"]
@@ -196,7 +193,7 @@ async def test_objects_that_cannot_be_decoded(shared_cluster: Cluster) -> None:
         assert {uid for uid, item in items.items() if item.namespace == here.namespace} == {c["metadata"]["uid"]}
         new = await here.api.get("Run", here.namespace, "b")
         await succeed(here.api, c)
-        await here.api.update(new | {"spec": new["spec"] | {"timeout": "9m"}})
+        await here.api.update(new | {"metadata": new["metadata"] | {"labels": {"changed": "yes"}}})
         await here.check(berth, 5)
 
 

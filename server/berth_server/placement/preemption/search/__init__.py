@@ -35,6 +35,7 @@ What the searches use:
 - `shapes`: on which rows evictions could help a member.
 - `ranking`: which rows and domains to try first.
 - `row_covers`, `covers`: list the covers of one row, with the filters and by arithmetic.
+- `constraints`: remembers the verdicts of the filters other than capacity.
 - `scenario`: runs the real filters without a set of victims. It uses `blockers` and `sparing`.
 - `index`: what each row could free, by priority. It is kept between searches, in `slots` and `spent_budgets`.
 - `capacity`, `bounds`: lower bounds on the cost, from that index.

@@ -156,7 +156,7 @@ class _Chooser:
         problem = await self._prepare_problem(self._members)
         search = ItemSearch(problem)
         await search.run()
-        return await _try_fewer_victims(problem, _SearchResult(search.best, search.exact))
+        return search.best
 
     async def _for_whole_group(self) -> Solution | None:
         """Search for a group that needs all its pending members."""

@@ -44,7 +44,6 @@ from berth_server.placement.preemption.search.shapes import FILTER_PASSED, Membe
 from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.placement.preemption.search.work import (
     MAX_ALIKE_ROWS,
-    ROWS_PER_BATCH,
     SKIP_WORK,
     STEP_WORK,
     sample_priorities,
@@ -59,16 +58,13 @@ MAX_SAMPLE: Final = 100
 
 It is kube-scheduler's minCandidateNodesAbsolute.
 """
-_ROWS_WITH_FREE_COVERS: Final = ROWS_PER_BATCH
-"""On this many first rows, listing the covers adds no `tie_work`, however many items these rows have."""
 
 
 class ItemSearch:
-    """One search for a single item. After `run`, `best` has the result, and `exact` says if it is proven optimal."""
+    """One search for a single item. After `run`, `best` has the result."""
 
     def __init__(self, problem: Problem) -> None:
         (member,) = problem.members
-        self.exact = False
         self._item = member.item
         self._problem = problem
         self._scenario = problem.scenario
@@ -106,9 +102,6 @@ class ItemSearch:
                 await self._search_row(row, bound)
             else:
                 self._best.tie_work += SKIP_WORK  # it can only tie, and enough rows like it were tried
-
-        # The first row has the lowest bound, so a solution that reaches that bound is optimal.
-        self.exact = self.best is not None and self.best.cost <= _bound_at(bounds, 0)
 
     async def _search_for_first_solution(self, row: int, bound: Cost) -> None:
         await self._search_row(row, bound)
@@ -159,8 +152,7 @@ class ItemSearch:
                 work = await self._try_covers_with_blockers(row, max_priority)
             else:
                 work = await self._try_covers_of_capacity(row, max_priority, bound_at_priority)
-            if self._rows_since_first_solution >= _ROWS_WITH_FREE_COVERS:
-                self._best.tie_work += work
+            self._best.tie_work += work
 
         if self._best.is_beaten_by(bound):
             await self._try_upstream_victims(row)

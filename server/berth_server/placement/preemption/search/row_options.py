@@ -17,7 +17,7 @@ from berth_server.placement.preemption.search.covers import Cover
 from berth_server.placement.preemption.search.search_round import SearchRound
 from berth_server.placement.preemption.search.slots import Floats
 from berth_server.placement.preemption.search.steps import MemberStep
-from berth_server.placement.preemption.search.work import MAX_ALIKE_ROWS, ROWS_PER_BATCH, SKIP_WORK
+from berth_server.placement.preemption.search.work import ROWS_PER_BATCH
 from berth_server.state.view import Rows
 
 if TYPE_CHECKING:
@@ -117,11 +117,9 @@ class GreedyRowScan:
 class FullRowScan:
     """For the full pass: lists every row that is worth trying for a member."""
 
-    def __init__(self, search_round: SearchRound, visits_by_likeness: Counter[Hashable]) -> None:
-        """`visits_by_likeness` lasts for the whole search. It counts each member's visits to rows with like items."""
+    def __init__(self, search_round: SearchRound) -> None:
         self._round = search_round
         self._problem = search_round.problem
-        self._visits_by_likeness = visits_by_likeness
         self._excluded: Counter[Hashable] = Counter()
 
     async def list_options(self, member: MemberStep) -> AsyncGenerator[RowOption, None]:
@@ -149,7 +147,7 @@ class FullRowScan:
             bound = branch.lower_bound(need)
             if not self._round.is_promising(bound):
                 break
-            if self._excluded[self._exclusion_key(member, row)] or self._skip_if_known_tie(member, row, bound):
+            if self._excluded[self._exclusion_key(member, row)]:
                 continue
             found = await self._round.find_covers(member, row)
             if not found.complete:
@@ -158,15 +156,6 @@ class FullRowScan:
                 covers = sorted(found.covers, key=branch.cover_sort_key)
                 options.append(RowOption(row, covers, lowest_cost=branch.cost_with(covers[0])))
         return sorted(options, key=lambda option: option.lowest_cost)
-
-    def _skip_if_known_tie(self, member: MemberStep, row: int, bound: Cost) -> bool:
-        """Count a visit to a row. Return True if it can only tie, and enough rows with like items were tried."""
-        key = (member.item.uid, self._problem.occupants.likeness(row))
-        self._visits_by_likeness[key] += 1
-        if self._round.may_be_cheaper(bound) or self._visits_by_likeness[key] <= MAX_ALIKE_ROWS:
-            return False
-        self._round.best.tie_work += SKIP_WORK
-        return True
 
     def exclude_for_equal_members(self, member: MemberStep, row: int) -> None:
         """Stop proposing a row, which `member` has tried in full, to the members that are interchangeable with it.

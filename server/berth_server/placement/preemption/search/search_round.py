@@ -46,10 +46,6 @@ class SearchRound:
             return False
         return self.best.can_beat_or_tie(max(bound, self._least_possible_cost))
 
-    def may_be_cheaper(self, bound: Cost) -> bool:
-        """Whether a branch with this lower bound could do more than tie with the best solution."""
-        return self.best.is_beaten_by(max(bound, self._least_possible_cost))
-
     async def find_covers(self, member: MemberStep, row: int) -> RowCovers:
         """Return the sets of further victims with which a member fits a row in the current branch."""
         branch = self.branch

@@ -7,7 +7,7 @@ cost so far, plus a lower bound for the remaining members, cannot beat the best 
 1. Find the lowest priority whose victims could free enough.
 2. A *round* admits the victims up to one priority. In each round, from the lowest up, a greedy pass gives each member
    the cheapest row that it finds. That ends with the first solution that breaks no budget.
-3. Full passes backtrack through the alternatives of the rounds that can still win. These rounds share SEARCH_WORK.
+3. A full pass backtracks through each round that can still win, from the highest down. The rounds share SEARCH_WORK.
 
 For example, two Pods of 4 cpu must share a rack, and all Nodes have 4 cpu and are full. In rack a each Node runs one
 Pod, and in rack b four Pods, all of priority 0. The bounds are 2 and 8 victims. The greedy pass finds a solution with 2
@@ -16,24 +16,19 @@ victims in rack a, so rack b is never entered.
 
 from abc import ABC, abstractmethod
 from bisect import bisect_left
-from collections import Counter
-from collections.abc import AsyncGenerator, Hashable
-from contextlib import aclosing
+from collections.abc import AsyncGenerator
 from math import inf
-from typing import Final
 
 from berth_server.placement.preemption.search.best import BestSoFar
 from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost, Solution, cost_of
 from berth_server.placement.preemption.search.covers import Cover
 from berth_server.placement.preemption.search.problem import Problem
-from berth_server.placement.preemption.search.row_options import FullRowScan, GreedyRowScan, RowChoice
+from berth_server.placement.preemption.search.row_options import FullRowScan, GreedyRowScan
 from berth_server.placement.preemption.search.search_round import SearchRound
 from berth_server.placement.preemption.search.steps import MemberStep, SearchScope, SearchStep
 from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.placement.preemption.search.work import SEARCH_WORK, STEP_WORK, SUBSET_WORK, sample_priorities
 
-_DETOURS: Final = (0, 1, 2, 4, inf)
-"""How far the full passes of a round may depart from the cheapest choices. A member's third choice is two detours."""
 _Choices = AsyncGenerator[bool, None]
 """The choices of one step. Advancing the generator takes its last choice back, makes the next one, and yields True."""
 
@@ -47,8 +42,6 @@ class VictimSearch:
         self._problem = problem
         self._only = only
         self._best = BestSoFar(best, hard_budgets=problem.scenario.units.rules.hard_budgets)
-        self._visits_by_likeness: Counter[Hashable] = Counter()
-        """How often each member has visited rows with like items, in all rounds. After a few, ties are skipped."""
 
     @property
     def best(self) -> Solution | None:
@@ -72,14 +65,14 @@ class VictimSearch:
 
         open_priorities = [priority for priority in priorities if not self._is_solved_below(priority)]
         while open_priorities:
-            # The last round admits the most victims, and is the likeliest to succeed. So it gets the most work.
-            shares = 2 * len(open_priorities) - 1
-            work = (end_of_work - scenario.work) // shares
-            max_priority = open_priorities.pop(0)
+            work_left = end_of_work - scenario.work
+            work = work_left if len(open_priorities) == 1 else work_left // 2
+            max_priority = open_priorities.pop()  # the highest admits the most victims, so it is likeliest to succeed
             await self._backtrack(self._new_round(max_priority, work))
-            if len(priorities) < len(sufficient) and max_priority != sufficient[0]:
-                self.exact = False  # a lower priority that was skipped may have had a solution
             open_priorities = [priority for priority in open_priorities if not self._is_solved_below(priority)]
+
+        if not all(self._is_solved_below(skipped) for skipped in set(sufficient).difference(priorities)):
+            self.exact = False
 
     def _sufficient_priorities(self) -> list[int]:
         """Return the priorities up to which the victims could free enough, in ascending order."""
@@ -113,12 +106,7 @@ class VictimSearch:
             await _GreedyPass(search_round).walk()
 
     async def _backtrack(self, search_round: SearchRound) -> None:
-        """Run full passes with ever more detours. A plain depth-first walk would vary only the last members."""
-        for detours in _DETOURS:
-            full_pass = _FullPass(search_round, self._visits_by_likeness, detours)
-            await full_pass.walk()
-            if not full_pass.has_skipped or search_round.stop_if_out_of_work():
-                break
+        await _FullPass(search_round).walk()
         if not search_round.is_exhaustive:
             self.exact = False
 
@@ -250,14 +238,11 @@ class _GreedyPass(_SearchPass):
 
 
 class _FullPass(_SearchPass):
-    """Tries every promising domain, row and cover that its detours allow, until the round's work is used up."""
+    """Tries every promising domain, row and cover, until the round's work is used up."""
 
-    def __init__(self, search_round: SearchRound, visits_by_likeness: Counter[Hashable], detours: float) -> None:
+    def __init__(self, search_round: SearchRound) -> None:
         super().__init__(search_round)
-        self._detours_left = detours
-        self.has_skipped = False
-        """Whether the limit on detours may have kept the pass from a choice."""
-        self._scan = FullRowScan(search_round, visits_by_likeness)
+        self._scan = FullRowScan(search_round)
 
     def _compares_domains_of(self, scope: SearchScope) -> bool:  # noqa: ARG002
         return True
@@ -266,21 +251,6 @@ class _FullPass(_SearchPass):
         branch_bound = self._bound_from(member)
         if not self._round.is_promising(branch_bound):
             return
-        detours_left = self._detours_left
-        is_last = member is self._problem.steps[-1]
-        async with aclosing(self._list_choices(member, branch_bound)) as choices:
-            async for row, cover in choices:
-                self._branch.add(member.item, row, cover)
-                yield True
-                self._branch.undo()
-                if self._detours_left <= 0 and not is_last:
-                    self.has_skipped = True
-                    break
-                self._detours_left -= 1
-        self._detours_left = detours_left
-
-    async def _list_choices(self, member: MemberStep, branch_bound: Cost) -> AsyncGenerator[RowChoice, None]:
-        """Yield the rows and covers that can still win, roughly the cheapest first."""
         excluded_rows = []
         options = self._scan.list_options(member)
         try:
@@ -289,7 +259,9 @@ class _FullPass(_SearchPass):
                     if not self._is_worth_evicting(cover, branch_bound):
                         break
                     if await self._round.passes_constraints(member, option.row, cover):
-                        yield RowChoice(option.row, cover)
+                        self._branch.add(member.item, option.row, cover)
+                        yield True
+                        self._branch.undo()
                 if not self._is_worth_trying(branch_bound):
                     break
                 if self._problem.simple:
