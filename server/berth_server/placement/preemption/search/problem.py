@@ -26,7 +26,7 @@ from berth_server.state.view import View
 # A search limits its work instead of its time, so that results are repeatable. Reading one unit is a work of 1.
 _ROWS_PER_WORK: Final = 50
 """Ranking is vectorized, so this many rows cost as much as reading one unit in Python."""
-_WORK_PER_MEMBER: Final = 400
+_WORK_PER_MEMBER: Final = 500
 """What placing one member may cost: a batch of rows with their covers."""
 
 

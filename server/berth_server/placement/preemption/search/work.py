@@ -9,13 +9,13 @@ from typing import Final
 
 import numpy as np
 
-SEARCH_WORK: Final = 10_000
+SEARCH_WORK: Final = 12_000
 """The work of one search for a group, which is about a quarter of a second. Greedy passes may need more."""
 SUBSET_WORK: Final = SEARCH_WORK // 5
 """The work of a second search, among the victims of the first."""
 STEP_WORK: Final = 10
 """The work of choosing a row or a domain, which takes several array operations."""
-FILTER_WORK: Final = 20
+FILTER_WORK: Final = 30
 """The work of running the filters once, with a new view and PreFilter."""
 SKIP_WORK: Final = STEP_WORK // 2
 """The work of looking at a row and passing it over."""
