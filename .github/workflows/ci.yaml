@@ -7,6 +7,20 @@ on:
 permissions:
   contents: read
 jobs:
+  # This job reports most faults within minutes. It needs nothing but Python.
+  quick:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: make lint
+      - run: make test
   ci:
     runs-on: ubuntu-24.04
     timeout-minutes: 90

@@ -38,6 +38,7 @@ FORMAT_2 = [
     "dump-2-0ca53d41-quickstart",
     "dump-2-0f26a100-held",
     "dump-2-796af363-held",
+    "dump-2-12cef179-held",
 ]
 NOT_IN_THE_QUEUE = {"PENDING_STATE_OTHER_SCHEDULER", "PENDING_STATE_NOT_QUEUED"}
 
