@@ -24,7 +24,6 @@ not_in_nav: |
   /api/
   /adr/
   /repository/
-  /tasks/upgrading-early-builds.md
 validation:
   omitted_files: warn
   absolute_links: warn

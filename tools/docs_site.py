@@ -24,14 +24,11 @@ _sources: Final[dict[str, Path]] = {}
 
 
 def on_config(config: MkDocsConfig) -> None:
-    """Make a section of the navigation from each table of the manual's index."""
+    """Make the navigation from the manual's index, with its parts and their sections."""
     navigation: list[dict[str, Any]] = [{"Overview": "README.md"}]
-    for section in (_DOCS / "README.md").read_text(encoding="utf-8").split("\n## ")[1:]:
-        title, *lines = section.splitlines()
-        first_cells = "".join(line.split("|")[1] for line in lines if line.startswith("|"))
-        pages = [{link["text"]: _uri((_DOCS / link["path"]).resolve())} for link in _LINK.finditer(first_cells)]
-        if pages:
-            navigation.append({title: pages})
+    for part in (_DOCS / "README.md").read_text(encoding="utf-8").split("\n## ")[1:]:
+        head, *sections = part.split("\n### ")
+        navigation.append(_menu(head, *map(_menu, sections)))
     config.nav = navigation
 
 
@@ -80,3 +77,11 @@ def _uri(path: Path) -> str:
         return path.relative_to(_DOCS).as_posix()
     suffix = "" if path.suffix == ".md" else ".md"
     return f"repository/{path.relative_to(_ROOT).as_posix()}{suffix}"
+
+
+def _menu(section: str, *submenus: dict[str, Any]) -> dict[str, Any]:
+    """Return an entry of the navigation: the section's title, with the pages in the first column of its table."""
+    title, *lines = section.splitlines()
+    first_cells = "".join(line.split("|")[1] for line in lines if line.startswith("|"))
+    pages = [{link["text"]: _uri((_DOCS / link["path"]).resolve())} for link in _LINK.finditer(first_cells)]
+    return {title: [*pages, *submenus]}

@@ -1,4 +1,5 @@
-# Berth gets all new Pods that name no scheduler, except system Pods. See docs/tasks/route-all-pods.md.
+# The set-up "All Pods": Berth gets all new Pods that name no scheduler, except system Pods.
+# Berth also preempts and allocates devices, and places no Runs. See docs/tasks/route-all-pods.md.
 routing:
   enabled: true
 

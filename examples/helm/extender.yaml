@@ -1,4 +1,5 @@
-# A second scheduler through which kube-scheduler binds too. See docs/tasks/extend-kube-scheduler.md.
+# The set-up "Extender": Berth places the Pods with `schedulerName: berth`, and kube-scheduler binds through Berth.
+# See docs/tasks/extend-kube-scheduler.md.
 
 # kube-scheduler binds nothing while Berth is down, so Berth's own Pods name their Nodes. Put in two or more of yours.
 nodeNames: [control-plane-1, control-plane-2]

@@ -1,4 +1,4 @@
-# Berth in place of the scheduler of kruntimes. See docs/tasks/migrating.md.
+# The set-up "kruntimes": Berth places Runs, and leaves Pods to kube-scheduler. See docs/tasks/migrating.md.
 
 # Both schedulers share one Lease, so they never schedule at the same time.
 leaderElection:

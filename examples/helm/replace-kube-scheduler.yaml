@@ -1,4 +1,5 @@
-# Berth as the only scheduler of a cluster. See docs/tasks/replace-kube-scheduler.md.
+# The set-up "Replacement": Berth is the only scheduler, and also preempts and allocates devices.
+# See docs/tasks/replace-kube-scheduler.md.
 
 # No scheduler runs while Berth is down, so its own Pods name their Nodes. Put in two or more of yours.
 nodeNames: [control-plane-1, control-plane-2]

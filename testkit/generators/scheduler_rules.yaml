@@ -280,7 +280,7 @@ DeviceSubRequest:
   tolerations: *taints
 
 DeviceSelector:
-  cel: &cel {evaluated: "[Devices](../concepts/devices.md#what-berth-supports) lists the functions that get a caveat."}
+  cel: &cel {evaluated: "[Devices](../reference/pods.md#unsupported-devices) lists the functions that get a caveat."}
 
 CELDeviceSelector: {expression: *cel}
 

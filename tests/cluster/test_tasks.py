@@ -44,7 +44,7 @@ async def test_the_gate_stops_only_an_upgrade_that_gets_stuck(bare_cluster_of, t
     terminal = Terminal(cluster, tmp_path)
     terminal.environment |= {"RELEASE": "web", "CHART": "./chart", "NAMESPACE": "default"}
     grant, gate, read_only_gate = markdown.blocks((TASKS / "forecast.md").read_text(), "sh", "bash")
-    (role,) = markdown.blocks((TASKS / "pending-pod.md").read_text(), "yaml")
+    (role,) = markdown.blocks((TASKS.parent / "reference" / "permissions.md").read_text(), "yaml")
     (tmp_path / "role.yaml").write_text(role)
     config = Config(pods=PodsConfig(mode="schedule", scheduler_names=("default-scheduler",)))
     with controlling(cluster, "deployment", "replicaset"):

@@ -15,7 +15,6 @@ from testkit.builders import run, runtime_pod
 from testkit.cli import Cluster
 from testkit.e2e.process import DEADLINE, environment, serving
 from testkit.group_objects import member_run, pod_group
-from testkit.paths import ROOT
 from testkit.pods import node_json, pod_json
 from tools.compat import RELEASES
 
@@ -44,8 +43,3 @@ def test_the_released_sdk_calls_every_rpc(tmp_path, commit):
         )
     assert result.returncode == 0, result.stderr
     assert result.stdout == str(tmp_path / "berth" / "__init__.py")
-
-
-def test_the_docs_name_each_released_commit():
-    text = (ROOT / "docs" / "tasks" / "upgrading.md").read_text()
-    assert [commit for commit in RELEASES if commit not in text] == []

@@ -47,7 +47,7 @@ def reasons() -> Iterator[str]:
     final = [reason.value for reason in Reason if reason not in ALWAYS_PASSING]
     yield table(["errors are", "reasons"], [["passing", code(*passing)], ["final", code(*final)]])
     yield "## Why a candidate rejects a Run"
-    yield "[Runs](../concepts/runs.md#filters) lists the reasons, and what resolves each."
+    yield "[Runs](../reference/runs.md#filters) lists the reasons, and what resolves each."
     yield "## Why a candidate rejects a Pod"
     yield "In the order of the filters. [Pods](../concepts/pods.md) has the rules."
     profile = _ENGINES["default"]["Pod"].profile

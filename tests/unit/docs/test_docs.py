@@ -44,8 +44,6 @@ RECORDS = DOCS / "adr"
 APART = {"api", "generated", "contributing", "design", "adr"}
 """The folders of generated references and of pages for contributors. Every other page is a part of the manual."""
 MANUAL = [page for page in DOCS.rglob("*.md") if page.parent.name not in APART]
-EARLY_BUILDS = DOCS / "tasks" / "upgrading-early-builds.md"
-"""The only page of the manual that is not in the index, because few readers need it. mkdocs.yml names it too."""
 LONGEST_LINE = 120
 OF_PODS = {"OtherScheduler", "SchedulingGated", "NotJudged"}
 """The ineligibility reasons that apply to Pods but not to Runs."""
@@ -70,11 +68,7 @@ def test_every_link_resolves(document: Path) -> None:
 def test_the_index_lists_every_page() -> None:
     listed = {DOCS / link for link in markdown.links(_read(DOCS / "README.md"))}
     apart = [page for folder in ("generated", "contributing", "design") for page in (DOCS / folder).glob("*.md")]
-    assert {*MANUAL, *apart} - listed == {DOCS / "README.md", EARLY_BUILDS}
-
-
-def test_the_steps_for_early_builds_are_linked_from_the_page_on_upgrades() -> None:
-    assert EARLY_BUILDS.name in markdown.links(_read(EARLY_BUILDS.with_name("upgrading.md")))
+    assert {*MANUAL, *apart} - listed == {DOCS / "README.md"}
 
 
 def test_every_example_is_shown_whole() -> None:
@@ -99,15 +93,15 @@ def test_the_diagram_has_every_state_of_a_reservation() -> None:
 
 
 def test_filters_are_described_in_their_order() -> None:
-    """docs/concepts/runs.md lists every reason of every filter, in the order in which the filters run."""
-    rows = markdown.table(_read(DOCS / "concepts" / "runs.md"), "plugin", "reason")
+    """docs/reference/runs.md lists every reason of every filter, in the order in which the filters run."""
+    rows = markdown.table(_read(DOCS / "reference" / "runs.md"), "plugin", "reason")
     want = build("default", (), PLUGINS).reasons
     assert [(plugin, reason) for plugin, reason, *_ in rows] == list(want)
 
 
 def test_every_word_about_a_run_itself_is_described() -> None:
-    """docs/concepts/runs.md lists the reasons why a Run is ineligible, or waits without being filtered."""
-    words = [row[0] for row in markdown.table(_read(DOCS / "concepts" / "runs.md"), "word", "means", "fix")]
+    """docs/reference/runs.md lists the reasons why a Run is ineligible, or waits without being filtered."""
+    words = [row[0] for row in markdown.table(_read(DOCS / "reference" / "runs.md"), "word", "means", "fix")]
     # Plan returns an error for a group member; the queue reports it as MemberOfGroup.
     faults = {UNSUPPORTED_FIELD, INVALID_AFFINITY, INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE}
     want = {each.value for each in IneligibleReason} - OF_PODS | faults | {IneligibleReason.OTHER_SCHEDULER.value}
@@ -234,8 +228,8 @@ def test_every_metric_named_exists() -> None:
 
 
 def test_the_role_for_why_lists_what_a_snapshot_reads() -> None:
-    """The ClusterRole of docs/tasks/pending-pod.md grants exactly the reads of `--cluster kubernetes`."""
-    (role,) = map(yaml.safe_load, markdown.blocks(_read(DOCS / "tasks" / "pending-pod.md"), "yaml"))
+    """The ClusterRole of docs/reference/permissions.md grants exactly the reads of `--cluster kubernetes`."""
+    (role,) = map(yaml.safe_load, markdown.blocks(_read(DOCS / "reference" / "permissions.md"), "yaml"))
     granted = {
         right for rule in role["rules"] for right in product(rule["apiGroups"], rule["resources"], rule["verbs"])
     }
