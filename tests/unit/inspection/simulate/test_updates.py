@@ -136,7 +136,11 @@ async def test_an_invalid_strategy(kind, field, rolling):
     [
         (release(), [], ("(0 of 2 Pods); counted in addition to 2 Pods that already run, see simulate --update", 3)),
         (release(), ["--count", "1"], ("(0 of 1 Pod)", 3)),
-        (release(), ["--update"], ("(2 of 2 Pods), but 1 rollout would get stuck", 3)),
+        (
+            release(),
+            ["--update"],
+            ("(2 of 2 Pods), but 1 rollout would get stuck\nThe upgrade would fail: Deployment ns/w gets stuck", 3),
+        ),
         (release(), ["--update", "--add", "nodes=auto"], ("(2 of 2 Pods); add 1 like n1", 0)),
         (RAY, ["--update"], ("(1 of 1 Pod), 1 with caveats", 0)),
         (
@@ -150,7 +154,7 @@ async def test_an_invalid_strategy(kind, field, rolling):
 def test_the_verdict(tmp_path, manifest, flags, want):
     cluster = Cluster(tmp_path, node_json("n1", cpu="4"), node_json("n2", cpu="4"), *running(manifest["kind"]))
     result = cluster.ask("simulate", "-f", "-", "--exit-code", *flags, text=json.dumps(manifest))
-    assert (result.stdout.splitlines()[-1].partition(" fits ")[2], result.exit_code) == want
+    assert (result.stdout.rstrip().rpartition("workload fits ")[2], result.exit_code) == want
 
 
 def test_an_update_says_which_workload_is_new(tmp_path):
