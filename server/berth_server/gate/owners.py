@@ -50,10 +50,12 @@ def future_owner(workload: TriedObject, pod: JSON) -> JSON:
 
 async def find_other_owner(client: DryRunClient, workload: TriedObject, namespace: str) -> JSON | None:
     """Return any object that exists, for a cluster that both demands an owner and looks it up."""
-    controllers = await _list_controllers(client, workload, namespace)
-    account_type = {"apiVersion": "v1", "kind": "ServiceAccount"}  # every namespace has one
-    found = controllers or await client.list_like(account_type, namespace, only_metadata=True)
-    return found[0] if found else None
+    # An account that runs Helm can list at least the Secrets of the release.
+    other_types = [{"apiVersion": "v1", "kind": kind} for kind in ("ServiceAccount", "Secret")]
+    for owner_type in (_controller_type(workload), *other_types):
+        if found := await client.list_like(owner_type, namespace, only_metadata=True):
+            return found[0]
+    return None
 
 
 def owned_by(owner: JSON, objects: Sequence[JSON]) -> list[JSON]:

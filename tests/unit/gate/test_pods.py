@@ -7,7 +7,7 @@ from berth.application.helm import of_upgrade
 from berth.application.values import put
 from berth_server.kube.client.exchange import Response
 from berth_server.objects.admitted_pods import admitted_spec
-from testkit.fakes.helm import HelmCluster, app, failure, refusing, revision, thing
+from testkit.fakes.helm import HelmCluster, app, failure, history, refusing, revision, thing
 
 SECURITY = 'pods "web-x" is forbidden: violates PodSecurity "baseline:latest": hostPort'
 POLICY = "ValidatingAdmissionPolicy 'guard' with binding 'all' denied request"
@@ -234,10 +234,12 @@ async def test_only_the_secret_of_the_last_revision_is_read():
 @pytest.mark.parametrize("needs_owner", [False, True], ids=["any-pod", "no-bare-pods"])
 @pytest.mark.parametrize("is_new", [False, True], ids=["updated", "new"])
 @pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet", "CronJob"])
-async def test_a_webhook_finds_the_pod_s_owner(kind, is_new, needs_owner):
+@pytest.mark.parametrize("other", ["ServiceAccount", "Secret"])
+async def test_a_webhook_finds_the_pod_s_owner(other, kind, is_new, needs_owner):
     old = [] if is_new else [app(kind, "old")]
     replica_set = put(thing("ReplicaSet", "web-1"), ("metadata", "ownerReferences"), [{}])
-    existing = [(one["kind"], one["metadata"]["name"]) for one in (*old, replica_set, ACCOUNT)]
+    stored = put(history("deployed")["items"][0], ("metadata", "name"), "data")
+    existing = [(one["kind"], one["metadata"]["name"]) for one in (*old, replica_set, thing(other))]
 
     def answer(body):
         owners = [(one["kind"], one["name"]) for one in body["metadata"].get("ownerReferences", ())]
@@ -245,7 +247,8 @@ async def test_a_webhook_finds_the_pod_s_owner(kind, is_new, needs_owner):
             return failure(WEBHOOK)
         return refusing(POLICY)(body) if needs_owner and not owners else None
 
-    cluster = HelmCluster(old, answer=answer, listed={"ReplicaSet": [replica_set], "ServiceAccount": [ACCOUNT]})
+    cluster = HelmCluster(old, answer=answer, listed={"ReplicaSet": [replica_set], other: [thing(other)]})
+    cluster.served["/secrets"] = {"items": [stored]}
     assert verdict(await cluster.upgrade(revision(2, [app(kind)]))) == "passes"
 
 
