@@ -78,17 +78,18 @@ class Steering:
         must_spare[self._wanted.rows] = self._wanted.priority_for_new >= priority
         return must_spare
 
-    def costs_with_preferences(self, rows: Rows, totals: Int64s) -> Int64s:
+    def costs_with_preferences(self, rows: Rows, totals: Int64s, *, capacity_only: bool = False) -> Int64s:
         """Return the costs of the feasible `rows`, raised so that no row wins against the item's preferences."""
-        costs = self.costs()[rows]
+        costs = self.costs(capacity_only=capacity_only)[rows]
         if not self.has_preferences or not costs.any():
             return costs
         fits_without_cost = not costs.all()
         is_spared = self.must_spare()[rows] & (costs > 0) & fits_without_cost
         favourite = int(np.where(is_spared, _RULED_OUT, totals).argmax())
-        # At the same cost, the favourite wins by its total.
-        raised = np.where(self._is_less_preferred(rows, favourite), np.maximum(costs, costs[favourite]), costs)
-        return np.where(is_spared, costs + DISPLACES, raised)
+        if costs[favourite]:
+            # At the same cost, the favourite wins by its total.
+            costs = np.where(self._is_less_preferred(rows, favourite), np.maximum(costs, costs[favourite]), costs)
+        return np.where(is_spared, costs + DISPLACES, costs)
 
     def _is_less_preferred(self, rows: Rows, position: int) -> NDArray[np.bool_]:
         """Return for each of `rows` whether it meets one of the item's preferences less than the row at `position`."""
@@ -171,15 +172,20 @@ def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
     steering = steering_of(cycle)
     if steering is None or not steering.concerns(best):
         return best
-    if steering.has_preferences:
-        rows = np.flatnonzero(totals > _RULED_OUT)
-        return Ranked(rows, (), totals[rows], steering.costs_with_preferences(rows, totals[rows])).best()
 
     # Try without the conflicts first. They take a second PreFilter, and matter only if the choice is a wanted row.
-    row = _best_row_of_lowest_cost(steering.costs(capacity_only=True), best, totals)
+    row = _best_steered_row(steering, best, totals, capacity_only=True)
     if not steering.concerns(row):
         return row
-    return _best_row_of_lowest_cost(steering.costs(), best, totals)
+    return _best_steered_row(steering, best, totals, capacity_only=False)
+
+
+def _best_steered_row(steering: Steering, best: int, totals: Int64s, *, capacity_only: bool) -> int:
+    if not steering.has_preferences:
+        return _best_row_of_lowest_cost(steering.costs(capacity_only=capacity_only), best, totals)
+    rows = np.flatnonzero(totals > _RULED_OUT)
+    costs = steering.costs_with_preferences(rows, totals[rows], capacity_only=capacity_only)
+    return Ranked(rows, (), totals[rows], costs).best()
 
 
 def _best_row_of_lowest_cost(costs: Int64s, best: int, totals: Int64s) -> int:

@@ -369,14 +369,14 @@ async def test_the_cached_choice_is_that_of_the_full_ranking(seed):
     harness = await waiting(*nodes, *gang("g", 6), *gang("h", 6, cpu="2500m"))
     reader, steered = harness.service.reader, 0
     for number in range(12):
-        fields = draw.choice(({}, {"labels": WEB}, {"affinity": AVOIDS_WEB}))
+        fields = draw.choice(({}, {"labels": WEB}, {"affinity": AVOIDS_WEB}, {"labels": WEB, **PREFERENCES["apart"]}))
         harness.put(pod_json(f"s{number}", cpu=draw.choice(("200m", "600m")), **fields))
         harness.pump()
         cycle = reader.new_cycle(reader.state.items[f"ns/s{number}"])
         full = Evaluation(reader, cycle)
-        want = cycle.view.columns.names[full.ranked.best()]
+        want = cycle.view.columns.names[full.ranked.best()] if len(full.ranked.rows) else None
         steered += bool(full.ranked.costs.any())
-        assert (await arrive(harness))[f"s{number}"] == want
+        assert (await arrive(harness)).get(f"s{number}") == want
     assert steered
 
 
