@@ -171,7 +171,7 @@ test-release: node-tools ## Use only the files of make release: install the whee
 
 .PHONY: chart-docs
 chart-docs: venv ## Regenerate the table of values in charts/berth/README.md
-	@$(BIN)/python -m testkit.generators.chart_values
+	@$(BIN)/python -m tools.generators.chart_values
 
 .PHONY: node-tools
 node-tools: apiserver helm grpcurl ## Build kubelet and kube-proxy for the test node
@@ -300,7 +300,7 @@ test-integration: apiserver ## Kubernetes' own integration tests with Berth as t
 
 .PHONY: test-programs
 test-programs: venv ## Print which programs of test-all are missing, then build or install them
-	@$(BIN)/python -m testkit.prepare
+	@$(BIN)/python -m testkit.programs.prepare
 
 .PHONY: apiserver
 apiserver: venv ## Build etcd and the control plane of 1.38 with Go (12 minutes, once), or find them in KUBEBUILDER_ASSETS
@@ -388,8 +388,8 @@ agree-realistic: apiserver ## Compare 300 worlds of Pods that real controllers m
 
 .PHONY: rules-docs
 rules-docs: venv ## Regenerate docs/generated/scheduler-rules.md and the known fields from Kubernetes' sources; needs Go
-	@$(BIN)/python -m testkit.generators.scheduler_rules
-	@$(BIN)/python -m testkit.generators.manifest_fields
+	@$(BIN)/python -m tools.generators.scheduler_rules
+	@$(BIN)/python -m tools.generators.manifest_fields
 
 .PHONY: fuzz
 fuzz: venv ## Send INPUTS that nobody would send on purpose to both ports of a server, and print what came back
@@ -401,15 +401,15 @@ soak-drivers: venv ## Kill a hundred drivers at random moments while others driv
 
 .PHONY: test-pythons
 test-pythons: venv ## The fast tests on every other Python of this machine, from 3.11 on
-	@$(BIN)/python -m testkit.pythons
+	@$(BIN)/python -m testkit.programs.pythons
 
 .PHONY: test-newest
 test-newest: venv ## The first case of each unit test on the newest of them
-	@$(BIN)/python -m testkit.pythons --newest
+	@$(BIN)/python -m testkit.programs.pythons --newest
 
 .PHONY: test-lowest
 test-lowest: venv ## The same tests with the lowest version of each dependency that pyproject.toml allows
-	@$(BIN)/python -m testkit.pythons --lowest
+	@$(BIN)/python -m testkit.programs.pythons --lowest
 
 .PHONY: bench
 bench: venv ## Measure, and print the table with goals

@@ -21,7 +21,7 @@ from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.observability.collector import Collector, reading_much
 from berth_server.placement.service import PlacementService
-from testkit.group_objects import FOLLOWED, RACK, composite, member_pod, pod_group
+from testkit.groups.group_objects import FOLLOWED, RACK, composite, member_pod, pod_group
 from testkit.pods import SCHEDULING, node_json
 
 KINDS: Final = Kinds([pod_kind(SCHEDULING)], FOLLOWED)

@@ -28,7 +28,7 @@ from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.observability.collector import Collector, reading_much
 from berth_server.placement.service import PlacementService
-from testkit.group_objects import RACK, member_pod, pod_group
+from testkit.groups.group_objects import RACK, member_pod, pod_group
 from testkit.pods import POD_PROFILE, budget_json, node_json, pod_json
 
 NODES, RACKS, APPS, ROUNDS = 5_000, 50, 500, 5

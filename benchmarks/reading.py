@@ -12,7 +12,7 @@ from typing import Final
 from benchmarks.measure import Figure, without_drift
 from benchmarks.starting import COMMAND
 from benchmarks.usage import usage_of
-from testkit import large_dump
+from testkit.files import large_dump
 
 NODES: Final = int(os.environ.get("BERTH_DUMP_NODES") or 2000)
 TURNS: Final = 5

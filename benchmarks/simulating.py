@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from benchmarks.measure import Figure
 from benchmarks.node_worlds import nodes, pod, pods
 from berth import whatif
+from testkit.calls.simulating import simulate
 from testkit.pods import stage
-from testkit.simulating import simulate
 
 NODES, PODS = 5_000, 100_000
 

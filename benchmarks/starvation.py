@@ -7,8 +7,8 @@ from typing import Final
 
 from benchmarks.measure import Figure
 from berth_server.config.queue import QueueConfig
-from testkit.members import Pods
-from testkit.standing import Stream
+from testkit.groups.members import Pods
+from testkit.queueing.standing import Stream
 
 NODES: Final = {f"n{number}": 8 for number in range(8)}
 SLOTS: Final = sum(NODES.values())

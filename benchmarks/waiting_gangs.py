@@ -14,7 +14,7 @@ from benchmarks.measure import Figure
 from benchmarks.worlds import Json
 from berth_server.observability.collector import reading_much
 from berth_server.placement.recovery.sweep import PERIOD_SECONDS
-from testkit.group_objects import RACK, member_pod, pod_group, stage
+from testkit.groups.group_objects import RACK, member_pod, pod_group, stage
 from testkit.harness import Harness
 from testkit.pods import node_json, pod_json
 

@@ -41,10 +41,10 @@ from berth_server.placement.context.replica import Replica
 from berth_server.placement.service import PlacementService
 from berth_server.state.reservation_records import Reservation
 from testkit.builders import KINDS, NOW
+from testkit.calls.listing import listed
 from testkit.fakes.clock import FakeClock, rest
 from testkit.fakes.gated_store import GatedStore
 from testkit.fakes.log import NullLog
-from testkit.listing import listed
 
 if TYPE_CHECKING:
     from berth_server.objects.resources import Resource

@@ -12,7 +12,7 @@ from hypothesis import HealthCheck, settings
 
 from testkit.chart.binaries import MISSING, Binaries, find
 from testkit.chart.rendering import Chart
-from testkit.needs import skip
+from testkit.programs.needs import skip
 from testkit.seeds import SEED_VARIABLE, base_seed
 
 YOUNG = 50_000
@@ -93,7 +93,7 @@ def _garbage_collected() -> Iterator[None]:
     """
     gc.set_threshold(YOUNG)  # a server in an earlier file may have changed it
     # The CLI calls gc.unfreeze there. The tests that run it as a process cover that code.
-    with patch("berth.cli.session._without_collections", nullcontext):
+    with patch("berth.cli.connection.session._without_collections", nullcontext):
         yield
     gc.collect()
     gc.freeze()

@@ -17,7 +17,7 @@ from berth.v1.preemption_pb2 import PreviewPreemptionRequest
 from berth_server.rpc.codec.fields import MAX_ROWS
 from berth_server.rpc.method_rights import READS, RIGHTS
 from testkit.builders import Json
-from testkit.largest_reads import largest_reads
+from testkit.rpc.largest_reads import largest_reads
 
 _PATHS: Final = {path.rpartition("/")[2]: path for path in RIGHTS}
 _PAUSE_SECONDS: Final = 1.0

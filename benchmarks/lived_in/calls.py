@@ -18,7 +18,7 @@ from testkit.builders import Json
 from testkit.cluster.processes import Cluster
 from testkit.e2e.process import process
 from testkit.lived_in.cluster import LivedIn
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
 
 PLAIN, SECURED, STANDBY = SETUPS = "plain text", "TLS and tokens", "the same, through a standby"
 CALLERS: Final = 16

@@ -7,7 +7,7 @@ from typing import Final
 from benchmarks.peers.case import NAMESPACE, Case, World, nodes, pod, scaled
 from benchmarks.peers.schedulers import CONFIG
 from testkit.cluster.api import JSON
-from testkit.devices import device_claim, device_class, device_slice, uses
+from testkit.objects.devices import device_claim, device_class, device_slice, uses
 
 _PER_NODE: Final = 8
 

@@ -24,7 +24,7 @@ from testkit.cluster.extender import GROUPS, flood
 from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.processes import CRDS, Cluster, running
 from testkit.e2e.process import COMMAND, DEADLINE
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
 
 
 @contextmanager

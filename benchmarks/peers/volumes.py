@@ -15,7 +15,7 @@ from benchmarks.peers.case import HOST, NAMESPACE, Case, World, nodes, pod, scal
 from benchmarks.peers.timing import PATIENCE
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH
 from testkit.cluster.api import JSON, Api
-from testkit.volumes import COMPLETED, STATIC, mounts
+from testkit.objects.volumes import COMPLETED, STATIC, mounts
 
 PER_NODE: Final = 20
 _VOLUMES: Final = "/api/v1/persistentvolumes"

@@ -8,7 +8,7 @@ from urllib.request import ProxyHandler, build_opener
 import yaml
 
 from testkit.chart.rendering import Chart, Json
-from testkit.needs import tool
+from testkit.programs.needs import tool
 
 RELEASE: Final = 'job="berth-metrics",namespace="placing"'
 

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from testkit import conda
-from testkit.cache import UnavailableError
+from testkit.programs import conda
+from testkit.programs.cache import UnavailableError
 
 PACKAGES: Final = ("kubernetes-helm=4.2.0", "kubernetes-client=1.34.3")
 MISSING: Final = "helm or kubectl is not installed: run make helm, or put both on the PATH"

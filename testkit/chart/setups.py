@@ -1,6 +1,6 @@
 """The values files that the page "Choose a setup" offers."""
 
-from testkit import markdown
+from testkit.files import markdown
 
 PAGE = markdown.ROOT / "docs" / "tasks" / "choose-a-setup.md"
 FILES = {

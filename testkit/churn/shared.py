@@ -31,7 +31,7 @@ from testkit.cluster.observer import JSON_STORAGE
 from testkit.cluster.processes import Cluster, running
 from testkit.cluster.realistic.objects import Objects
 from testkit.e2e.process import ANY_PORT, COMMAND
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
 
 GUARDS: Final = ("extender", "taint", "none")
 _MOST_IN_VAIN: Final = 0.1

@@ -19,7 +19,7 @@ from testkit.cluster.kubelet import Exit
 from testkit.cluster.realistic.devices import DRIVER
 from testkit.cluster.realistic.plan import manifest
 from testkit.cluster.realistic.worlds import WORKLOAD
-from testkit.declared_gangs import DISRUPTION_MODE, LABEL, MIN_COUNT, TOPOLOGY_KEY
+from testkit.groups.declared_gangs import DISRUPTION_MODE, LABEL, MIN_COUNT, TOPOLOGY_KEY
 from testkit.oracle.pods.random_terms import ZONE
 from testkit.oracle.pods.world import HOST
 

@@ -18,9 +18,9 @@ from typing import Final
 
 import pytest
 
-from testkit import conda
-from testkit.cache import UnavailableError, folder_for, locked
-from testkit.needs import skip
+from testkit.programs import conda
+from testkit.programs.cache import UnavailableError, folder_for, locked
+from testkit.programs.needs import skip
 
 MODULES: Final = Path(__file__).parent / "apiserver"
 RELEASE: Final = "1.38"

@@ -14,8 +14,8 @@ from typing import Final
 
 from testkit.cluster.binaries import CONTROLLER_MANAGER, require
 from testkit.cluster.processes import Cluster, Process, unverified
-from testkit.needs import skip
-from testkit.ports import free_port
+from testkit.programs.needs import skip
+from testkit.programs.ports import free_port
 
 WORKLOADS: Final = ("deployment", "replicaset", "replicationcontroller", "statefulset", "daemonset", "job")
 VOLUMES: Final = (

@@ -12,7 +12,7 @@ from typing import Any, Final, Self
 import msgspec
 
 from testkit.cluster.api import Api
-from testkit.workload_corpus import CorpusCase, look_up
+from testkit.workload.workload_corpus import CorpusCase, look_up
 
 JSON = dict[str, Any]
 _GROUPS: Final = {"Workload": "workloads", "PodGroup": "podgroups", "CompositePodGroup": "compositepodgroups"}

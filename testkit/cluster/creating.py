@@ -6,7 +6,7 @@ Admission gives each new Node the not-ready taint, and no kubelet runs, so both 
 
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.configs import SCHEDULER
-from testkit.manifests import node_manifest, pod_manifest
+from testkit.objects.manifests import node_manifest, pod_manifest
 
 DEFAULT_PODS = "/api/v1/namespaces/default/pods"
 

@@ -11,7 +11,7 @@ from berth.v1.inspection_service_pb2 import GroupSummary
 from berth_server.placement.extender.guard import RESERVED
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.berth import PATIENCE
-from testkit.manifests import node_manifest, pod_manifest
+from testkit.objects.manifests import node_manifest, pod_manifest
 
 GROUPS: Final = {"kinds": {"pod": {"mode": "schedule"}}, "groups": {"podGroup": "v1beta1"}}
 """The configuration with which a caller can reserve capacity for a gang."""

@@ -8,7 +8,7 @@ from typing import Final, Protocol
 from berth_server.api.ports import ConflictError, NotFoundError
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.berth import PATIENCE
-from testkit.group_objects import RACK
+from testkit.groups.group_objects import RACK
 
 SIZE: Final = 4
 GANG: Final = "example.com/gang"

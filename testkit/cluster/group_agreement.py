@@ -17,7 +17,7 @@ from berth_server.groups.model import faults
 from berth_server.groups.status.conditions import INITIALLY_SCHEDULED
 from berth_server.kinds.pod.eligibility import Ownership
 from testkit.cluster.api import JSON
-from testkit.group_objects import stage
+from testkit.groups.group_objects import stage
 from testkit.property.group_worlds import no_shapes
 
 SAME: Final = "the same"

@@ -8,7 +8,7 @@ from random import Random
 from typing import Final
 
 from testkit.cluster.api import JSON
-from testkit.group_objects import composite, pod_group
+from testkit.groups.group_objects import composite, pod_group
 
 WORLD: Final = "example.com/world"
 

@@ -14,7 +14,7 @@ import yaml
 from aiohttp import web
 
 from testkit.cluster.processes import Cluster, Process
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
 
 LOOK: Final = "look"
 RECORDED: Final = "sent away by the test"

@@ -5,7 +5,7 @@ from collections import Counter
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.creating import create_pod
 from testkit.cluster.kruntimes import in_parallel
-from testkit.manifests import node_manifest
+from testkit.objects.manifests import node_manifest
 
 NODES, PODS = 1000, 2000
 ROOM = {"cpu": "4", "memory": "8Gi", "pods": "10"}

@@ -10,10 +10,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from testkit.cache import folder_for, locked
 from testkit.cluster.binaries import GO_ENVIRONMENT
 from testkit.cluster.processes import Cluster, Process, install
-from testkit.needs import skip
+from testkit.programs.cache import folder_for, locked
+from testkit.programs.needs import skip
 
 MODULE: Final = "github.com/kubeflow/mpi-operator@v0.8.2"
 _FLAGS: Final = ("-trimpath", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")

@@ -25,7 +25,7 @@ import trustme
 import yaml
 
 from testkit.cluster.binaries import Binaries
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
 
 READY_SECONDS: Final = 60.0
 CRDS: Final = Path(__file__).parent / "crds"

@@ -3,7 +3,7 @@
 from random import Random
 from typing import Any, Final
 
-from testkit.manifests import pod_manifest
+from testkit.objects.manifests import pod_manifest
 
 JSON = dict[str, Any]
 GPU: Final = "example.com/gpu"

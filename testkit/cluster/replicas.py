@@ -25,7 +25,7 @@ from testkit.cluster.berth import until
 from testkit.cluster.processes import Cluster
 from testkit.cluster.proxy import Exchange, Fault, Proxy, Request, passing, pooling, proxying
 from testkit.e2e.process import Process
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
 
 _TIMING = Timing()
 CLOSED_SECONDS = _TIMING.margin + _TIMING.write - WRITE_CONNECT_SECONDS - UNACKNOWLEDGED_SECONDS

@@ -9,10 +9,10 @@ import time
 from pathlib import Path
 from typing import Final
 
-from testkit import markdown
 from testkit.chart.binaries import MISSING, find
 from testkit.cluster.processes import Cluster
-from testkit.needs import skip
+from testkit.files import markdown
+from testkit.programs.needs import skip
 
 _PATIENCE: Final = 90.0
 _AGE: Final = re.compile(r"\b(\d+[ms])+\b")

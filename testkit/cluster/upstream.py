@@ -13,7 +13,6 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from testkit.cache import UnavailableError
 from testkit.chart.rendering import Chart
 from testkit.cluster.binaries import RELEASE, build, cache_of
 from testkit.cluster.controllers import CLEANUP, VOLUMES, controlling
@@ -22,6 +21,7 @@ from testkit.cluster.kubeconfigs import kubeconfig, unverified
 from testkit.cluster.kubelet import JSON, Kubelet, fake_kubelet
 from testkit.cluster.processes import Cluster
 from testkit.e2e.process import ANY_PORT, process
+from testkit.programs.cache import UnavailableError
 
 SUITE: Final = "scheduling-e2e"
 MISSING: Final = "Kubernetes' e2e suite is not built: run make upstream-suite"

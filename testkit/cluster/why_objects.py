@@ -1,8 +1,8 @@
 """Builds the Nodes, Pods and workloads about which tests ask `berth why` on a real cluster."""
 
+from testkit.explaining.remedies import REQUIRED
+from testkit.objects.volumes import HOSTNAME
 from testkit.pods import node_json, pod_json
-from testkit.remedies import REQUIRED
-from testkit.volumes import HOSTNAME
 
 GPU = "nvidia.com/gpu"
 APP = {"app": "web"}

@@ -9,8 +9,8 @@ from testkit.cluster.gates import scheduling_flags, workload_flags
 from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.processes import running
 from testkit.cluster.why_objects import node_affinity, worker
-from testkit.remedies import CONTROL_PLANE, applied
-from testkit.volumes import free_volume
+from testkit.explaining.remedies import CONTROL_PLANE, applied
+from testkit.objects.volumes import free_volume
 
 MUTABLE = ("Node", "Deployment", "StatefulSet", "ReplicaSet")
 PICKY = "picky-scheduler"

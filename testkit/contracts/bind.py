@@ -9,7 +9,7 @@ import pytest
 from berth_server.api.ports import ConflictError, NotFoundError, ObjectRef, Store
 from berth_server.kinds.pod.model.objects import Pod
 from berth_server.objects.decode import version_of
-from testkit.manifests import pod_manifest
+from testkit.objects.manifests import pod_manifest
 
 JSON = dict[str, Any]
 

@@ -17,8 +17,8 @@ from berth_server.api.ports import ConflictError, EventType, GoneError, NotFound
 from berth_server.kinds.run.objects import Run
 from berth_server.objects.decode import version_of
 from berth_server.objects.resources import BasePod, Resource
-from testkit.listing import listed
-from testkit.manifests import pod_manifest
+from testkit.calls.listing import listed
+from testkit.objects.manifests import pod_manifest
 
 JSON = dict[str, Any]
 PATIENCE = 10.0

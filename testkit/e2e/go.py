@@ -4,8 +4,8 @@ import os
 import subprocess
 from pathlib import Path
 
-from testkit import needs
 from testkit.paths import ROOT
+from testkit.programs import needs
 
 
 def build(package: str, folder: Path, *flags: str) -> Path:

@@ -8,11 +8,11 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from testkit import markdown
 from testkit.chart.binaries import obtain
 from testkit.cluster.kubeconfigs import kubeconfig
 from testkit.e2e.process import environment, short_directory
 from testkit.fakes.static_api import CAUSE, static_api
+from testkit.files import markdown
 from testkit.paths import ROOT
 
 _INSTALLS: Final = re.compile(r"^(?:\$ )?([^#\n]*\b(?:pipx|uv tool) install [^#\n]*)", re.MULTILINE)

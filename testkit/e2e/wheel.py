@@ -13,7 +13,7 @@ from berth.extras import missing
 from testkit.chart.binaries import obtain
 from testkit.e2e import install_lines
 from testkit.e2e.process import DEADLINE, environment, serving, short_directory
-from testkit.markdown import blocks
+from testkit.files.markdown import blocks
 from testkit.paths import ROOT
 from testkit.ui.browser import ui
 

@@ -11,7 +11,7 @@ from berth_server.kube.memory.store import EmbeddedStore
 from testkit.builders import Json, avoids, run, runtime_pod, term
 from testkit.cluster.api import Api
 from testkit.cluster.kruntimes import alive, in_parallel
-from testkit.group_objects import member_run, pod_group
+from testkit.groups.group_objects import member_run, pod_group
 from testkit.pods import OURS, node_json, pod_json
 
 TICK_SECONDS: Final = 10

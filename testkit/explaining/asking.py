@@ -11,9 +11,9 @@ from berth_server.groups.model.objects import follows
 from berth_server.inspection.inspector import Inspector
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kube.memory.lookup import FileLookup
+from testkit.explaining.remedies import CONTROL_PLANE
 from testkit.harness import Harness, new_metrics
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, named, node_json, stage
-from testkit.remedies import CONTROL_PLANE
 
 KINDS = Kinds([pod_kind(SCHEDULING)], follows(pod_group="v1", composite_pod_group="v1"))
 METRICS = new_metrics(KINDS, POD_PROFILE)

@@ -1,9 +1,9 @@
 """Builds controllers, such as a StatefulSet or a revision of a Deployment, and the Pods that they own."""
 
 from testkit.builders import metadata
+from testkit.explaining.reports import reference
+from testkit.explaining.troubles import with_metadata
 from testkit.pods import pod_json
-from testkit.reports import reference
-from testkit.troubles import with_metadata
 
 APP = {"app": "web"}
 

@@ -2,8 +2,8 @@
 
 from testkit.builders import ago
 from testkit.explaining.controllers import replica
+from testkit.explaining.troubles import with_metadata
 from testkit.pods import node_json
-from testkit.troubles import with_metadata
 
 KILLED = {"terminated": {"reason": "OOMKilled", "exitCode": 137}}
 LOST = node_json("lost")

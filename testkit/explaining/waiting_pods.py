@@ -1,11 +1,11 @@
 """Pods that wait, each for another cause, and the rules and taints that make a Pod wait."""
 
 from testkit.explaining.controllers import APP
+from testkit.explaining.remedies import REQUIRED
+from testkit.explaining.reports import waiting
+from testkit.explaining.troubles import with_metadata
+from testkit.objects.volumes import HOSTNAME
 from testkit.pods import node_json, pod_json
-from testkit.remedies import REQUIRED
-from testkit.reports import waiting
-from testkit.troubles import with_metadata
-from testkit.volumes import HOSTNAME
 
 CREATING = pod_json("p", on="n1", phase="Pending", status=waiting())
 LARGE = pod_json("p", cpu="30")

@@ -6,7 +6,7 @@ from berth.v1.simulation_pb2 import SimulateResponse
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.codec.simulation import simulate_request
 from testkit.fakes.clock import no_pause
-from testkit.group_objects import stage
+from testkit.groups.group_objects import stage
 from testkit.pods import node_json
 
 COMPLETES = ("COMPLETES", "", "")

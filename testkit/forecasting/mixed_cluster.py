@@ -2,7 +2,7 @@
 
 import berth
 from testkit.builders import run, runtime_pod
-from testkit.group_objects import composite, member_pod, pod_group
+from testkit.groups.group_objects import composite, member_pod, pod_group
 from testkit.pods import node_json
 
 P1 = runtime_pod("p1", node="n1")

@@ -2,9 +2,9 @@
 
 from berth_server.api.paging import ListQuery
 from berth_server.kube.memory.mergepatch import merge_patch
-from testkit.members import Pods
+from testkit.groups.members import Pods
 from testkit.pods import node_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 placed = Pods().placed
 FIRST = "cron-29000000"

@@ -4,7 +4,7 @@ import math
 from dataclasses import dataclass
 
 from berth_server.objects.item import PLACED_BY
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import pod_json
 
 TERM = 4.0

@@ -15,12 +15,12 @@ from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.group_servicer import GroupServicer
 from berth_server.rpc.guard import CallGuard
 from berth_server.rpc.placement_servicer import PlacementServicer
-from testkit import preempting
 from testkit.fakes.gated_store import GatedStore
 from testkit.fakes.reviewer import FakeReviewer, access_control
 from testkit.harness import Harness, new_metrics
 from testkit.hold_faults.network import TOKEN, Listener
 from testkit.pods import ENGINES, POD_PROFILE, node_json
+from testkit.victims import preempting
 
 _RIGHTS = {("me", right) for right in (rights.READ, rights.RESERVE, rights.BIND, rights.CANDIDATES)}
 KINDS = copy(preempting.KINDS)

@@ -3,7 +3,7 @@
 import yaml
 
 from berth.workload import CompositePodGroup, PodGroup, Workload, normalise
-from testkit.workload_corpus import FOLDERS
+from testkit.workload.workload_corpus import FOLDERS
 
 _FILE = FOLDERS["1.37"].parent / "workload-examples" / "composite.yaml"
 _OBJECTS = [normalise(body) for body in yaml.safe_load_all(_FILE.read_text(encoding="utf-8"))]

@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from berth_server.kube.memory.mergepatch import merge_patch
 from testkit.builders import Json, ago
-from testkit.devices import device_class
 from testkit.lived_in.nodes import ATTACH_LIMIT, DISK_DRIVER, MAX_PODS, ZONES, Node, listed_image
 from testkit.lived_in.objects import stored
 from testkit.lived_in.workloads import PRIORITIES, STORAGE_CLASS, Workload
+from testkit.objects.devices import device_class
 from testkit.pods import OURS
 
 _DAEMON_SETS: Final = 3

@@ -5,8 +5,8 @@ from random import Random
 from typing import Final
 
 from testkit.builders import Json
-from testkit.devices import DRIVER
 from testkit.lived_in.objects import HOST, ZONE, conditions, digest, image_id, managed_by, stored
+from testkit.objects.devices import DRIVER
 
 DISK_DRIVER: Final = "disk.csi.example.com"
 ATTACH_LIMIT: Final = 25

@@ -6,7 +6,6 @@ from typing import Final, Literal
 
 from berth.manifests.gangs import LABEL, MIN_COUNT
 from testkit.builders import Json
-from testkit.devices import device_claim
 from testkit.lived_in.nodes import DISK_DRIVER, ZONES, Node
 from testkit.lived_in.objects import (
     HOST,
@@ -20,6 +19,7 @@ from testkit.lived_in.objects import (
     node_selector,
     stored,
 )
+from testkit.objects.devices import device_claim
 from testkit.pods import OURS
 
 PRIORITIES: Final = {"batch": -10, "standard": 0, "important": 1_000, "urgent": 100_000, "daemon": 1_000_000}

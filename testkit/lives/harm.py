@@ -24,11 +24,11 @@ from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.kubelet import fake_kubelet
 from testkit.cluster.processes import running
 from testkit.cluster.realistic.objects import Objects, eventually
-from testkit.declared_gangs import LABEL
+from testkit.groups.declared_gangs import LABEL
 from testkit.lives.checker import is_bound, is_live
 from testkit.lives.run import STUCK_SECONDS, berth_process
 from testkit.pods import pod_json
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
 
 _SORTS: Final = {
     "deployment": ("Deployment", {}),

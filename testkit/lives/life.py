@@ -11,11 +11,11 @@ from berth_server.api.ports import ConflictError, NotFoundError
 from berth_server.kube.client.connection import MERGE_PATCH
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.realistic.objects import Objects
-from testkit.declared_gangs import LABEL, SOURCES
+from testkit.groups.declared_gangs import LABEL, SOURCES
 from testkit.lives.checker import PLACED_BY, RUN, Checker, has_ended, is_bound, is_callers, is_live
-from testkit.manifests import node_manifest
+from testkit.objects.manifests import node_manifest
+from testkit.objects.volumes import CLAIM, COMPLETED, mounts, provisioned, waiting_claim
 from testkit.pods import pod_json
-from testkit.volumes import CLAIM, COMPLETED, mounts, provisioned, waiting_claim
 
 GANG: Final = "train"
 OPERATOR: Final = "Operator"

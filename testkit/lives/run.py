@@ -25,13 +25,13 @@ from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.kubelet import fake_kubelet
 from testkit.cluster.processes import Cluster, Process, running
 from testkit.cluster.realistic.objects import Objects, eventually
-from testkit.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.e2e.process import COMMAND
+from testkit.groups.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.lives.life import Life, node_of_life
 from testkit.lives.operated import life_of
+from testkit.objects.volumes import CLAIM
 from testkit.pods import class_json, pod_json
-from testkit.ports import free_port
-from testkit.volumes import CLAIM
+from testkit.programs.ports import free_port
 
 _CONTROLLERS: Final = ("deployment", "replicaset", "statefulset", "job", "cronjob")
 _KINDS: Final = ("Pod", "Node", "Job", "CronJob", "Deployment", "StatefulSet", "PodGroup", "ConfigMap", CLAIM)

@@ -8,7 +8,7 @@ from hypothesis.strategies import booleans, integers, sampled_from
 
 from berth_server.kube.memory.mergepatch import merge_patch
 from testkit.builders import Json
-from testkit.group_objects import RACK, composite, pod_group
+from testkit.groups.group_objects import RACK, composite, pod_group
 from testkit.machine.cluster import key_of
 from testkit.machine.kinds import SHAPES, seat_of
 from testkit.machine.world import World

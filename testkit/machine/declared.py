@@ -6,8 +6,8 @@ from hypothesis.stateful import initialize, rule
 from hypothesis.strategies import sampled_from, tuples
 
 from testkit.builders import Json
-from testkit.declared_gangs import SOURCES, TOPOLOGY_KEY, Source
-from testkit.group_objects import RACK
+from testkit.groups.declared_gangs import SOURCES, TOPOLOGY_KEY, Source
+from testkit.groups.group_objects import RACK
 from testkit.machine.cluster import key_of
 from testkit.machine.cluster_rules import GROUP, KEY, SHAPE
 from testkit.machine.kinds import Pods

@@ -6,8 +6,8 @@ from itertools import product
 
 from berth_server.state.reservation_records import Reservation
 from testkit.builders import Json
-from testkit.declared_gangs import MIN_COUNT, SOURCES, TOPOLOGY_KEY
-from testkit.group_objects import pod_group
+from testkit.groups.declared_gangs import MIN_COUNT, SOURCES, TOPOLOGY_KEY
+from testkit.groups.group_objects import pod_group
 from testkit.machine.cluster import key_of, uid_of
 from testkit.machine.kinds import ENDED, is_waiting, seat_of
 from testkit.machine.replica import Replica

@@ -14,7 +14,7 @@ from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.objects.timestamps import instant
 from testkit.builders import NOW, Json, ago, avoids, joins, run, runtime_pod, term
-from testkit.group_objects import FOLLOWED, RACK, member_pod, member_run
+from testkit.groups.group_objects import FOLLOWED, RACK, member_pod, member_run
 from testkit.harness import PROFILE
 from testkit.machine.cluster import key_of, uid_of
 from testkit.oracle import rules as run_rules

@@ -27,7 +27,7 @@ class RandomMutant:
         return "".join(difflib.unified_diff(before, after, f"a/{self.path}", f"b/{self.path}", n=1))
 
     def import_module(self) -> None:
-        """Import the file under its usual name, such as `berth.cli.explanation`."""
+        """Import the file under its usual name, such as `berth.cli.why.explanation`."""
         path = self.path.resolve()
         root = next(folder for folder in path.parents if not (folder / "__init__.py").exists())
         name = ".".join(path.relative_to(root).with_suffix("").parts)

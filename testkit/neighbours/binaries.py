@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from testkit.cache import folder_for, locked
 from testkit.cluster.binaries import GO_ENVIRONMENT, GO_FLAGS
-from testkit.needs import skip
+from testkit.programs.cache import folder_for, locked
+from testkit.programs.needs import skip
 
 
 @dataclass(frozen=True)

@@ -14,10 +14,10 @@ import yaml
 
 from testkit.cluster.api import JSON
 from testkit.cluster.processes import Cluster, Process, install, install_crd
-from testkit.declared_gangs import COSCHEDULING, VOLCANO, crd_of
-from testkit.needs import skip
+from testkit.groups.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.neighbours.binaries import OPERATORS, TOOLS
-from testkit.ports import free_port
+from testkit.programs.needs import skip
+from testkit.programs.ports import free_port
 
 KUEUE_API: Final = "kueue.x-k8s.io/v1beta2"
 KARPENTER_APIS: Final = ("karpenter.sh/v1", "karpenter.kwok.sh/v1alpha1")

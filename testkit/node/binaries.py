@@ -7,8 +7,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from testkit.cache import UnavailableError
 from testkit.cluster.binaries import RELEASE, build, cache_of
+from testkit.programs.cache import UnavailableError
 
 PACKAGES: Final = {
     "pause": "./pause",

@@ -12,10 +12,10 @@ from testkit.cluster.api import JSON, Api, admin, path_of
 from testkit.cluster.kruntimes import beating, now, run_manifest
 from testkit.cluster.observer import Observer, observing
 from testkit.cluster.processes import Cluster
-from testkit.manifests import pod_manifest
 from testkit.node.audit import AuditLog, Handover, handovers, is_one_bind
 from testkit.node.commands import PATIENCE, eventually, sh
 from testkit.node.daemons import AUDIT_LOG, PAUSE_IMAGE
+from testkit.objects.manifests import pod_manifest
 
 NAMESPACE: Final = "berth"
 USER: Final = f"system:serviceaccount:{NAMESPACE}:berth"

@@ -3,7 +3,7 @@
 import json
 import re
 
-from testkit import markdown
+from testkit.files import markdown
 from testkit.node.commands import eventually, sh, until_prints
 from testkit.node.daemons import PAUSE_IMAGE
 

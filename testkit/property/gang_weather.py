@@ -6,9 +6,9 @@ from random import Random
 from berth_server.api.ports import KubeError
 from berth_server.objects.item import Stage
 from testkit.builders import Json
-from testkit.group_objects import RACK, composite, pod_group, stage
+from testkit.groups.group_objects import RACK, composite, pod_group, stage
+from testkit.groups.members import Members
 from testkit.harness import Harness
-from testkit.members import Members
 
 GROUPS = ("g", "h", "i")
 ROOTS = ("", "root")

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from random import Random
 from typing import Any, Final
 
-from testkit.group_objects import composite, pod_group
+from testkit.groups.group_objects import composite, pod_group
 from testkit.oracle.preemption import Json
 from testkit.pods import budget_json, node_json, pod_json
 

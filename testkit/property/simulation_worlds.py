@@ -12,8 +12,8 @@ from berth import whatif
 from berth.v1.simulation_pb2 import ClusterChange
 from berth_server.objects.timestamps import format_time, instant
 from testkit.builders import NOW, Json, metadata, run, runtime_pod
-from testkit.group_objects import RACK, composite, pod_group
-from testkit.members import KINDS
+from testkit.groups.group_objects import RACK, composite, pod_group
+from testkit.groups.members import KINDS
 from testkit.oracle.pods import random_pods, worlds
 from testkit.oracle.worlds import random_world
 from testkit.pods import OURS, pod_json

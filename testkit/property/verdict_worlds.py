@@ -8,13 +8,13 @@ from typing import Final
 from berth_server.config.queue import QueueConfig
 from berth_server.state.holds import Hold
 from testkit.builders import Json
-from testkit.declared_gangs import SOURCES
-from testkit.devices import allocated, device_claim, device_class, device_slice, uses
-from testkit.group_objects import pod_group, stage
+from testkit.groups.declared_gangs import SOURCES
+from testkit.groups.group_objects import pod_group, stage
 from testkit.harness import Harness
+from testkit.objects.devices import allocated, device_claim, device_class, device_slice, uses
+from testkit.objects.volumes import COMPLETED, HOSTNAME, free_volume, mounts, waiting_claim
 from testkit.pods import OURS, node_json, pod_json, storage_json
 from testkit.property.scheduler_configs import config_of, random_profile
-from testkit.volumes import COMPLETED, HOSTNAME, free_volume, mounts, waiting_claim
 
 NAME: Final = "name"
 """The label by which a test selects one Pod."""

@@ -22,9 +22,9 @@ from google.protobuf.descriptor import FieldDescriptor as Field
 from google.protobuf.struct_pb2 import Struct
 
 import berth.v1
-from testkit.crowds import frame, greeting
 from testkit.e2e.process import Process, resident_bytes, serving
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
+from testkit.rpc.crowds import frame, greeting
 
 DEADLINE: Final = 0.5
 AT_ONCE: Final = 32

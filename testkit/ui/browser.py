@@ -13,9 +13,9 @@ from selenium import webdriver
 from selenium.common import WebDriverException
 from selenium.webdriver.support.wait import WebDriverWait
 
-from testkit import needs
 from testkit.e2e.process import DEADLINE, environment, short_directory
 from testkit.paths import ROOT
+from testkit.programs import needs
 
 _BERTH = Path(sys.executable).parent / "berth"
 _HINT = "run `make packages`, or install Chromium and ChromeDriver"

@@ -1,1 +1,1 @@
-"""Support for the tests of preemption that run on the service of `testkit.preempting`."""
+"""Support for the tests of preemption that run on the service of `testkit.victims.preempting`."""

@@ -1,6 +1,6 @@
 """Builds Nodes that are full of possible victims, and the Pods and gangs that preempt these victims."""
 
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import node_json, pod_json
 
 

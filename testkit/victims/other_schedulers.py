@@ -3,7 +3,7 @@
 from berth_server.app.extender import extender_of
 from berth_server.placement.preemption.waits import RECHECK_SECONDS
 from testkit.pods import node_json, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 N1 = node_json("n1")
 N2 = node_json("n2")

@@ -24,8 +24,8 @@ from berth_server.objects.reports import CORE_EVENTS, KUEUE_WORKLOADS, WORKLOAD_
 from berth_server.rpc.method_rights import READS, RIGHTS
 from testkit.chart.rendering import CHART, Chart, Json, Rendered
 from testkit.chart.server_settings import understood
-from testkit.generators.chart_values import README, readme
 from testkit.property.scheduler_configs import scheduler_config
+from tools.generators.chart_values import README, readme
 
 SCHEDULES: Final[Json] = {"kinds": {"pod": {"mode": "schedule"}}}
 ALLOCATES: Final[Json] = {"kinds": {"pod": {"mode": "schedule", "allocateDevices": True}}}

@@ -13,7 +13,7 @@ from testkit.cluster.binaries import Binaries
 from testkit.cluster.gates import admission_flags
 from testkit.cluster.kube_scheduler import extended, scheduling
 from testkit.cluster.processes import running
-from testkit.needs import skip
+from testkit.programs.needs import skip
 from testkit.property.scheduler_configs import random_profile
 from testkit.seeds import base_seed
 

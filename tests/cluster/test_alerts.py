@@ -12,7 +12,7 @@ from testkit.chart.rendering import CHART
 from testkit.cluster.berth import until
 from testkit.cluster.creating import DEFAULT_PODS, add_node, add_pod
 from testkit.e2e.process import ANY_PORT, process
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
 
 pytestmark = pytest.mark.cluster
 VALUES = {"kinds": {"pod": {"mode": "schedule"}}}

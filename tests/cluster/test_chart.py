@@ -15,7 +15,7 @@ import yaml
 from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from grpc_health.v1.health_pb2_grpc import HealthStub
 
-from berth.cli.findings import State
+from berth.cli.doctor.findings import State
 from berth_server.api.ports import ConflictError
 from berth_server.app.doctor import examine
 from berth_server.config.file import Config
@@ -35,7 +35,7 @@ from testkit.cluster.berth import until
 from testkit.cluster.creating import DEFAULT_PODS, add_pod
 from testkit.cluster.processes import Cluster
 from testkit.e2e.process import ANY_PORT, COMMAND, environment, process
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
 
 pytestmark = pytest.mark.cluster
 MORE = {

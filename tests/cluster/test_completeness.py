@@ -12,9 +12,9 @@ import yaml
 from testkit.cluster.api import admin
 from testkit.cluster.binaries import Binaries
 from testkit.cluster.processes import Cluster
-from testkit.generators import feature_gates
-from testkit.generators.scheduler_rules import SCHEMAS, TABLE, rules
-from testkit.needs import skip
+from testkit.programs.needs import skip
+from tools.generators import feature_gates
+from tools.generators.scheduler_rules import SCHEMAS, TABLE, rules
 
 pytestmark = pytest.mark.cluster
 FIX = f"classify each new name in {TABLE.name}, remove the others, and run make rules-docs"

@@ -11,7 +11,7 @@ from testkit.cluster.configs import PREEMPTING
 from testkit.cluster.gang_story import PRIORITY_CLASS, SIZE, GangStory, eventually, reason_of
 from testkit.cluster.gates import admission_flags
 from testkit.cluster.processes import install
-from testkit.declared_gangs import COSCHEDULING, SOURCES, VOLCANO, crd_of
+from testkit.groups.declared_gangs import COSCHEDULING, SOURCES, VOLCANO, crd_of
 from testkit.pods import node_json, pod_json
 
 pytestmark = pytest.mark.cluster

@@ -16,7 +16,8 @@ from testkit.cluster.gates import scheduling_flags, workload_flags
 from testkit.cluster.processes import running
 from testkit.cluster.realistic.objects import eventually
 from testkit.cluster.recorded import Replayer
-from testkit.devices import (
+from testkit.groups.group_objects import RACK, member_pod, pod_group
+from testkit.objects.devices import (
     CLAIM,
     DRIVER,
     FINALIZER,
@@ -33,7 +34,6 @@ from testkit.devices import (
     results_of,
     uses,
 )
-from testkit.group_objects import RACK, member_pod, pod_group
 from testkit.pods import node_json, pod_json
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

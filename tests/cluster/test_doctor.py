@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from berth.cli.findings import State
+from berth.cli.doctor.findings import State
 from berth_server.app.components import build_kinds
 from berth_server.app.doctor import examine
 from berth_server.app.needs import needed_rights

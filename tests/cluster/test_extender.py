@@ -16,9 +16,9 @@ from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.processes import running
 from testkit.e2e.process import ANY_PORT, COMMAND, process
-from testkit.manifests import node_manifest
+from testkit.objects.manifests import node_manifest
 from testkit.plugins.installing import install_example
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 

@@ -21,7 +21,7 @@ from testkit.cluster.group_worlds import WORLD, World
 from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.processes import running
-from testkit.needs import skip
+from testkit.programs.needs import skip
 from testkit.property.group_worlds import no_search
 from testkit.seeds import base_seed
 

@@ -11,7 +11,7 @@ from testkit.cluster.integration.program import MISSING, Program
 from testkit.cluster.integration.report import Report
 from testkit.cluster.integration.results import FAIL, PASS
 from testkit.cluster.integration.runner import Runner, select
-from testkit.needs import skip
+from testkit.programs.needs import skip
 
 pytestmark = pytest.mark.cluster
 

@@ -12,11 +12,11 @@ import pytest
 import yaml
 
 from berth_server.api.ports import RefusedError
-from testkit import markdown
 from testkit.builders import joins, term
 from testkit.cluster.api import admin
 from testkit.cluster.kruntimes import now, run_manifest
 from testkit.cluster.processes import CRDS, running
+from testkit.files import markdown
 from testkit.paths import ROOT
 
 REAL = Path(os.environ.get("KRUNTIMES_CRDS") or ROOT.parent / "shared" / "kruntimes")

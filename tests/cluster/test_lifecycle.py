@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from berth_server.kinds.run.objects import Run
+from testkit.calls.listing import listed
 from testkit.cluster.api import JSON, Api, WritableKubernetesStore, admin, path_of
 from testkit.cluster.berth import serving, until
 from testkit.cluster.kruntimes import add_pod, beating, claim, in_parallel, run_manifest, send_back, succeed
 from testkit.cluster.polling import events_of, until_told
 from testkit.cluster.processes import Cluster
-from testkit.listing import listed
 
 pytestmark = pytest.mark.cluster
 

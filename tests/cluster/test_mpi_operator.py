@@ -9,7 +9,7 @@ from testkit.cluster.controllers import controlling
 from testkit.cluster.gang_story import PRIORITY_CLASS, SIZE, GangStory
 from testkit.cluster.gates import admission_flags
 from testkit.cluster.mpi_operator import operating
-from testkit.declared_gangs import TOPOLOGY_KEY
+from testkit.groups.declared_gangs import TOPOLOGY_KEY
 
 pytestmark = [pytest.mark.cluster, pytest.mark.mpi_operator]
 

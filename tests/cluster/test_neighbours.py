@@ -14,7 +14,7 @@ from testkit.cluster.extender import create, deletable_pod
 from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.polling import eventually
 from testkit.e2e.process import ANY_PORT, COMMAND, environment, process
-from testkit.manifests import node_manifest
+from testkit.objects.manifests import node_manifest
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 

@@ -10,7 +10,7 @@ from berth_server.config.kinds import PodsConfig
 from testkit.cli import berth
 from testkit.cluster.berth import serving
 from testkit.cluster.realistic.objects import eventually
-from testkit.devices import device_claim, device_class, device_slice, in_v1beta1, taint_rule, uses
+from testkit.objects.devices import device_claim, device_class, device_slice, in_v1beta1, taint_rule, uses
 from testkit.pods import node_json, pod_json
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

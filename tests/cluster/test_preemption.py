@@ -14,7 +14,7 @@ from testkit.cluster.configs import WITH_POD_GROUPS
 from testkit.cluster.creating import create_node
 from testkit.cluster.gates import workload_flags
 from testkit.cluster.polling import bound, eventually
-from testkit.manifests import pod_manifest
+from testkit.objects.manifests import pod_manifest
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

@@ -12,7 +12,7 @@ from testkit.cluster.kube_scheduler import extended
 from testkit.cluster.processes import running
 from testkit.cluster.realistic.comparison import Comparison
 from testkit.cluster.realistic.objects import Objects
-from testkit.needs import skip
+from testkit.programs.needs import skip
 from testkit.seeds import base_seed
 
 WORLDS = int(os.environ.get("BERTH_REALISTIC_WORLDS") or 30)

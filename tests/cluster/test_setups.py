@@ -14,14 +14,14 @@ import pytest
 import yaml
 
 from berth_server.app.check_leases import KRUNTIMES_LEASE
-from testkit import markdown
 from testkit.chart.alerts import continued, judged, scrape
 from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, account_token, server_kubeconfig
 from testkit.chart.setups import FILES, PAGE
 from testkit.cluster.creating import DEFAULT_PODS, add_node, add_pod
 from testkit.cluster.processes import CRDS
 from testkit.e2e.process import ANY_PORT, COMMAND, environment, process
-from testkit.ports import free_port
+from testkit.files import markdown
+from testkit.programs.ports import free_port
 
 pytestmark = pytest.mark.cluster
 NOT_OF_SPEED = 'alertname!~"BerthDecidesSlowly|BerthEventLoopStalls"'

@@ -17,13 +17,13 @@ from berth_server.kube.client.credentials import Source
 from berth_server.kube.informer import endpoint
 from berth_server.objects.decode import version_of
 from berth_server.objects.resources import BaseNode
+from testkit.calls.listing import listed
 from testkit.cluster.api import JSON, WritableKubernetesStore, admin
 from testkit.cluster.berth import Berth, built, serving, until
 from testkit.cluster.kruntimes import add_pod, in_parallel, run_manifest
 from testkit.cluster.processes import CRDS, Cluster, install
 from testkit.cluster.proxy import Request, passing, proxying
 from testkit.e2e.process import Process
-from testkit.listing import listed
 
 pytestmark = pytest.mark.cluster
 

@@ -10,7 +10,6 @@ import trustme
 from berth_server.config.file import Config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
-from testkit import markdown
 from testkit.cluster.berth import serving
 from testkit.cluster.controllers import controlling
 from testkit.cluster.gates import admission_flags, workload_flags
@@ -18,8 +17,9 @@ from testkit.cluster.kubelet import fake_kubelet
 from testkit.cluster.processes import install_crd
 from testkit.cluster.realistic.objects import eventually
 from testkit.cluster.terminal import Terminal
-from testkit.declared_gangs import COSCHEDULING, crd_of
 from testkit.e2e.process import ANY_PORT, process
+from testkit.files import markdown
+from testkit.groups.declared_gangs import COSCHEDULING, crd_of
 
 pytestmark = pytest.mark.cluster
 TASKS = markdown.ROOT / "docs" / "tasks"

@@ -9,7 +9,7 @@ import pytest
 
 from testkit.cluster import upstream
 from testkit.cluster.binaries import RELEASE
-from testkit.needs import skip
+from testkit.programs.needs import skip
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(upstream.SUITE_SECONDS + 180)]
 

@@ -24,9 +24,9 @@ from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.processes import running
 from testkit.cluster.realistic.objects import Objects, eventually
 from testkit.cluster.replicas import start
-from testkit.group_objects import member_pod
+from testkit.groups.group_objects import member_pod
+from testkit.objects.volumes import CLAIM, SELECTED_NODE, VOLUME, mounts, provisioned, waiting_claim
 from testkit.pods import OURS, class_json, node_json, pod_json
-from testkit.volumes import CLAIM, SELECTED_NODE, VOLUME, mounts, provisioned, waiting_claim
 
 pytestmark = pytest.mark.cluster
 

@@ -15,10 +15,10 @@ from testkit.cluster.describe import unexplained_warnings
 from testkit.cluster.why_objects import APART, APP, GPU, GPU_TAINT, OF_APP, app_pod, node_affinity, worker, workload
 from testkit.cluster.why_stage import PICKY, RETAINED, Stage, why_cluster
 from testkit.explaining.failing_pods import CRASHING, DONE, HEALTHY, PROBED, UNREADY
+from testkit.explaining.remedies import CORDON
 from testkit.lived_in import nodes as lived_in
+from testkit.objects.volumes import COMPLETED, SELECTED_NODE, STATIC, free_volume, mounts, waiting_claim
 from testkit.pods import class_json
-from testkit.remedies import CORDON
-from testkit.volumes import COMPLETED, SELECTED_NODE, STATIC, free_volume, mounts, waiting_claim
 
 pytestmark = pytest.mark.cluster
 

@@ -22,7 +22,6 @@ from berth_server.config.file import Config
 from berth_server.config.kinds import PodsConfig
 from berth_server.kube import lookup
 from berth_server.objects.access import API_GROUP, User
-from testkit import reports
 from testkit.cli import berth
 from testkit.cluster.berth import built, serving
 from testkit.cluster.controllers import WORKLOADS, controlling
@@ -30,9 +29,10 @@ from testkit.cluster.describe import unexplained_warnings
 from testkit.cluster.gates import admission_flags
 from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.processes import running
+from testkit.explaining import reports
 from testkit.lived_in.nodes import Node
+from testkit.objects.volumes import mounts, waiting_claim
 from testkit.pods import class_json, pod_json
-from testkit.volumes import mounts, waiting_claim
 
 pytestmark = pytest.mark.cluster
 

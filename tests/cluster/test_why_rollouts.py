@@ -15,9 +15,9 @@ from google.protobuf.json_format import ParseDict
 from berth.v1 import resources_pb2 as pb
 from testkit.cluster.why_objects import APART, GPU_TAINT, worker, workload
 from testkit.cluster.why_stage import Stage, why_cluster
+from testkit.explaining.remedies import CORDON
+from testkit.objects.volumes import STATIC, free_volume, waiting_claim
 from testkit.pods import class_json
-from testkit.remedies import CORDON
-from testkit.volumes import STATIC, free_volume, waiting_claim
 
 pytestmark = pytest.mark.cluster
 

@@ -16,7 +16,7 @@ from testkit.cluster.binaries import RELEASE, marks_of, require
 from testkit.cluster.corpus import Question, moved
 from testkit.cluster.gates import workload_flags
 from testkit.cluster.processes import Cluster
-from testkit.workload_corpus import CorpusCase, all_cases
+from testkit.workload.workload_corpus import CorpusCase, all_cases
 
 pytestmark = pytest.mark.cluster
 

@@ -67,7 +67,7 @@ def copy(tmp_path):
                 id="sdk-default-in-a-constant",
             ),
             pytest.param(
-                "client/berth/cli/*.py",
+                "client/berth/cli/**/*.py",
                 r'@click.option\("--no-redact".*\n',
                 "",
                 "cli: berth dump --no-redact was removed",

@@ -14,7 +14,7 @@ import pytest
 from testkit.builders import run, runtime_pod
 from testkit.cli import Cluster
 from testkit.e2e.process import DEADLINE, environment, serving
-from testkit.group_objects import member_run, pod_group
+from testkit.groups.group_objects import member_run, pod_group
 from testkit.pods import node_json, pod_json
 from tools.compat import RELEASES
 

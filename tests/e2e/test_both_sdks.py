@@ -27,10 +27,10 @@ from testkit.cluster.berth import until
 from testkit.e2e import go
 from testkit.e2e.interposer import Balancer, interposed, never
 from testkit.e2e.sdk_holders import Flags, GoHolder, PythonHolder
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.paths import ROOT
 from testkit.pods import node_json, node_of, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 pytestmark = [pytest.mark.programs, pytest.mark.timeout(900)]
 MINE = {"labels": {PLACED_BY: "holder"}}

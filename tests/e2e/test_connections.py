@@ -6,9 +6,9 @@ from contextlib import ExitStack
 import pytest
 
 import berth
-from testkit.crowds import greeting, many_files
 from testkit.e2e.process import ANY_PORT, DEADLINE, process
 from testkit.paths import QUICKSTART
+from testkit.rpc.crowds import greeting, many_files
 
 pytestmark = pytest.mark.e2e
 IDLE = 1500

@@ -21,7 +21,7 @@ from berth.v1.inspection_service_pb2 import RunSummary
 from berth_server.driver.loop import BATCH, MAX_BINDS
 from testkit.e2e.load import write_cluster
 from testkit.e2e.process import ANY_PORT, DEADLINE, Process, process
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
 from testkit.seeds import base_seed
 
 KILLS = int(os.environ.get("BERTH_KILLS", "10"))

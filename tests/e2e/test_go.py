@@ -16,9 +16,9 @@ from testkit.e2e import go
 from testkit.e2e.process import serving
 from testkit.fakes.reviewer import FakeReviewer, access_control
 from testkit.pods import node_json, node_of, pod_json
-from testkit.preempting import Preempting
 from testkit.rpc.rig import ANY_PORT
 from testkit.rpc.tls import TlsFolder
+from testkit.victims.preempting import Preempting
 
 pytestmark = [pytest.mark.programs, pytest.mark.timeout(900)]
 

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from testkit import needs
 from testkit.e2e.process import ANY_PORT, DEADLINE, process, serving
 from testkit.e2e.shell import run_in_shell
 from testkit.pods import node_json, pod_json
+from testkit.programs import needs
 
 
 @pytest.fixture(scope="module")

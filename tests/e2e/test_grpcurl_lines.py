@@ -10,10 +10,11 @@ from typing import Final
 import pytest
 
 from berth import embedded
-from testkit import markdown, needs
 from testkit.e2e.process import serving
 from testkit.e2e.shell import run_in_shell
+from testkit.files import markdown
 from testkit.paths import QUICKSTART, ROOT
+from testkit.programs import needs
 
 _PROMPTED: Final = re.compile(r"^\$ ((?:'[^']*'|\\\n|[^'\n])*)", re.MULTILINE)
 _SERVER: Final = re.compile(r"\S*berth-server serve --cluster (.*)\n")

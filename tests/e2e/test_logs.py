@@ -13,7 +13,7 @@ import trustme
 from berth.revision import revision
 from testkit.chart.alerts import scrape
 from testkit.e2e.process import COMMAND, DEADLINE, environment, process, serving
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
 
 pytestmark = pytest.mark.costly
 VERSION = version("berth-scheduler")

@@ -9,10 +9,10 @@ from pathlib import Path
 import grpc
 import pytest
 
-from testkit import needs
 from testkit.e2e.health import check_health
 from testkit.e2e.process import ANY_PORT, Process, process, serving
 from testkit.paths import QUICKSTART
+from testkit.programs import needs
 from testkit.sampling import sampled
 
 FREE_PORTS = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")

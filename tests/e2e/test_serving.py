@@ -14,7 +14,7 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoRe
 from berth import Client
 from testkit.e2e.health import check_health
 from testkit.e2e.process import COMMAND, DEADLINE, environment, serving
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
 
 SERVICES = [f"berth.v1.{name}Service" for name in ("Group", "Inspection", "Placement", "Queue")]
 

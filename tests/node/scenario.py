@@ -14,13 +14,14 @@ from typing import Final
 import pytest
 
 from berth_server.kube.event_sender import CONTROLLER
-from testkit import markdown
 from testkit.chart.rendering import Rendered
 from testkit.cluster.api import JSON
 from testkit.cluster.kruntimes import run_manifest
 from testkit.cluster.processes import CRDS
-from testkit.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.e2e.usage import usage_of
+from testkit.explaining.reports import workload_json
+from testkit.files import markdown
+from testkit.groups.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.node.audit import Handover
 from testkit.node.callers import (
     TEAM,
@@ -38,7 +39,6 @@ from testkit.node.notes import BERTH, follow_the_notes
 from testkit.node.release import USER, Release, container_id, idle_pod, is_ready
 from testkit.node.routing import route_all_pods_and_go_back
 from testkit.node.webhook import interrupting
-from testkit.reports import workload_json
 
 __all__ = ["node", "release"]  # fixtures
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(3 * PATIENCE)]

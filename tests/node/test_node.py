@@ -7,9 +7,9 @@ from typing import Final
 
 import pytest
 
-from testkit.needs import skip
 from testkit.node.isolation import CGROUP_PREFIX, cgroup_parents
 from testkit.node.launch import launch, missing
+from testkit.programs.needs import skip
 
 SYSCTLS: Final = ("kernel/panic", "kernel/panic_on_oops", "vm/overcommit_memory", "net/ipv4/ip_forward")
 FOLDERS: Final = ("/var/lib/kubelet", "/var/lib/containerd", "/var/log/pods", "/run/containerd", "/sys/class/net/cni0")

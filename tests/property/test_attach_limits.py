@@ -11,8 +11,8 @@ from berth_server.kinds.pod.volumes.facts import drivers_on
 from berth_server.kinds.pod.volumes.slots import attached_slots, slots_of
 from berth_server.state.trial import Trial
 from testkit.lived_in.cluster import LivedIn
+from testkit.objects.volumes import free_volume, mounts
 from testkit.pods import claim_json, class_json, node_json, pod_json, stage, storage_json
-from testkit.volumes import free_volume, mounts
 
 NODES, DISKS, DRIVERS = ["n1", "n2", "n3"], [f"d{number}" for number in range(5)], ["disk", "disk", "other"]
 

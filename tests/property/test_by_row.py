@@ -15,7 +15,7 @@ from berth_server.kinds.pod.model.node import NODES, candidate_of
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.objects.item import Stage
 from berth_server.state.cluster import ClusterState
-from testkit.decoded import node, pod, state_of
+from testkit.objects.decoded import node, pod, state_of
 from testkit.seeds import base_seed
 
 WORLDS = 60

@@ -6,14 +6,14 @@ from random import Random
 import pytest
 
 import berth
-from berth.cli.group_text import paragraph
+from berth.cli.wording.group_text import paragraph
 from berth.testing import Cluster
 from berth_server.groups.algorithm import search
 from berth_server.groups.model.outcome import SearchEnd
 from berth_server.groups.model.tree import Composite, Leaf
 from testkit.builders import item, joins, state_of, term
-from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
-from testkit.members import KINDS, Pods
+from testkit.groups.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
+from testkit.groups.members import KINDS, Pods
 from testkit.pods import condition_of
 from testkit.property.group_worlds import evaluated, place, where
 

@@ -8,8 +8,8 @@ from berth_server.groups.algorithm import greedy, search
 from berth_server.groups.algorithm.bounds import places_worth_trying
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.outcome import OutcomeCode, SearchEnd
-from testkit.group_objects import RACK, member_pod, pod_group, stage
-from testkit.members import Pods
+from testkit.groups.group_objects import RACK, member_pod, pod_group, stage
+from testkit.groups.members import Pods
 from testkit.pods import pod_json
 from testkit.property.group_worlds import dependent_gangs, no_shapes, pods_context, where
 from testkit.sampling import sampled

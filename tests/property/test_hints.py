@@ -19,7 +19,7 @@ from testkit.builders import run, runtime_pod, workspace
 from testkit.harness import Harness
 from testkit.property.wake_cases import ENGINES, HINTS, WAITS
 from testkit.property.wake_events import Event, capacity, comes, gone, label, ready, spec, status
-from testkit.waits import rejected
+from testkit.queueing.waits import rejected
 
 DECLARED = {
     (kind, reason): hints

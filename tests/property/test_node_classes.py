@@ -14,7 +14,7 @@ from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.model.node import candidate_of
 from berth_server.kinds.pod.plugins.node_resources_fit import NodeResourcesFit
-from testkit.decoded import PROFILE, node, pod, state_of
+from testkit.objects.decoded import PROFILE, node, pod, state_of
 from testkit.property.scheduler_configs import config_of, random_profile
 from testkit.seeds import base_seed
 

@@ -11,7 +11,7 @@ import pytest
 from berth_server.api.preemption import PreviewOutcome, PreviewRequest
 from berth_server.api.requests import ExistingItem, GroupRef
 from testkit.cli import berth
-from testkit.group_objects import stage
+from testkit.groups.group_objects import stage
 from testkit.oracle.preemption import Cluster, name_of
 from testkit.property.preemption_worlds import RandomWorld
 

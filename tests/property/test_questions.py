@@ -15,15 +15,15 @@ from berth_server.kube.client.exchange import Response
 from berth_server.objects.timestamps import instant
 from testkit.builders import NOW, runtime_pod
 from testkit.cli import berth
-from testkit.devices import device_claim, device_class, device_slice, uses
 from testkit.explaining.controllers import SET, daemon_set
 from testkit.explaining.failing_pods import LOST, PODS
-from testkit.group_objects import member_pod, member_run, pod_group, stage
+from testkit.explaining.troubles import disk_json, owned_by, revision_with_disk
+from testkit.groups.group_objects import member_pod, member_run, pod_group, stage
+from testkit.objects.devices import device_claim, device_class, device_slice, uses
+from testkit.objects.volumes import mounts, waiting_claim
 from testkit.pods import class_json, node_json, pod_json
 from testkit.property.verdict_worlds import random_world
 from testkit.sampling import sampled
-from testkit.troubles import disk_json, owned_by, revision_with_disk
-from testkit.volumes import mounts, waiting_claim
 
 OPTIONAL = {"Run", "Job", "PersistentVolume", "ResourceSlice"}
 

@@ -17,7 +17,7 @@ from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import Wait
 from testkit.property.queue_model import JITTER, Model, Record
-from testkit.waits import delayed, failed, not_eligible, rejected
+from testkit.queueing.waits import delayed, failed, not_eligible, rejected
 
 HINTS = {
     "Full": frozenset(

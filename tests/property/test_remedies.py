@@ -15,11 +15,11 @@ from berth_server.api.requests import HypotheticalItem
 from berth_server.api.simulation import SimulateRequest, Step
 from berth_server.rpc.codec.responses import encoded
 from testkit.explaining.asking import started
-from testkit.group_objects import pod_group
+from testkit.explaining.remedies import CONTROL_PLANE, CORDON, REQUIRED, applied
+from testkit.groups.group_objects import pod_group
+from testkit.objects.volumes import HOSTNAME, SELECTED_NODE, complete, mounts, stored, waiting_claim
 from testkit.pods import class_json, named, node_json, pod_json
-from testkit.remedies import CONTROL_PLANE, CORDON, REQUIRED, applied
 from testkit.sampling import sampled
-from testkit.volumes import HOSTNAME, SELECTED_NODE, complete, mounts, stored, waiting_claim
 
 WORLDS = 16
 DEDICATED = [{"key": "dedicated", "value": team, "effect": "NoSchedule"} for team in ("a", "b")]

@@ -13,8 +13,9 @@ import pytest
 from berth_server.app.dump_records import RECORDS
 from berth_server.inspection.replay.dump import read
 from berth_server.objects import steps
+from testkit.calls.replays import check_replay, dump_of
+from testkit.groups.members import KINDS
 from testkit.harness import Harness
-from testkit.members import KINDS
 from testkit.oracle.pods import random_pods
 from testkit.oracle.pods import worlds as pod_worlds
 from testkit.oracle.worlds import random_world
@@ -25,7 +26,6 @@ from testkit.property.pod_service import objects_of
 from testkit.property.pod_steps import start_random_cluster, take_random_step
 from testkit.property.pod_weather import PodWeather
 from testkit.property.weather import Weather
-from testkit.replays import check_replay, dump_of
 from testkit.sampling import sampled
 from testkit.seeds import base_seed
 

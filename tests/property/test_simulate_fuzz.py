@@ -9,9 +9,9 @@ import berth
 from berth import whatif
 from berth_server.api.errors import PlacementError
 from testkit.builders import runtime_pod
+from testkit.calls.simulating import observable, simulate
 from testkit.forecasting.mixed_cluster import CLUSTER, NEW_GANG, WAITING_GANG
-from testkit.group_objects import stage
-from testkit.simulating import observable, simulate
+from testkit.groups.group_objects import stage
 from testkit.soaks.fuzz import Fuzzer
 
 NAMED: tuple[Any, ...] = (

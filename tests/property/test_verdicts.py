@@ -27,10 +27,10 @@ from berth_server.objects.faults import Faults
 from berth_server.objects.selectors import compile_selector
 from berth_server.state.fork import Fork
 from berth_server.state.trial import Trial
+from testkit.calls.replays import dump_of
 from testkit.cli import berth
 from testkit.pods import named
 from testkit.property.verdict_worlds import GANG, NAME, is_member, random_world
-from testkit.replays import dump_of
 from testkit.sampling import sampled
 
 WORLDS = 20

@@ -8,7 +8,7 @@ import pytest
 import trustme
 
 from berth import tokens
-from berth.cli.settings import settings_from
+from berth.cli.connection.settings import settings_from
 from berth_server.config.resolve import resolve
 from berth_server.kube.client.credentials import Source
 from berth_server.observability.exposition import _token_in

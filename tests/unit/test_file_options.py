@@ -16,9 +16,9 @@ import trustme
 from berth.cli import main as cli
 from berth_server.__main__ import main as server
 from testkit.cli import NO_FILE, berth
+from testkit.files.source_files import SOURCES, handwritten
 from testkit.paths import QUICKSTART, ROOT
 from testkit.sampling import sampled
-from testkit.source_files import SOURCES, handwritten
 
 CLI = [
     "get nodes --cluster {big}",

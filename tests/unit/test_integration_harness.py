@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from testkit.cache import UnavailableError
 from testkit.cluster.integration import source
 from testkit.cluster.integration.edits import MODULE, Edit, edited
 from testkit.cluster.integration.expectations import Entry, Expectations, Failure, Pattern, load
 from testkit.cluster.integration.report import Report
 from testkit.cluster.integration.results import FAIL, PASS, SKIP, Finished, Result, parse
 from testkit.cluster.integration.runner import Selected, select
+from testkit.programs.cache import UnavailableError
 
 DIFFERENCES = Path(__file__).parents[2] / "docs" / "reference" / "differences.md"
 

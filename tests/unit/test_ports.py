@@ -5,15 +5,15 @@ import subprocess
 import sys
 from pathlib import Path
 
-from testkit import ports
-from testkit.ports import PORTS, free_port
+from testkit.programs import ports
+from testkit.programs.ports import PORTS, free_port
 
 ROOT = Path(__file__).parents[2]
 
 
 def test_no_port_is_chosen_twice_by_this_process_or_another():
     ours = [free_port() for _ in range(5)]
-    script = "from testkit.ports import free_port; print(*(free_port() for _ in range(5)))"
+    script = "from testkit.programs.ports import free_port; print(*(free_port() for _ in range(5)))"
     other = subprocess.run([sys.executable, "-c", script], cwd=ROOT, check=True, capture_output=True)  # noqa: S603
     theirs = other.stdout.split()
     assert len({*ours, *map(int, theirs)}) == 10

@@ -14,7 +14,7 @@ from berth_server.api.paging import ListQuery
 from berth_server.api.preemption import PreviewRequest
 from berth_server.api.requests import ExistingItem, PlanRequest, ReadOptions
 from berth_server.objects.steps import STEP_SECONDS
-from testkit import group_objects
+from testkit.groups import group_objects
 from testkit.lived_in.cluster import LivedIn
 from testkit.pods import budget_json, named, node_json, pod_json, stage
 

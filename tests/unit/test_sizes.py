@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from testkit.files.source_files import SOURCES, handwritten
 from testkit.paths import ROOT
-from testkit.source_files import SOURCES, handwritten
 
 MAX_SOURCE_LINES, MAX_TEST_LINES, MAX_FUNCTION_LINES = 600, 600, 80
 TESTS = [path for folder in ("tests", "testkit") for path in sorted((ROOT / folder).rglob("*.py"))]

@@ -12,7 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-from berth.cli.settings import Settings as Context
+from berth.cli.connection.settings import Settings as Context
 from berth_server.config import drive
 from berth_server.config.faults import ConfigError
 from berth_server.config.file_parser import RENAMED

@@ -12,7 +12,7 @@ from typing import Final
 from prometheus_client.parser import text_string_to_metric_families
 
 import berth
-from testkit.ports import free_port
+from testkit.programs.ports import free_port
 from tools.compat.snapshot import ROOT, Surface
 
 _TIMEOUT: Final = 60

@@ -9,7 +9,7 @@ from typing import Any, Final, get_args, get_origin, get_type_hints
 
 import griffe
 
-from berth.cli.settings import Settings as Context
+from berth.cli.connection.settings import Settings as Context
 from berth.durations import span
 from berth.manifests.schema import camel_case, expected, without_none
 from berth_server.config.drive import DriveSettings

@@ -17,10 +17,10 @@ from typing import Any
 import click
 
 from berth.cli import ui_extra
+from berth.cli.connection.session import Session
+from berth.cli.connection.settings import DEFAULT_SERVER, Settings
 from berth.cli.failures import CliError
-from berth.cli.session import Session
-from berth.cli.settings import DEFAULT_SERVER, Settings
-from berth.cli.terminal import Progress
+from berth.cli.output.terminal import Progress
 from berth.cli.ui import no_browser_option, port_option
 from berth.embedded import MISSING
 

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from berth.amounts import listed, rounded
-from berth.cli import options
-from berth.cli.columns import age, group_state
+from berth.cli.arguments import options
+from berth.cli.connection.session import Session, now
 from berth.cli.failures import CliError, ServerError
-from berth.cli.printing import print_lines
-from berth.cli.session import Session, now
-from berth.cli.table import Table
+from berth.cli.get.columns import age, group_state
+from berth.cli.output.printing import print_lines
+from berth.cli.output.table import Table
 from berth.durations import span
 
 if TYPE_CHECKING:
@@ -99,7 +99,7 @@ async def _describe_one(client: "Client", session: Session, subject: tuple[str, 
 
 
 async def _describe_item(client: "Client", session: Session, kind: str, name: str) -> list[str]:
-    from berth.cli.explanation import explain_subject  # noqa: PLC0415 - imports gRPC
+    from berth.cli.why.explanation import explain_subject  # noqa: PLC0415 - imports gRPC
 
     namespace = session.settings.namespace
     list_items = client.list_pods if kind == "pod" else client.list_runs
@@ -132,7 +132,8 @@ def _fields_of_item(item: Any, kind: str, current_time: datetime) -> Iterator[_F
 
 
 async def _describe_group(client: "Client", session: Session, subject: tuple[str, str]) -> list[str]:
-    from berth.cli import group_text, groups  # noqa: PLC0415 - imports gRPC
+    from berth.cli.place import groups  # noqa: PLC0415 - imports gRPC
+    from berth.cli.wording import group_text  # noqa: PLC0415 - imports gRPC
 
     group, current_time = await asyncio.gather(groups.look_up(client, session, subject), now(client))
     plan = await client.plan_group(group)

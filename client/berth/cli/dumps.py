@@ -12,13 +12,13 @@ from typing import IO, TYPE_CHECKING, Any, Final
 import click
 
 from berth import embedded
-from berth.cli import options
+from berth.cli.arguments import options
+from berth.cli.arguments.verbose import verbose_option
+from berth.cli.connection.session import Session
 from berth.cli.failures import CliError
-from berth.cli.printing import escape_json, print_data, print_lines
-from berth.cli.session import Session
-from berth.cli.table import printable
-from berth.cli.terminal import Progress, coloured
-from berth.cli.verbose import verbose_option
+from berth.cli.output.printing import escape_json, print_data, print_lines
+from berth.cli.output.table import printable
+from berth.cli.output.terminal import Progress, coloured
 
 if TYPE_CHECKING:
     from berth.client import Client

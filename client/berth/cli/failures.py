@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from berth.cli.table import printable
+from berth.cli.output.table import printable
 
 if TYPE_CHECKING:
     from berth.errors import BerthError

@@ -2,8 +2,9 @@
 
 import click
 
-from berth.cli import options, ui_extra
-from berth.cli.session import Session
+from berth.cli import ui_extra
+from berth.cli.arguments import options
+from berth.cli.connection.session import Session
 
 _EXAMPLES = """\b
 Examples:

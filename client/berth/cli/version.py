@@ -4,10 +4,10 @@ from importlib.metadata import version as version_of
 
 import click
 
-from berth.cli import options
-from berth.cli.printing import print_line
-from berth.cli.session import Session
-from berth.cli.table import printable
+from berth.cli.arguments import options
+from berth.cli.connection.session import Session
+from berth.cli.output.printing import print_line
+from berth.cli.output.table import printable
 from berth.revision import revision
 
 _EXAMPLES = """\b

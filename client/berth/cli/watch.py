@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from berth.cli import columns, options
-from berth.cli.printing import print_lines, print_record, to_json_dict
-from berth.cli.session import Session
-from berth.cli.table import RollingTable
+from berth.cli.arguments import options
+from berth.cli.connection.session import Session
+from berth.cli.get import columns
+from berth.cli.output.printing import print_lines, print_record, to_json_dict
+from berth.cli.output.table import RollingTable
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence

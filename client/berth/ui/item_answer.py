@@ -5,9 +5,9 @@ The wording comes from `berth why`, so that the browser and the terminal agree.
 
 from dataclasses import dataclass
 
-from berth.cli.explanation import explain_subject
-from berth.cli.session import Session
-from berth.cli.verdicts import is_negative
+from berth.cli.connection.session import Session
+from berth.cli.why.explanation import explain_subject
+from berth.cli.wording.verdicts import is_negative
 from berth.client import Client
 from berth.ui.outline import Block, outline
 from berth.v1.inspection_service_pb2 import ExplainResponse

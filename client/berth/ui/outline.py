@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from berth.cli.lines import Count, Role, as_line
+from berth.cli.output.lines import Count, Role, as_line
 
 
 @dataclass(slots=True)

@@ -10,11 +10,11 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup
 
 from berth import amounts
-from berth.cli import matrices
-from berth.cli.all_clear import all_clear
-from berth.cli.group_text import counted
-from berth.cli.item_text import caveat
-from berth.cli.table import cut, printable
+from berth.cli.explain import matrices
+from berth.cli.output.table import cut, printable
+from berth.cli.why.all_clear import all_clear
+from berth.cli.wording.group_text import counted
+from berth.cli.wording.item_text import caveat
 from berth.durations import span
 from berth.ui import cluster_map
 

@@ -17,8 +17,8 @@ from typing import Final
 import click
 from aiohttp import web
 
+from berth.cli.connection.session import Session
 from berth.cli.failures import CliError, ServerError
-from berth.cli.session import Session
 from berth.client import Client
 from berth.embedded import EmbeddedError
 from berth.errors import BerthError

@@ -18,8 +18,8 @@ from datetime import UTC, datetime
 from pathlib import PurePath
 from typing import Any, Final, Generic, TypeVar
 
-from berth.cli.session import Session
-from berth.cli.terminal import Progress
+from berth.cli.connection.session import Session
+from berth.cli.output.terminal import Progress
 from berth.client import Client
 from berth.v1.inspection_service_pb2 import GetServerInfoResponse
 

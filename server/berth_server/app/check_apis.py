@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterable
 from dataclasses import replace
 from typing import Final
 
-from berth.cli.findings import Finding, State
+from berth.cli.doctor.findings import Finding, State
 from berth.manifests.gangs import LABEL, MIN_COUNT
 from berth_server.config.file import Config
 from berth_server.config.groups import OFF, VERSIONS

@@ -7,7 +7,7 @@ from typing import Final
 
 from cryptography import x509
 
-from berth.cli.findings import Finding, State, memory_warnings
+from berth.cli.doctor.findings import Finding, State, memory_warnings
 from berth.manifests.limits import problem_of, read_bytes
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds

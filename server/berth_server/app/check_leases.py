@@ -5,7 +5,7 @@ A scheduler that still renews its Lease is running, and competes with Berth for 
 
 from collections.abc import AsyncIterator
 
-from berth.cli.findings import Finding, State
+from berth.cli.doctor.findings import Finding, State
 from berth_server.app.kruntimes_scheduler import EXPIRY_SECONDS, KRUNTIMES_LEASE, shared_namespace
 from berth_server.app.kube_scheduler import RACE, RivalLease, rival_lease
 from berth_server.config.file import Config

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Iterator
 from datetime import UTC, datetime
 from typing import Final
 
-from berth.cli.findings import Finding, State, print_findings
+from berth.cli.doctor.findings import Finding, State, print_findings
 from berth_server.api.ports import KubeError
 from berth_server.app.check_apis import ApiChecks
 from berth_server.app.check_host import check_certificates, check_clock, check_memory

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from berth.cli.findings import SHARED_NODES_REMEDY, Finding, State
+from berth.cli.doctor.findings import SHARED_NODES_REMEDY, Finding, State
 from berth_server.app.components import engines_of, router_of
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings

@@ -4,7 +4,7 @@ from typing import Final
 
 from berth import whatif
 from berth.application.values import put
-from berth.cli.verdicts import is_negative
+from berth.cli.wording.verdicts import is_negative
 from berth.v1 import simulation_pb2 as pb
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.codec.simulation import simulate_request

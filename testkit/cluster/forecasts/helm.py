@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from testkit import markdown
 from testkit.cluster.binaries import Binaries
 from testkit.cluster.forecasts.charts import Chart, definition_of, guard, template_of
 from testkit.cluster.forecasts.judge import Court, court, is_rolled_out
@@ -21,6 +20,7 @@ from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.processes import install_crd
 from testkit.cluster.realistic.objects import eventually
 from testkit.cluster.terminal import Terminal
+from testkit.files import markdown
 from testkit.neighbours.programs import kueue
 
 HARMLESS, REFUSED, STUCK = "harmless", "refused", "stuck"

@@ -7,13 +7,13 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from testkit.cache import UnavailableError
 from testkit.cluster import binaries
 from testkit.cluster.integration.expectations import load
 from testkit.cluster.integration.program import Program
 from testkit.cluster.integration.report import Report
 from testkit.cluster.integration.results import FAIL, PASS
 from testkit.cluster.integration.runner import Runner, select
+from testkit.programs.cache import UnavailableError
 
 
 def _arguments() -> argparse.Namespace:

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from testkit.cache import UnavailableError
+from testkit.programs.cache import UnavailableError
 
 MODULE: Final = "berth/tests/cluster/apiserver/integration"
 """The import path of the copy."""

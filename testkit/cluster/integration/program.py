@@ -7,10 +7,10 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from testkit.cache import UnavailableError, folder_for, locked
 from testkit.cluster.binaries import GO_ENVIRONMENT, MODULES, RELEASE, go_build, version
 from testkit.cluster.integration import edits, source
 from testkit.cluster.integration.expectations import Expectations
+from testkit.programs.cache import UnavailableError, folder_for, locked
 
 MISSING: Final = "Kubernetes' integration tests are not built: run make integration-suite"
 _CERTIFICATES: Final = "cmd/kube-apiserver/app/testing/testdata"

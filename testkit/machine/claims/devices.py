@@ -5,7 +5,8 @@ from collections.abc import Sequence
 from berth_server.objects.assumptions import Assumption, ClaimKey
 from berth_server.objects.writes import ObjectWrite, PatchObject
 from testkit.builders import Json
-from testkit.devices import (
+from testkit.machine.cluster import Cluster, uid_of
+from testkit.objects.devices import (
     CLAIM,
     DRIVER,
     FINALIZER,
@@ -16,7 +17,6 @@ from testkit.devices import (
     results_of,
     uses,
 )
-from testkit.machine.cluster import Cluster, uid_of
 
 SLICE = "ResourceSlice"
 

@@ -9,7 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from hypothesis.strategies import booleans, integers, sampled_from
 
 from berth_server.placement.binding.pre_bind import TIMEOUT_SECONDS
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.invariants import check_nothing_left
 from testkit.machine.claims.supply import SUPPLIES
 from testkit.machine.claims.world import MINIMUM, ROOM, ClaimsWorld

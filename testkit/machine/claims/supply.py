@@ -8,8 +8,7 @@ from berth_server.objects.writes import ObjectWrite, PatchObject
 from testkit.builders import Json
 from testkit.machine.claims.devices import Devices
 from testkit.machine.cluster import Cluster, key_of, uid_of
-from testkit.pods import class_json
-from testkit.volumes import (
+from testkit.objects.volumes import (
     CLAIM,
     COMPLETED,
     SELECTED_NODE,
@@ -20,6 +19,7 @@ from testkit.volumes import (
     provisioned,
     waiting_claim,
 )
+from testkit.pods import class_json
 
 FOREIGN: Final = "foreign"
 

@@ -26,7 +26,7 @@ from testkit.machine.holds.yielding import check_yield
 from testkit.machine.machine import PlacementMachine
 from testkit.machine.network import REFUSALS
 from testkit.machine.preemption.pods import is_running, is_terminating, name_of, node_of
-from testkit.volumes import CLAIM, VOLUME
+from testkit.objects.volumes import CLAIM, VOLUME
 
 NEED: Final = sampled_from(tuple(NEEDS))
 GANG: Final = sampled_from(("", "", "", "single", "all"))

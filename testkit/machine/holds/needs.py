@@ -4,9 +4,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from testkit.builders import Json
-from testkit.devices import device_class, device_slice, selectors
+from testkit.objects.devices import device_class, device_slice, selectors
+from testkit.objects.volumes import STATIC, free_volume
 from testkit.pods import class_json, node_json, storage_json
-from testkit.volumes import STATIC, free_volume
 
 NODE_CPU: Final = 4
 CLASSES: Final = [

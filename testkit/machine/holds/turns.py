@@ -11,7 +11,7 @@ from typing import Final
 
 from berth_server.placement.standing.rules import PERIOD_SECONDS
 from testkit.builders import Json
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.machine.holds.needs import NODE_CPU
 from testkit.machine.holds.world import IMPATIENT, HoldsWorld
 from testkit.machine.preemption.pods import node_of

@@ -11,14 +11,14 @@ from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.item import PLACED_BY
 from berth_server.objects.resources import Identity
 from berth_server.objects.writes import DeleteObject, ObjectWrite
-from testkit import devices, volumes
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.machine.claims.supply import Volumes
 from testkit.machine.cluster import uid_of
 from testkit.machine.holds.needs import CLASSES, Shape
 from testkit.machine.holds.promises import Promises
 from testkit.machine.preemption.pods import is_terminating, name_of, node_of
 from testkit.machine.preemption.world import PreemptingReplica, PreemptingWorld
+from testkit.objects import devices, volumes
 from testkit.pods import pod_json
 
 PREEMPTION: Final = PreemptionConfig(enabled=True, termination_timeout=3600, evictions_per_minute=1000)

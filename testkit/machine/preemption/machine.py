@@ -8,7 +8,7 @@ from hypothesis.strategies import booleans, integers, sampled_from
 
 from berth_server.config.preemption import PreemptionConfig
 from testkit.builders import Json
-from testkit.group_objects import pod_group
+from testkit.groups.group_objects import pod_group
 from testkit.machine.cluster import uid_of
 from testkit.machine.cluster_rules import PICK, picked
 from testkit.machine.fault_rules import FaultRules

@@ -9,7 +9,7 @@ from berth_server.config.preemption import PreemptionConfig
 from berth_server.objects.resources import Identity
 from berth_server.objects.writes import DeleteObject
 from testkit.builders import Json, ago
-from testkit.group_objects import member_pod
+from testkit.groups.group_objects import member_pod
 from testkit.machine.cluster import uid_of
 from testkit.machine.kinds import KINDS
 from testkit.machine.preemption.pods import cpu_of, group_of, is_terminating, name_of, node_of, priority_of

@@ -22,10 +22,10 @@ from berth_server.app.leadership import Candidacy
 from berth_server.kube.election.election import Election
 from berth_server.kube.election.elector import Elector
 from berth_server.objects.lease_timing import Timing
+from testkit.calls.holders import ME, MINE, Gang, OnePod, error_of, hold_on, holding
 from testkit.fakes.clock import FakeClock, rest
 from testkit.fakes.lease import FakeLease
 from testkit.fakes.log import NullLog
-from testkit.holders import ME, MINE, Gang, OnePod, error_of, hold_on, holding
 from testkit.pods import named, node_of, pod_json
 
 DEADLINE = Timing().renew

@@ -8,7 +8,7 @@ from berth_server.app.kruntimes_scheduler import KruntimesSchedulerWatch
 from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.election.election import LeaseRecord
 from testkit.builders import ago, run, runtime_pod
-from testkit.group_objects import pod_group, stage
+from testkit.groups.group_objects import pod_group, stage
 from testkit.pods import node_json, node_of, pod_json
 
 DOWN = UnavailableError("down")

@@ -14,11 +14,11 @@ from berth_server.config.kinds import PodsConfig, RoutingConfig
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
-from testkit.devices import allocated, device_claim
+from testkit.objects.devices import allocated, device_claim
 from testkit.paths import ROOT
 from testkit.pods import node_json, pod_json
-from testkit.preempting import Preempting
 from testkit.victims.builders import owned
+from testkit.victims.preempting import Preempting
 
 OURS, THEIRS = pod_json("ours", on="n1"), pod_json("theirs", on="n1", scheduler="default-scheduler")
 ELSEWHERE = pod_json("elsewhere", on="n2", scheduler="default-scheduler")

@@ -22,10 +22,10 @@ from testkit.fakes.clock import FakeClock, rest
 from testkit.fakes.log import NullLog
 from testkit.fakes.reviewer import FakeReviewer, access_control
 from testkit.pods import node_json, node_of, pod_json
-from testkit.preempting import Preempting
 from testkit.rpc.guarded import TOKEN
 from testkit.rpc.methods import method_of, methods
 from testkit.rpc.rig import ANY_PORT
+from testkit.victims.preempting import Preempting
 
 MINE = pod_json("mine", cpu="2", priority=10, labels={PLACED_BY: "me"})
 NODE = node_json(cpu="2")

@@ -12,9 +12,9 @@ from berth_server.api.simulation import SimulateRequest, Step
 from berth_server.auth import rights
 from berth_server.auth.authorizing_inspection import AuthorizingInspection
 from berth_server.rpc.codec.responses import encoded
+from testkit.explaining.remedies import REQUIRED
 from testkit.fakes.rights import Granting
 from testkit.pods import named, node_json, pod_json, stage
-from testkit.remedies import REQUIRED
 
 LEAVING = pod_json("secret-pod", namespace="other", cpu="2", on="secret-node", terminating=True)
 EVERYBODY = {"labelSelector": {}, "namespaceSelector": {}, "topologyKey": "kubernetes.io/hostname"}

@@ -10,9 +10,9 @@ from berth import Client, application
 from berth.application.values import pod_count
 from berth.embedded import serving
 from berth.manifests import limits
-from testkit.applications import MEMBER, POD, RAY, STEP, TORCH, deployment, job, manifest_of, mpi, volcano
 from testkit.cli import Cluster, ask_about
 from testkit.forecasting.releases import running
+from testkit.objects.applications import MEMBER, POD, RAY, STEP, TORCH, deployment, job, manifest_of, mpi, volcano
 from testkit.pods import node_json, pod_json
 
 ONE_ZONE = {"metadata": {"annotations": {"kueue.x-k8s.io/podset-required-topology": "zone"}}, **POD}

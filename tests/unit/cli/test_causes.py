@@ -5,11 +5,11 @@ import json
 import pytest
 
 from testkit.cli import Cluster
-from testkit.declared_gangs import COSCHEDULING, VOLCANO
 from testkit.explaining.controllers import controller
-from testkit.group_objects import pod_group
+from testkit.explaining.remedies import CONTROL_PLANE
+from testkit.groups.declared_gangs import COSCHEDULING, VOLCANO
+from testkit.groups.group_objects import pod_group
 from testkit.pods import node_json, pod_json
-from testkit.remedies import CONTROL_PLANE
 
 CONTROL = node_json("control", cpu="64", taints=[CONTROL_PLANE])
 FULL = [node_json("n1"), pod_json("old", cpu="2", on="n1")]

@@ -5,13 +5,13 @@ import sys
 
 import pytest
 
-from berth.cli.session import Session
+from berth.cli.connection.session import Session
 from testkit.builders import as_submitted
 from testkit.cli import Cluster
-from testkit.devices import allocated, claim_template, device_claim, device_class, device_slice, from_template
-from testkit.group_objects import RACK, member_pod, pod_group
+from testkit.groups.group_objects import RACK, member_pod, pod_group
+from testkit.objects.devices import allocated, claim_template, device_claim, device_class, device_slice, from_template
+from testkit.objects.volumes import COMPLETED, HOSTNAME, STATIC, free_volume, mounts, waiting_claim
 from testkit.pods import class_json, node_json, pod_json, storage_json
-from testkit.volumes import COMPLETED, HOSTNAME, STATIC, free_volume, mounts, waiting_claim
 
 VERBS = ["why", "plan --dry-run", "simulate", "preempt --dry-run"]
 CLAIM = waiting_claim("any")["spec"]

@@ -6,9 +6,9 @@ import pytest
 import yaml
 
 from testkit.cli import Cluster
-from testkit.declared_gangs import COSCHEDULING, LABEL, MIN_COUNT, SOURCES, TOPOLOGY_KEY, VOLCANO
-from testkit.gang_owners import job_json as stored_job
-from testkit.gang_owners import pods_of
+from testkit.groups.declared_gangs import COSCHEDULING, LABEL, MIN_COUNT, SOURCES, TOPOLOGY_KEY, VOLCANO
+from testkit.groups.gang_owners import job_json as stored_job
+from testkit.groups.gang_owners import pods_of
 from testkit.paths import ROOT
 from testkit.pods import node_json, pod_json
 

@@ -9,10 +9,10 @@ import pytest
 
 from berth.embedded import serving
 from testkit.builders import run, runtime_pod
+from testkit.calls.replays import dump_of
 from testkit.cli import Terminal, berth, masked
 from testkit.harness import Harness
 from testkit.paths import QUICKSTART
-from testkit.replays import dump_of
 
 
 @pytest.fixture

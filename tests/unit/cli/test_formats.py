@@ -3,7 +3,7 @@
 import pytest
 
 from berth.amounts import rounded
-from berth.cli.table import abridged_list
+from berth.cli.output.table import abridged_list
 
 
 @pytest.mark.parametrize(

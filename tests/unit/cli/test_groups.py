@@ -9,7 +9,7 @@ from berth.embedded import serving
 from berth_server.api.ports import RefusedError
 from testkit.builders import Json, node_for_runs, runtime_pod
 from testkit.cli import Cluster, Terminal, berth
-from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
+from testkit.groups.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
 from testkit.pods import node_json
 from testkit.rpc.served_harness import connected
 

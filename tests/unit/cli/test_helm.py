@@ -10,7 +10,7 @@ from berth.application import InputError
 from berth.application.helm import HelmRelease, ReleaseHook, of_upgrade, read_release
 from berth.application.helm_objects import TriedObject
 from berth.application.values import put
-from berth.cli import helm_upgrade
+from berth.cli.simulate import helm_upgrade
 from testkit.cli import Cluster, berth
 from testkit.cluster.forecasts.charts import WIDGET
 from testkit.forecasting.releases import RAY, release, running

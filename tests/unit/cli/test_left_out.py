@@ -6,8 +6,8 @@ import pytest
 
 from berth import application
 from berth.application.values import pod_count, put
-from testkit.applications import MEMBER, POD, RAY, STEP, TORCH, deployment, job, manifest_of, mpi, volcano
 from testkit.cli import Cluster, ask_about
+from testkit.objects.applications import MEMBER, POD, RAY, STEP, TORCH, deployment, job, manifest_of, mpi, volcano
 from testkit.pods import node_json
 
 GPU = "example.com/gpu"

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from berth.cli.columns import position
+from berth.cli.get.columns import position
 from berth.v1.inspection_service_pb2 import PendingItem
 from testkit.builders import ago, run, runtime_pod
 from testkit.cli import Cluster, berth

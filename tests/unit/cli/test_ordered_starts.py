@@ -6,7 +6,7 @@ import yaml
 from berth.application.reader import of_manifests
 from berth_server.kube.memory.mergepatch import merge_patch
 from testkit.cli import Cluster
-from testkit.declared_gangs import LABEL, VOLCANO
+from testkit.groups.declared_gangs import LABEL, VOLCANO
 from testkit.paths import ROOT
 from testkit.pods import node_json, pod_json
 

@@ -10,17 +10,17 @@ from typing import Any
 
 import pytest
 
-from berth.cli import columns
-from berth.cli.changes import Changes
-from berth.cli.dashboard import Frame, lines_of
-from berth.cli.health_checks import check_health
+from berth.cli.doctor.health_checks import check_health
+from berth.cli.get import columns
+from berth.cli.get.changes import Changes
+from berth.cli.top.dashboard import Frame, lines_of
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import pod_kind
 from testkit.builders import run, runtime_pod
 from testkit.cli import Cluster, Terminal, berth
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.harness import new_metrics
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, node_json, pod_json
 from testkit.rpc.rig import serving

@@ -9,7 +9,7 @@ import berth
 from berth.embedded import serving
 from testkit.builders import run, runtime_pod
 from testkit.cli import Cluster
-from testkit.group_objects import pod_group
+from testkit.groups.group_objects import pod_group
 from testkit.pods import node_json, pod_json
 
 OTHER = "default-scheduler"

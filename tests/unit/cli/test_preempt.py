@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from berth.cli import preemption_text
+from berth.cli.preempt import preemption_text
 from berth.testing import Cluster
 from berth.v1 import preemption_pb2 as pb
 from testkit.cli import berth
-from testkit.manifests import pod_manifest
+from testkit.objects.manifests import pod_manifest
 from testkit.paths import ROOT
 
 CONTAINER = {"name": "main", "image": "main", "resources": {"limits": {"nvidia.com/gpu": 2}}}

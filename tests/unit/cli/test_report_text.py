@@ -6,6 +6,7 @@ import pytest
 
 from testkit.cli import Cluster, berth
 from testkit.explaining.controllers import thing
+from testkit.explaining.reports import AT_MAXIMUM, NO_INSTANCE, NO_SECRET, NOMINATED, event_json, waiting, workload_json
 from testkit.explaining.waiting_pods import (
     CREATING,
     GANG_METADATA,
@@ -17,7 +18,6 @@ from testkit.explaining.waiting_pods import (
     gang_members,
 )
 from testkit.pods import node_json, pod_json
-from testkit.reports import AT_MAXIMUM, NO_INSTANCE, NO_SECRET, NOMINATED, event_json, waiting, workload_json
 
 JOB = thing(
     "Job", version="batch/v1", spec={"suspend": True, "parallelism": 2, "template": {"metadata": GANG_METADATA}}

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from berth.cli.connection.settings import Settings, settings_from
 from berth.cli.failures import CliError
-from berth.cli.settings import Settings, settings_from
 
 FILE = """\
 current-context: lab

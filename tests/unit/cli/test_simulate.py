@@ -7,7 +7,7 @@ import pytest
 
 from testkit.builders import run, runtime_pod
 from testkit.cli import Cluster
-from testkit.group_objects import composite, member_pod, member_run, pod_group
+from testkit.groups.group_objects import composite, member_pod, member_run, pod_group
 from testkit.pods import node_json, pod_json
 
 

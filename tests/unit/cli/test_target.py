@@ -5,7 +5,7 @@ import socket
 import pytest
 import yaml
 
-from berth.cli.session import Session
+from berth.cli.connection.session import Session
 from berth.v1.inspection_service_pb2 import ClusterInfo, GetServerInfoResponse
 from testkit.cli import berth
 
@@ -27,7 +27,7 @@ def default_address(monkeypatch):
     """Move the default address to a port of this test, which refuses connections until `listen` is called."""
     with socket.socket() as ours:
         ours.bind(("127.0.0.1", 0))
-        monkeypatch.setattr("berth.cli.settings.DEFAULT_SERVER", f"127.0.0.1:{ours.getsockname()[1]}")
+        monkeypatch.setattr("berth.cli.connection.settings.DEFAULT_SERVER", f"127.0.0.1:{ours.getsockname()[1]}")
         yield ours
 
 

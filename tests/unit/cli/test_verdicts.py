@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from berth.cli.verdicts import is_negative, verdict_of
+from berth.cli.wording.verdicts import is_negative, verdict_of
 from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import placement_service_pb2 as placement_pb
@@ -12,9 +12,9 @@ from berth.v1 import preemption_pb2 as preemption_pb
 from berth.v1.simulation_pb2 import SimulateResponse
 from testkit.builders import as_submitted
 from testkit.cli import Cluster, berth
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
+from testkit.objects.volumes import waiting_claim
 from testkit.pods import node_json, pod_json
-from testkit.volumes import waiting_claim
 
 VERBS = ["why", "simulate", "preempt --dry-run", "plan --dry-run", "explain", "filter", "score"]
 CONFIG_MAP = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}}

@@ -8,7 +8,7 @@ import pytest
 from google.protobuf.json_format import ParseDict
 
 import berth
-from berth.cli.item_text import paragraph
+from berth.cli.wording.item_text import paragraph
 from berth.embedded import serving
 from berth.v1.inspection_service_pb2 import PENDING_STATE_UNSCHEDULABLE, ExplainResponse
 from berth_server.api.explanation import ExplainRequest

@@ -3,10 +3,10 @@
 import pytest
 
 from testkit.cli import Cluster
-from testkit.declared_gangs import LABEL
+from testkit.explaining.reports import NOMINATED, SCALE_UP, event_json
+from testkit.explaining.troubles import new_node
+from testkit.groups.declared_gangs import LABEL
 from testkit.pods import pod_json
-from testkit.reports import NOMINATED, SCALE_UP, event_json
-from testkit.troubles import new_node
 
 SYSTEM = new_node("system", 0, cpu="100m")
 """It is too small for any Pod here, and sets the time of the file."""

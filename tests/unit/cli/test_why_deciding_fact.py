@@ -7,10 +7,8 @@ import pytest
 
 from testkit.builders import ago
 from testkit.cli import Cluster, berth
-from testkit.devices import device_claim, from_template, uses
-from testkit.pods import node_json, pod_json
-from testkit.reports import Said, event_json, waiting
-from testkit.troubles import (
+from testkit.explaining.reports import Said, event_json, waiting
+from testkit.explaining.troubles import (
     controller_json,
     disk_json,
     new_node,
@@ -19,7 +17,9 @@ from testkit.troubles import (
     revision_with_disk,
     with_metadata,
 )
-from testkit.volumes import mounts
+from testkit.objects.devices import device_claim, from_template, uses
+from testkit.objects.volumes import mounts
+from testkit.pods import node_json, pod_json
 
 NODES = [new_node("n1", 0, labels={"zone": "a"}, cpu="8"), new_node("n2", 0, labels={"zone": "a"}, cpu="8")]
 HEALTHY = {"name": "proxy", "ready": True, "state": {"running": {}}}

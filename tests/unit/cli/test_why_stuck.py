@@ -6,11 +6,11 @@ from testkit.builders import ago
 from testkit.cli import Cluster
 from testkit.explaining.controllers import SET, daemon_set, owned, replica, thing
 from testkit.explaining.failing_pods import KILLED, LOST
+from testkit.explaining.remedies import REQUIRED
+from testkit.explaining.reports import UNKNOWN, Said, event_json
+from testkit.explaining.troubles import with_metadata
+from testkit.objects.volumes import SELECTED_NODE, mounts, waiting_claim
 from testkit.pods import class_json, node_json, pod_json
-from testkit.remedies import REQUIRED
-from testkit.reports import UNKNOWN, Said, event_json
-from testkit.troubles import with_metadata
-from testkit.volumes import SELECTED_NODE, mounts, waiting_claim
 
 
 def initializing(**status):

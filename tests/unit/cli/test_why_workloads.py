@@ -10,9 +10,9 @@ from testkit.builders import ago
 from testkit.cli import Cluster
 from testkit.explaining.controllers import APP, owned, replica, revision, stateful_set, thing
 from testkit.explaining.failing_pods import CRASHING, LOST, PODS, PROBED, running
+from testkit.explaining.reports import UNKNOWN, event_json
+from testkit.explaining.troubles import with_metadata
 from testkit.pods import node_json, pod_json
-from testkit.reports import UNKNOWN, event_json
-from testkit.troubles import with_metadata
 
 
 def workload(kind, spec=None, **status):

@@ -21,9 +21,9 @@ import pytest
 
 from berth.embedded import serving
 from berth_server.objects import steps
-from testkit import markdown
 from testkit.cli import berth, masked
 from testkit.e2e import process
+from testkit.files import markdown
 from testkit.paths import ROOT
 from testkit.sampling import sampled
 

@@ -35,7 +35,7 @@ from berth_server.queue.wait import IMMEDIATE, WaitReason
 from berth_server.rpc.errors import TABLE
 from berth_server.rpc.method_rights import RIGHTS
 from berth_server.state.reservation_records import State
-from testkit import markdown
+from testkit.files import markdown
 from testkit.paths import ROOT
 from tools import reference
 

@@ -4,7 +4,7 @@ import pytest
 
 from berth.channel import DEFAULT_TARGET
 from berth.testing import Cluster
-from testkit.markdown import blocks
+from testkit.files.markdown import blocks
 from testkit.paths import QUICKSTART, ROOT
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")

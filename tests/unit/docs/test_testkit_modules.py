@@ -1,6 +1,6 @@
 """The page on testing lists the modules at the top of the test kit."""
 
-from testkit import markdown
+from testkit.files import markdown
 from testkit.paths import ROOT
 
 

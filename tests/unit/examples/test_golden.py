@@ -5,7 +5,7 @@ import re
 from berth_server.kube.memory.manifests import load_cluster
 from examples.demo import CLUSTER, GOLDEN, WIDTH, differences
 from testkit.builders import SCHEME
-from testkit.loading import whole
+from testkit.files.loading import whole
 from testkit.oracle.rules import judge
 from testkit.quickstart import Outcome
 

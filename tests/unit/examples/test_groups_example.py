@@ -9,8 +9,8 @@ from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.scheme import Scheme
-from testkit.group_objects import FOLLOWED, stage
-from testkit.loading import whole
+from testkit.files.loading import whole
+from testkit.groups.group_objects import FOLLOWED, stage
 from testkit.pods import SCHEDULING
 
 EXAMPLE = Path(__file__).parents[3] / "examples/groups.yaml"

@@ -7,7 +7,7 @@ import pytest
 
 from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
 from testkit.builders import SCHEME
-from testkit.loading import whole
+from testkit.files.loading import whole
 from testkit.paths import QUICKSTART
 from testkit.quickstart import Outcome
 

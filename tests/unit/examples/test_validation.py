@@ -7,7 +7,7 @@ import pytest
 from examples.job_controller.job import read_job
 from examples.job_controller.validation import validate_job
 from testkit.job_controller.jobs import gang, job, rack, role, tree
-from testkit.workload_corpus import all_cases
+from testkit.workload.workload_corpus import all_cases
 
 VERDICTS = [case.data for case in all_cases() if case.kubernetes == "1.38" and case.data["object"]["kind"] == "Job"]
 

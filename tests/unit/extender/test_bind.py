@@ -7,8 +7,8 @@ import pytest
 from berth_server.api.errors import Reason
 from berth_server.api.results import BindOutcome
 from berth_server.placement.extender.binding import WAIT_SECONDS
-from testkit.errors import error_of
-from testkit.extender import WITH_HOST_PORT, rig_of, theirs
+from testkit.calls.errors import error_of
+from testkit.calls.extender import WITH_HOST_PORT, rig_of, theirs
 from testkit.pods import claim_json, class_json, node_json, node_of, pod_json
 
 NODES = (node_json("n1"), node_json("n2"))

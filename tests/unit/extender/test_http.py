@@ -20,7 +20,7 @@ from berth_server.objects.access import User
 from berth_server.observability.exposition import Pair
 from berth_server.placement.extender.guard import RESERVED
 from berth_server.rpc.admission import CallLimiter
-from testkit.extender import rig_of, theirs
+from testkit.calls.extender import rig_of, theirs
 from testkit.fakes.log import NullLog
 from testkit.fakes.reviewer import FakeReviewer, access_control
 from testkit.pods import node_json, node_of, pod_json

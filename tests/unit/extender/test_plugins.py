@@ -9,7 +9,7 @@ from berth_server.config.addresses import TcpAddress
 from berth_server.config.file_parser import parse_config
 from berth_server.config.settings import Settings
 from berth_server.placement.extender.checks import UNKNOWN
-from testkit.extender import Rig, theirs
+from testkit.calls.extender import Rig, theirs
 from testkit.plugins.staging import add_metadata, installed, stage
 from testkit.pods import node_json
 

@@ -6,7 +6,7 @@ from berth_server.framework.engine import Engine
 from berth_server.kinds.pod.model.node import candidate_of
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
-from testkit.decoded import PROFILE, node, pod, state_of
+from testkit.objects.decoded import PROFILE, node, pod, state_of
 
 MILD = [{"key": key, "effect": "PreferNoSchedule"} for key in "mno"]
 LIKES_THE_SECOND = {

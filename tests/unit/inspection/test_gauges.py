@@ -6,8 +6,8 @@ from berth_server.api.requests import ReleaseRequest
 from berth_server.driver.loop import OWNER
 from berth_server.inspection.gauges import refresh
 from testkit.builders import run, runtime_pod
+from testkit.calls.listing import listed
 from testkit.harness import Harness
-from testkit.listing import listed
 from testkit.pods import pod_json, stage
 
 

@@ -6,8 +6,8 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.group_results import GroupState, GroupSummary
 from berth_server.api.paging import ListQuery
 from testkit.builders import Json
-from testkit.group_objects import composite, member_run, pod_group, room, stage
 from testkit.groups.calls import bind, reserve
+from testkit.groups.group_objects import composite, member_run, pod_group, room, stage
 from testkit.harness import Harness
 
 

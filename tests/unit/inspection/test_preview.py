@@ -20,12 +20,12 @@ from berth_server.rpc.codec.preemption import preview_request
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.codec.simulation import simulate_request
 from testkit.builders import metadata, run
-from testkit.devices import allocated, device_claim, device_class, device_slice, uses
+from testkit.calls.simulating import observable
 from testkit.fakes.clock import no_pause
-from testkit.group_objects import member_pod, pod_group, stage
+from testkit.groups.group_objects import member_pod, pod_group, stage
 from testkit.harness import Harness, new_metrics
+from testkit.objects.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, budget_json, claim_json, node_json, pod_json, storage_json
-from testkit.simulating import observable
 
 URGENT = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": metadata("urgent", "", "u", 1)}
 FULL = [

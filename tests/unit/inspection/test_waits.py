@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth.cli import item_text
+from berth.cli.wording import item_text
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.paging import ListQuery
@@ -17,8 +17,8 @@ from berth_server.objects.timestamps import instant
 from berth_server.placement.preemption.search.result import NoPreemption
 from berth_server.rpc.codec.responses import encoded
 from testkit.pods import node_json, pod_json
-from testkit.preempting import Preempting
 from testkit.victims.other_schedulers import N1, N2, URGENT, lose_place, ours, rival, started, theirs
+from testkit.victims.preempting import Preempting
 
 FORBIDDEN = RefusedError("no", code=403, reason="Forbidden")
 

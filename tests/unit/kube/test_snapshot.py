@@ -13,7 +13,7 @@ from berth_server.kube.client.exchange import Response
 from berth_server.kube.lister import Lister
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.followed import Absence
-from testkit.preempting import KINDS
+from testkit.victims.preempting import KINDS
 
 EMPTY = Response(200, b'{"metadata": {"resourceVersion": "1"}}')
 BUSY = Response(429, b"", "2")

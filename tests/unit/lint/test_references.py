@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from testkit.manifests import pod_manifest
+from testkit.objects.manifests import pod_manifest
 from testkit.workload.linting import findings, manifest
 from testkit.workload.objects import composite_template, leaf, pod_group, tree, workload
 

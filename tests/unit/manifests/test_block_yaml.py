@@ -11,7 +11,7 @@ from berth.manifests.block_lines import UnusualError
 from berth.manifests.block_yaml import block_value
 from berth.manifests.faults import UnreadableError
 from berth.manifests.yaml_values import yaml_value
-from testkit import large_dump
+from testkit.files import large_dump
 from testkit.seeds import base_seed
 
 ROUNDS = int(os.environ.get("BERTH_YAML_ROUNDS") or 1500)

@@ -16,7 +16,7 @@ from berth.manifests.faults import Fault
 from berth.manifests.files import read
 from berth.manifests.settings_yaml import load_yaml
 from berth.manifests.sources import files
-from testkit.archives import problems, source, tar, tgz, zipped
+from testkit.files.archives import problems, source, tar, tgz, zipped
 
 MIB = 2**20
 BOMB = b"name" * MIB

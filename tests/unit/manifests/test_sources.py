@@ -9,7 +9,7 @@ import pytest
 
 from berth.manifests import bounded_reads, limits
 from berth.manifests.sources import File, files
-from testkit.archives import problems, source, tar, tgz, zipped
+from testkit.files.archives import problems, source, tar, tgz, zipped
 
 MEMBERS = {"b/a.json": b"one", "b/c.yaml.gz": gzip.compress(b"two"), "b/logs.txt": b"log", "b/._a.json": b"macOS"}
 LEAVE_OUT = "; leave out the objects that Berth does not need"

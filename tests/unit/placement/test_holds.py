@@ -2,12 +2,12 @@
 
 import pytest
 
-from testkit.devices import allocated, device_claim, device_class, device_slice, uses
-from testkit.group_objects import member_pod, pod_group
+from testkit.calls.held_needs import NEEDS, Need, nominate, of_devices, retry, wait_long, waiting
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.harness import Harness
-from testkit.held_needs import NEEDS, Need, nominate, of_devices, retry, wait_long, waiting
+from testkit.objects.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.pods import node_json, node_of, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 
 def fits(harness: Harness, name: str) -> bool:

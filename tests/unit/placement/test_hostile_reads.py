@@ -18,10 +18,10 @@ from berth_server.objects import steps
 from berth_server.placement.groups import describer, inline_group
 from berth_server.rpc.codec.decode_groups import plan_group_request
 from testkit.builders import run, runtime_pod
+from testkit.calls.simulating import simulate
 from testkit.fakes.clock import no_pause
-from testkit.group_objects import composite, member_pod, pod_group, stage
+from testkit.groups.group_objects import composite, member_pod, pod_group, stage
 from testkit.pods import node_json
-from testkit.simulating import simulate
 
 NODES = [node_json(f"n{number}", cpu="99") for number in range(4)]
 WIDE = berth.inline_group(

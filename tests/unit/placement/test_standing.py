@@ -19,10 +19,10 @@ from berth_server.objects.steps import STEP_SECONDS
 from berth_server.placement.standing.progress import REVIEW_SECONDS
 from berth_server.placement.standing.rules import PERIOD_SECONDS
 from testkit.builders import run, runtime_pod
-from testkit.group_objects import RACK, pod_group, stage
-from testkit.members import KINDS
+from testkit.groups.group_objects import RACK, pod_group, stage
+from testkit.groups.members import KINDS
 from testkit.pods import node_json, pod_json
-from testkit.standing import Stream
+from testkit.queueing.standing import Stream
 
 ON = QueueConfig(reserve_after=30.0)
 IMPATIENT = QueueConfig(reserve_after=30.0, give_up_after=60.0)

@@ -21,10 +21,10 @@ from berth_server.placement.standing.rules import PERIOD_SECONDS
 from berth_server.queue.allowance import BURST_WORK
 from berth_server.rpc.codec.simulation import simulate_request
 from testkit.builders import ago, run, runtime_pod
-from testkit.devices import device_claim, device_class, device_slice, uses
 from testkit.fakes.clock import no_pause
-from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
-from testkit.members import KINDS
+from testkit.groups.group_objects import RACK, composite, member_pod, pod_group, stage
+from testkit.groups.members import KINDS
+from testkit.objects.devices import device_claim, device_class, device_slice, uses
 from testkit.pods import OURS, node_json, pod_json
 
 DEFAULTS, SOON = QueueConfig(), QueueConfig(reserve_after=1.0)

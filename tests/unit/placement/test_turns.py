@@ -17,12 +17,12 @@ from berth_server.placement.standing.forecast import Forecast
 from berth_server.placement.standing.progress import REVIEW_SECONDS
 from berth_server.queue.wait import WaitReason
 from testkit.builders import ago
-from testkit.devices import device_claim, uses
-from testkit.group_objects import FOLLOWED, composite, member_pod, pod_group
+from testkit.groups.group_objects import FOLLOWED, composite, member_pod, pod_group
+from testkit.groups.members import Pods
 from testkit.harness import Harness, new_metrics
-from testkit.members import Pods
+from testkit.objects.devices import device_claim, uses
+from testkit.objects.volumes import free_volume, mounts
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, claim_json, node_json, pod_json
-from testkit.volumes import free_volume, mounts
 
 ON = QueueConfig(reserve_after=30.0)
 KINDS = Kinds([run_kind(), pod_kind(SCHEDULING)], FOLLOWED)

@@ -10,9 +10,10 @@ import yaml
 
 from berth.plugins import Filter, Reads
 from berth.testing import Cluster
-from testkit import builders, markdown
+from testkit import builders
 from testkit.cli import berth
-from testkit.group_objects import member_pod, pod_group
+from testkit.files import markdown
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.plugins.installing import EXAMPLE, install_example
 from testkit.plugins.samples import Shortest, Tier, minutes
 from testkit.plugins.staging import add_metadata, config_of, installed

@@ -16,13 +16,13 @@ from berth_server.auth.redaction import redact_pending_cause, redact_step_result
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.rpc.codec.simulation import simulate_request
 from testkit.builders import as_submitted
+from testkit.calls.simulating import simulate
 from testkit.cli import Cluster
 from testkit.fakes.clock import no_pause
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.plugins.samples import ANSWERS, BAD, READS, failing, plugin
 from testkit.plugins.staging import config_of, decide, installed, stage
 from testkit.pods import node_json, pod_json
-from testkit.simulating import simulate
 
 # The first Node is too small, so the plugin's candidates are not the pool's rows.
 NODES = [node_json("n0", cpu="0"), node_json("n1"), node_json("n2", labels={"odd": "yes"}), node_json("n3")]

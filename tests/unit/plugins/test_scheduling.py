@@ -6,7 +6,7 @@ from berth.plugins import Filter, Reads, Score
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.search.result import NoPreemption
 from testkit import builders
-from testkit.group_objects import RACK, member_pod, pod_group
+from testkit.groups.group_objects import RACK, member_pod, pod_group
 from testkit.plugins.samples import Shortest, Tier, minutes
 from testkit.plugins.staging import add_metadata, pod_of, stage
 from testkit.pods import condition_of, node_json, node_of, pod_json

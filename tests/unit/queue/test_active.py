@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.queue.active import ActiveQueue
 from berth_server.queue.key import QueueKey
-from testkit.queue_keys import key
+from testkit.queueing.queue_keys import key
 
 
 def active_of(*keys: QueueKey) -> ActiveQueue:

@@ -10,8 +10,8 @@ from berth_server.queue.backoff import backoff
 from berth_server.queue.key import KeyState, PendingRow
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import Wait
-from testkit.queue_keys import FULL, LONG, NOW, RELEASED, attempt, fail, key, queue_in, queue_of
-from testkit.waits import delayed, failed, not_eligible
+from testkit.queueing.queue_keys import FULL, LONG, NOW, RELEASED, attempt, fail, key, queue_in, queue_of
+from testkit.queueing.waits import delayed, failed, not_eligible
 
 FIGURES = [1.0, 2.0, 4.0, 8.0, 10.0, 10.0, 10.0, 10.0, 10.0, 10.0]
 

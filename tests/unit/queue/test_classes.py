@@ -11,8 +11,8 @@ from berth_server.queue.backoff import LIMIT
 from berth_server.queue.key import KeyState
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import Wait
-from testkit.queue_keys import FULL, HINTS, LONELY, NOW, RELEASED, key
-from testkit.waits import delayed, failed, not_eligible, rejected
+from testkit.queueing.queue_keys import FULL, HINTS, LONELY, NOW, RELEASED, key
+from testkit.queueing.waits import delayed, failed, not_eligible, rejected
 
 LATER = NOW + 60.0
 HELD = not_eligible("MemberOfGroup", "waits for its group")

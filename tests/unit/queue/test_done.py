@@ -9,8 +9,20 @@ from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_O
 from berth_server.queue.events import ClusterEvent
 from berth_server.queue.key import KeyState
 from berth_server.queue.wait import Wait
-from testkit.queue_keys import FOREIGN, FULL, LONELY, NOW, RELEASED, attempt, event, fail, key, queue_in, queue_of
-from testkit.waits import delayed, failed, not_eligible, rejected
+from testkit.queueing.queue_keys import (
+    FOREIGN,
+    FULL,
+    LONELY,
+    NOW,
+    RELEASED,
+    attempt,
+    event,
+    fail,
+    key,
+    queue_in,
+    queue_of,
+)
+from testkit.queueing.waits import delayed, failed, not_eligible, rejected
 
 ACTIVE, BACKOFF, UNSCHEDULABLE = KeyState.ACTIVE, KeyState.BACKOFF, KeyState.UNSCHEDULABLE
 RETRY_DELAY = KeyState.RETRY_DELAY

@@ -3,7 +3,7 @@
 from berth_server.objects.changes import ChangeKind
 from berth_server.placement.context.cycle_result import CONFLICT
 from berth_server.queue.inflight import InFlightLog
-from testkit.queue_keys import FOREIGN, FULL, HINTS, NOW, RELEASED, event, fail, key, queue_of
+from testkit.queueing.queue_keys import FOREIGN, FULL, HINTS, NOW, RELEASED, event, fail, key, queue_of
 
 ADDED = event(ChangeKind.TARGET_ADDED, "ns/js")
 FULL_CURES = HINTS["Full"]

@@ -6,8 +6,8 @@ import pytest
 
 from berth_server.placement.context.cycle_result import CONFLICT
 from berth_server.queue.key import KeyState
-from testkit.queue_keys import FULL, LONELY, LONG, NOW, RELEASED, attempt, drain, fail, key, queue_in, queue_of
-from testkit.waits import delayed, failed
+from testkit.queueing.queue_keys import FULL, LONELY, LONG, NOW, RELEASED, attempt, drain, fail, key, queue_in, queue_of
+from testkit.queueing.waits import delayed, failed
 
 ACTIVE, BACKOFF, UNSCHEDULABLE = KeyState.ACTIVE, KeyState.BACKOFF, KeyState.UNSCHEDULABLE
 IN_FLIGHT, RETRY_DELAY = KeyState.IN_FLIGHT, KeyState.RETRY_DELAY

@@ -6,8 +6,8 @@ import pytest
 
 from berth_server.queue.allowance import BURST_WORK, POSTPONED_WORK, WORK_PER_SECOND, Allowance
 from berth_server.queue.wait import Wait, WaitReason
-from testkit.queue_keys import FULL, NOW, RELEASED, attempt, drain, fail, key, pool_of, queue_of
-from testkit.waits import failed
+from testkit.queueing.queue_keys import FULL, NOW, RELEASED, attempt, drain, fail, key, pool_of, queue_of
+from testkit.queueing.waits import failed
 
 
 def woken(first, outcome=FULL):

@@ -5,7 +5,7 @@ from berth_server.queue.events import ClusterEvent, QueueingHint
 from berth_server.queue.key import QueueKey
 from berth_server.queue.unschedulable import KeyClass, UnschedulablePool
 from berth_server.queue.wait import NOT_TRIED
-from testkit.queue_keys import FOREIGN, HINTS, NOW, RELEASED, event, key
+from testkit.queueing.queue_keys import FOREIGN, HINTS, NOW, RELEASED, event, key
 
 ADDED = event(ChangeKind.TARGET_ADDED, "ns/js")
 ALIKE = ("cpu", 1)

@@ -8,11 +8,11 @@ import berth
 from berth.testing import Cluster
 from berth.v1.resources_pb2 import RESERVATION_STATE_PRE_BINDING, CandidateRef
 from berth_server.placement.binding.pre_bind import TIMEOUT_SECONDS
-from testkit.group_objects import member_pod, pod_group, stage
+from testkit.groups.group_objects import member_pod, pod_group, stage
+from testkit.objects.volumes import SELECTED_NODE, complete, mounts, waiting_claim
 from testkit.pods import class_json, node_json, node_of, pod_json
 from testkit.rpc.remote_driver import CHANNELS, drive, driver_on, nothing_open
 from testkit.rpc.served_harness import connected
-from testkit.volumes import SELECTED_NODE, complete, mounts, waiting_claim
 
 CLUSTER = node_json(cpu="4"), class_json(), *map(waiting_claim, "abc")
 GANG = pod_group(), *(member_pod(name, volumes=mounts(name)) for name in "ab")

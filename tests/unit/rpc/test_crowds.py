@@ -9,7 +9,7 @@ import pytest
 from berth.v1.placement_service_pb2 import FilterRequest
 from berth_server.config.addresses import TcpAddress
 from berth_server.rpc import server as rpc_server
-from testkit.crowds import begun_call, connected, continued_call, greeting, many_files
+from testkit.rpc.crowds import begun_call, connected, continued_call, greeting, many_files
 from testkit.rpc.rig import Rig, serving
 
 IDLE, SLOW = 1500, 100

@@ -25,9 +25,9 @@ from berth_server.rpc.placement_servicer import PlacementServicer
 from berth_server.rpc.read_throttle import ReadThrottle
 from berth_server.rpc.server import MAX_REQUEST_BYTES
 from berth_server.state.fork import Fork
-from testkit.group_objects import stage
-from testkit.largest_reads import HOST, ZONE, claim, dry_runs, gang_member, largest_reads, plain_pod, stateful_set
+from testkit.groups.group_objects import stage
 from testkit.pods import node_json
+from testkit.rpc.largest_reads import HOST, ZONE, claim, dry_runs, gang_member, largest_reads, plain_pod, stateful_set
 
 CONTEXT = SimpleNamespace(time_remaining=lambda: None, peer=lambda: "unix:")
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"

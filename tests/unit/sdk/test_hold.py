@@ -18,7 +18,7 @@ from berth.v1.placement_service_pb2 import Failure, RenewReservationsResponse
 from berth_server.api.ports import ThrottledError
 from berth_server.kube.memory.store import EmbeddedStore
 from testkit.cluster.berth import until
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import pod_json
 
 pytestmark = pytest.mark.parametrize("method", ["hold", "hold_group"])

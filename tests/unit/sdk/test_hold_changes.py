@@ -9,7 +9,7 @@ import berth
 from berth.client import holding
 from berth.testing import Cluster
 from testkit.cluster.berth import until
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import pod_json
 
 MINE = {"labels": {"berth.dev/placed-by": "me"}}

@@ -9,7 +9,7 @@ from berth.testing import Cluster
 from berth_server.api.ports import FencedError
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.placement.callers.losses import Losses
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import pod_json
 
 

@@ -7,7 +7,7 @@ import pytest
 from berth_server.api.ports import ObjectRef
 from berth_server.auth.access import TOKEN_SECONDS
 from berth_server.objects.item import PLACED_BY
-from testkit.group_objects import member_pod
+from testkit.groups.group_objects import member_pod
 from testkit.hold_faults.cells import Cell, Row
 from testkit.hold_faults.faults import WAITING_SECONDS, Fault
 from testkit.hold_faults.lives import Life

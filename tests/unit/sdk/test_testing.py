@@ -13,8 +13,8 @@ import berth
 from berth.channel import DEFAULT_TARGET, SERVICE_CONFIG
 from berth.embedded import EmbeddedError
 from berth.testing import Cluster
-from testkit.group_objects import RACK, member_pod, pod_group
-from testkit.markdown import blocks
+from testkit.files.markdown import blocks
+from testkit.groups.group_objects import RACK, member_pod, pod_group
 from testkit.paths import QUICKSTART, ROOT
 
 RUN = {"kind": "Run", "metadata": {"name": "a"}, "spec": {"runtime": "py"}}

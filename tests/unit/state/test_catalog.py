@@ -10,7 +10,7 @@ from berth_server.state.row_counts import MAX_CACHED
 from berth_server.state.targets import Target, Targets
 from testkit.builders import selector
 from testkit.pods import node_json, pod_json
-from testkit.preemption import World
+from testkit.victims.preemption import World
 
 
 def repelling(chosen, namespaces, namespace_selector=NOTHING):

@@ -6,7 +6,7 @@ from berth_server.framework.classes import ClassCache
 from berth_server.framework.cycle import Cycle
 from berth_server.state.pool import MAX_IMAGE_FACETS
 from testkit.pods import POD_PROFILE, node_json, pod_json
-from testkit.preemption import World
+from testkit.victims.preemption import World
 
 
 def report(world, name, image, mebibytes):

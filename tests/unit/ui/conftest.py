@@ -9,8 +9,8 @@ import aiohttp
 import pytest
 from yarl import URL
 
-from berth.cli.session import Session
-from berth.cli.settings import Settings
+from berth.cli.connection.session import Session
+from berth.cli.connection.settings import Settings
 from berth.offline import OfflineClient
 from berth.ui import server
 from berth.ui.source import Source

@@ -2,9 +2,9 @@
 
 import pytest
 
-from testkit.declared_gangs import COSCHEDULING, LABEL
+from testkit.calls.replays import dump_of
+from testkit.groups.declared_gangs import COSCHEDULING, LABEL
 from testkit.pods import node_json, pod_json, stage
-from testkit.replays import dump_of
 
 
 @pytest.mark.parametrize(

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from berth.cli.lines import Count, Line, bullets, indented
-from berth.cli.session import Session
-from berth.cli.settings import Settings
+from berth.cli.connection.session import Session
+from berth.cli.connection.settings import Settings
+from berth.cli.output.lines import Count, Line, bullets, indented
 from berth.ui import cluster_map, labels
 from berth.ui.cluster_map import Domain, Inventory, Tile, map_of
 from berth.ui.outline import Block, outline

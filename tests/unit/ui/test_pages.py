@@ -15,7 +15,7 @@ from berth import listing
 from berth.errors import BerthError
 from berth.items import pod, pod_group
 from berth.ui.pages.what_if import link
-from testkit.manifests import node_manifest
+from testkit.objects.manifests import node_manifest
 from testkit.paths import ROOT
 from testkit.ui import racks
 

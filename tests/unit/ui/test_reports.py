@@ -1,9 +1,9 @@
 """The pages quote other programs as text."""
 
 from testkit.cli import Cluster
+from testkit.explaining.reports import Said, event_json
 from testkit.explaining.waiting_pods import MEMBER_P, MEMBER_Q
 from testkit.pods import node_json
-from testkit.reports import Said, event_json
 
 
 async def test_every_answer_shows_a_report_without_its_markup(serve, tmp_path):

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from berth.workload import normalise, write
-from testkit.workload_corpus import NOT_JUDGED, CorpusCase, all_cases, cases, causes_of, look_up, replay
+from testkit.workload.workload_corpus import NOT_JUDGED, CorpusCase, all_cases, cases, causes_of, look_up, replay
 
 GROUPS = ("Workload", "PodGroup", "CompositePodGroup")
 JUDGED = [case for case in cases() if case.data["id"] not in NOT_JUDGED]

@@ -5,15 +5,15 @@ from dataclasses import fields, replace
 import pytest
 
 from berth.workload import DOCUMENTED, RELEASES, SERVER, Rules, rules_of
-from testkit.generators.rule_sets import FILE, MORE, WHY, differences, generate, moved, on_newest
-from testkit.workload_corpus import NOT_JUDGED, cases, replay
+from testkit.workload.workload_corpus import NOT_JUDGED, cases, replay
+from tools.generators.rule_sets import FILE, MORE, WHY, differences, generate, moved, on_newest
 
 SWITCHES = [field.name for field in fields(Rules)]
 
 
 @pytest.mark.costly
 def test_the_list_of_differences_is_up_to_date() -> None:
-    """After changing the rules, run `python -m testkit.generators.rule_sets` and review the diff."""
+    """After changing the rules, run `python -m tools.generators.rule_sets` and review the diff."""
     assert FILE.read_text(encoding="utf-8") == generate()
 
 

@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from berth.workload import normalise, write
-from testkit.workload_corpus import FOLDERS
+from testkit.workload.workload_corpus import FOLDERS
 
 ROOT = Path(__file__).parents[3]
 GUIDE = ROOT / "docs" / "tasks" / "workload-guide.md"

@@ -4,8 +4,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from berth import listing
-from berth.cli import columns
 from berth.cli.failures import skip_if_unavailable
+from berth.cli.get import columns
 from berth.ui.cluster_map import Inventory, Map, map_of
 from berth.ui.labels import node_labels
 from berth.ui.pages.page import Page, Query, first

@@ -7,9 +7,11 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from berth import listing
-from berth.cli import columns, group_text, groups
-from berth.cli.explanation import explain_subject
 from berth.cli.failures import is_not_watched, skip_if_unavailable
+from berth.cli.get import columns
+from berth.cli.place import groups
+from berth.cli.why.explanation import explain_subject
+from berth.cli.wording import group_text
 from berth.errors import InvalidArgumentError
 from berth.ui.cluster_map import Inventory, Map, map_of
 from berth.ui.labels import node_labels

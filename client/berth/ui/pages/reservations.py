@@ -3,7 +3,7 @@
 from typing import Final
 
 from berth import listing
-from berth.cli import columns
+from berth.cli.get import columns
 from berth.ui.pages.page import Page, Query, first
 from berth.ui.source import Source
 

@@ -10,10 +10,11 @@ from typing import Final, NamedTuple
 from zlib import crc32
 
 from berth import listing
-from berth.cli import columns, pending_text
-from berth.cli.explanation import preview_for_cause
-from berth.cli.explanation_parts import preview_lines
 from berth.cli.failures import skip_if_unavailable
+from berth.cli.get import columns
+from berth.cli.why import pending_text
+from berth.cli.why.explanation import preview_for_cause
+from berth.cli.why.explanation_parts import preview_lines
 from berth.ui.outline import Block, outline
 from berth.ui.pages.page import Page, Query, first
 from berth.ui.source import Reading, Source

@@ -15,11 +15,11 @@ from typing import Any, Final
 import click
 
 from berth import application
-from berth.cli import candidate_specs
-from berth.cli.candidate_specs import CandidateSpec
+from berth.cli.arguments.inputs import default_kinds
 from berth.cli.failures import CliError, skip_if_unavailable
-from berth.cli.inputs import default_kinds
-from berth.cli.scenario import Scenario
+from berth.cli.simulate import candidate_specs
+from berth.cli.simulate.candidate_specs import CandidateSpec
+from berth.cli.simulate.scenario import Scenario
 from berth.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from berth.ui.outline import outline
 from berth.ui.pages.page import Page, Query

@@ -7,8 +7,8 @@ items would go, and which Nodes would be drained or added.
 from collections import Counter
 from typing import Final, NamedTuple
 
-from berth.cli.simulation_report import SimulationReport
-from berth.cli.simulation_sums import is_runs
+from berth.cli.simulate.simulation_report import SimulationReport
+from berth.cli.simulate.simulation_sums import is_runs
 from berth.ui.cluster_map import Domain, Map, Tile, map_of
 from berth.ui.pages.cluster import inventory_of
 from berth.ui.source import Source

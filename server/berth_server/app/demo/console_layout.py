@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from berth.cli.table import GAP, Table, abridged_list, cut
+from berth.cli.output.table import GAP, Table, abridged_list, cut
 from berth_server.api.results import ItemSummary
 
 WIDTH: Final = 110

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from berth.channel import DEFAULT_TARGET
-from berth.cli.table import Table, abridged_list, cut
+from berth.cli.output.table import Table, abridged_list, cut
 from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, PendingCause
 from berth_server.api.ports import Inspection
 from berth_server.app.demo.commands import grpcurl_call, shell_command_for, target_of

@@ -19,7 +19,7 @@ from berth_server.groups.model.tree import Composite, Leaf
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 from testkit.builders import Json, candidate, item, state_of
-from testkit.group_objects import FOLLOWED, RACK, composite, pod_group
+from testkit.groups.group_objects import FOLLOWED, RACK, composite, pod_group
 
 KINDS = Kinds([], FOLLOWED)
 

@@ -13,7 +13,7 @@ from berth_server.objects.declarations import VOLCANO
 from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS
 from berth_server.objects.group import Group
 from testkit.builders import see, state_of
-from testkit.gang_values import (
+from testkit.groups.gang_values import (
     OWN_LABEL,
     controller,
     declares,

@@ -14,7 +14,7 @@ from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS
 from berth_server.objects.gang_owners import WorkloadStart
 from berth_server.objects.group import Group
 from berth_server.objects.related import FORBIDDEN, NOT_SERVED
-from testkit.gang_values import OWN_LABEL, controller, declares, job_progress, membership, related
+from testkit.groups.gang_values import OWN_LABEL, controller, declares, job_progress, membership, related
 
 VOLCANO_KIND = FOREIGN_GROUPS[VOLCANO].kind
 RESOURCE = FOREIGN_GROUPS[VOLCANO].api.resource

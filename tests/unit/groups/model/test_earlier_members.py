@@ -15,7 +15,7 @@ from berth_server.objects.item import Stage
 from berth_server.objects.related import FORBIDDEN, ParentRef
 from berth_server.objects.timestamps import format_time, instant
 from testkit.builders import state_of
-from testkit.gang_values import declares, gang_group, gang_pod, job_progress, membership, related, related_job
+from testkit.groups.gang_values import declares, gang_group, gang_pod, job_progress, membership, related, related_job
 
 
 def done(name, owner="", **fields):

@@ -10,7 +10,7 @@ from berth_server.groups.model.objects import CompositePodGroup, PodGroup, follo
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
 from testkit.builders import NOW, Json
-from testkit.group_objects import FOLLOWED, RACK, composite, pod_group
+from testkit.groups.group_objects import FOLLOWED, RACK, composite, pod_group
 
 KINDS = Kinds([], FOLLOWED)
 

@@ -10,7 +10,7 @@ from berth_server.groups.model.runs import by_founder, runs_of
 from berth_server.objects.clock import SECOND
 from berth_server.objects.gang_owners import WorkloadStart
 from testkit.builders import state_of
-from testkit.gang_values import controller, declares, job_progress, membership, related, related_job
+from testkit.groups.gang_values import controller, declares, job_progress, membership, related, related_job
 
 
 def pods(owner, count=1, *, minimum=4, task="", **fields):

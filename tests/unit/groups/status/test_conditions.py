@@ -13,7 +13,7 @@ from berth_server.groups.status.conditions import (
 from berth_server.groups.status.failures import GroupFailure
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from testkit.builders import Json, runtime_pod
-from testkit.group_objects import composite, member_run, pod_group, stage
+from testkit.groups.group_objects import composite, member_run, pod_group, stage
 
 LEAF, TREE = INITIALLY_SCHEDULED[POD_GROUP], INITIALLY_SCHEDULED[COMPOSITE_POD_GROUP]
 POD = runtime_pod("p1")

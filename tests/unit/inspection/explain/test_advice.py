@@ -4,12 +4,12 @@ import pytest
 
 from testkit.explaining.asking import why
 from testkit.explaining.controllers import APP, owned_by_name, revision, stateful_set
+from testkit.explaining.remedies import REQUIRED
+from testkit.explaining.troubles import with_metadata
 from testkit.explaining.waiting_pods import APART, ZONE, tainted
-from testkit.group_objects import pod_group
+from testkit.groups.group_objects import pod_group
+from testkit.objects.volumes import HOSTNAME, STATIC, free_volume, mounts, waiting_claim
 from testkit.pods import claim_json, class_json, node_json, pod_json, storage_json
-from testkit.remedies import REQUIRED
-from testkit.troubles import with_metadata
-from testkit.volumes import HOSTNAME, STATIC, free_volume, mounts, waiting_claim
 
 OS = "kubernetes.io/os"
 POOL = "karpenter.sh/nodepool"

@@ -8,10 +8,10 @@ from berth_server.inspection.remedies import search
 from testkit.explaining.asking import why
 from testkit.explaining.controllers import revision, stateful_set
 from testkit.explaining.waiting_pods import APART, ZONE, tainted
+from testkit.objects.volumes import HOSTNAME, free_volume, mounts
 from testkit.plugins.samples import BAD, failing
 from testkit.plugins.staging import stage
 from testkit.pods import claim_json, node_json, pod_json
-from testkit.volumes import HOSTNAME, free_volume, mounts
 
 
 def with_spec(thing, **fields):

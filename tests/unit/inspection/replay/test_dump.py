@@ -17,10 +17,10 @@ from berth_server.objects import steps
 from berth_server.objects.faults import InvalidSpec
 from berth_server.state.journal import Journal
 from testkit.builders import ago, run, runtime_pod
-from testkit.group_objects import member_run, pod_group, stage
+from testkit.calls.replays import check_replay, dump_of
+from testkit.groups.group_objects import member_run, pod_group, stage
 from testkit.harness import Harness
 from testkit.pods import node_json, pod_json
-from testkit.replays import check_replay, dump_of
 
 
 @pytest.mark.parametrize(

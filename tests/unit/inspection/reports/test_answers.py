@@ -8,9 +8,7 @@ from berth_server.objects.advice import RemedyKind
 from testkit.builders import ago
 from testkit.explaining.asking import explained, inspector_of
 from testkit.explaining.controllers import owned, thing
-from testkit.explaining.waiting_pods import CREATING, GATED, LARGE, NO_QUOTA
-from testkit.pods import node_json, pod_json
-from testkit.reports import (
+from testkit.explaining.reports import (
     AT_MAXIMUM,
     ATTACHED_ELSEWHERE,
     NO_ADDRESS,
@@ -26,8 +24,10 @@ from testkit.reports import (
     waiting,
     workload_json,
 )
-from testkit.troubles import with_metadata
-from testkit.volumes import mounts, waiting_claim
+from testkit.explaining.troubles import with_metadata
+from testkit.explaining.waiting_pods import CREATING, GATED, LARGE, NO_QUOTA
+from testkit.objects.volumes import mounts, waiting_claim
+from testkit.pods import node_json, pod_json
 
 NO_MAP = NO_SECRET._replace(message='MountVolume.SetUp failed for volume "conf" : configmap "conf" not found')
 PULLING = Said("kubelet", "Pulling", 'Pulling image "main:1"', "Normal")

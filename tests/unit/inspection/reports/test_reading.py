@@ -17,10 +17,10 @@ from berth_server.objects.reports import CORE_EVENTS
 from testkit.explaining.asking import explained, inspector_of
 from testkit.explaining.controllers import SET, replica, thing
 from testkit.explaining.failing_pods import CRASHING, LOST, running
+from testkit.explaining.reports import NOMINATED, UNKNOWN, event_json, workload_json
 from testkit.explaining.waiting_pods import CREATING, GATED, NO_QUOTA
 from testkit.fakes.rights import Granting
 from testkit.pods import named, node_json, pod_json
-from testkit.reports import NOMINATED, UNKNOWN, event_json, workload_json
 
 HELD = GATED, workload_json(GATED, NO_QUOTA), event_json(GATED, UNKNOWN)
 EVENTS, WORKLOADS = Right("list", "events", "ns", ""), Right("list", "workloads", "ns", "kueue.x-k8s.io")

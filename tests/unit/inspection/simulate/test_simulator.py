@@ -17,13 +17,13 @@ from berth_server.objects.steps import STEP_SECONDS
 from berth_server.rpc.codec.simulation import simulate_request
 from berth_server.state.fork import Fork
 from testkit.builders import Json, run, runtime_pod
+from testkit.calls.simulating import placements, simulate
 from testkit.fakes.clock import no_pause
 from testkit.forecasting.mixed_cluster import CLUSTER, NEW_GANG, P1, WAITING_GANG
-from testkit.group_objects import member_pod, pod_group, stage
+from testkit.groups.group_objects import member_pod, pod_group, stage
 from testkit.harness import Harness
 from testkit.pods import node_json, pod_json
 from testkit.sampling import sampled
-from testkit.simulating import placements, simulate
 
 ROOMY = runtime_pod("p1", capacity={"runs": 50})
 RUNS, PODS = whatif.step(run("new"), "max"), whatif.step(pod_json("new"), "max")

@@ -9,11 +9,11 @@ from berth_server.kinds.pod.devices import v1beta1
 from berth_server.kinds.pod.model import objects, volume_objects
 from berth_server.objects.changes import ChangeKind
 from testkit.builders import metadata
-from testkit.devices import allocated, device_claim, device_class, device_slice, results_of, uses
-from testkit.generators import feature_gates
-from testkit.generators.scheduler_rules import PAGE, SCHEMAS, page, rules
+from testkit.objects.devices import allocated, device_claim, device_class, device_slice, results_of, uses
 from testkit.pods import POD_PROFILE, claim_json, node_json, pod_json
 from testkit.property.pod_service import PodService
+from tools.generators import feature_gates
+from tools.generators.scheduler_rules import PAGE, SCHEMAS, page, rules
 
 PLUGINS = rules("plugins")
 NODE = node_json(labels={"topology.kubernetes.io/zone": "a"})

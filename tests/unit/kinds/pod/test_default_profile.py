@@ -27,7 +27,7 @@ from berth_server.kinds.pod.plugins.pod_topology_spread import PodTopologySpread
 from berth_server.objects.item import Stage
 from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.state.trial import Trial
-from testkit.decoded import decoded_pod, node, pod, reasons, state_of
+from testkit.objects.decoded import decoded_pod, node, pod, reasons, state_of
 from testkit.property.group_worlds import PODS
 
 ZONE = "topology.kubernetes.io/zone"

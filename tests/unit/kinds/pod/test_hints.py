@@ -8,10 +8,10 @@ import pytest
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kube.memory.mergepatch import merge_patch
 from testkit.builders import Json, ago
-from testkit.devices import allocated, device_claim, device_class, device_slice, from_template, selectors, uses
 from testkit.harness import Harness
+from testkit.objects.devices import allocated, device_claim, device_class, device_slice, from_template, selectors, uses
+from testkit.objects.volumes import STATIC, capacity_report, complete, free_volume, reporting_driver, waiting_claim
 from testkit.pods import claim_json, class_json, named, node_json, node_of, pod_json, stage
-from testkit.volumes import STATIC, capacity_report, complete, free_volume, reporting_driver, waiting_claim
 
 HOST: Final = "kubernetes.io/hostname"
 DB: Final = {"labelSelector": {"matchLabels": {"app": "db"}}, "topologyKey": HOST}

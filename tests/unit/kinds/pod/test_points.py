@@ -2,8 +2,8 @@
 
 import pytest
 
+from testkit.objects.volumes import HOSTNAME, mounts
 from testkit.pods import condition_of, node_json, node_of, pod_json, stage
-from testkit.volumes import HOSTNAME, mounts
 
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 

@@ -12,11 +12,11 @@ from berth_server.config.queue import QueueConfig
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.objects.followed import Absence
 from testkit.builders import metadata
+from testkit.calls.replays import check_replay, dump_of
 from testkit.cli import Cluster, berth
-from testkit.group_objects import member_pod, pod_group, stage
+from testkit.groups.group_objects import member_pod, pod_group, stage
 from testkit.pods import condition_of, named, node_json, node_of, pod_json
 from testkit.property.scheduler_configs import config_of, scheduler_config
-from testkit.replays import check_replay, dump_of
 
 GPU = "example.com/gpu"
 PACKING = {"scoringStrategy": {"type": "MostAllocated", "resources": [{"name": GPU, "weight": 5}]}}

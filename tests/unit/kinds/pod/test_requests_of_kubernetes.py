@@ -14,7 +14,7 @@ from berth_server.kinds.pod.model.pod_item import item_of
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.simulation.admission.quotas import charges
-from testkit.decoded import decoded_pod
+from testkit.objects.decoded import decoded_pod
 from testkit.oracle.pods import requests as oracle
 
 TABLE = Path(__file__).parents[3] / "golden" / "pod_requests" / "pods.jsonl.gz"

@@ -10,7 +10,7 @@ from berth_server.kinds.pod.model.objects import Pod, PodSpec, PodStatus
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.spec import PodNeeds
 from berth_server.kinds.pod.model.spec_cache import parse_pod
-from testkit.decoded import decoded_pod
+from testkit.objects.decoded import decoded_pod
 
 
 def parsed(spec: dict[str, Any], **metadata: Any) -> PodNeeds:

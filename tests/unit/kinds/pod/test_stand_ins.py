@@ -6,10 +6,10 @@ from copy import deepcopy
 import pytest
 
 from berth_server.api.ports import NotFoundError
-from testkit import group_objects
 from testkit.builders import run, runtime_pod
-from testkit.devices import allocated, device_claim, device_class, device_slice, taint_rule, uses
+from testkit.groups import group_objects
 from testkit.harness import Harness
+from testkit.objects.devices import allocated, device_claim, device_class, device_slice, taint_rule, uses
 from testkit.pods import condition_of, node_json, node_of, pod_json
 
 RESULT = ("status", "allocation", "devices", "results", 0)

@@ -6,9 +6,9 @@ import json
 import pytest
 
 from testkit.builders import metadata
+from testkit.calls.replays import check_replay, dump_of
 from testkit.cli import Cluster, berth
 from testkit.pods import node_json, node_of, pod_json, stage
-from testkit.replays import check_replay, dump_of
 
 RUNNING = {"running": {"startedAt": "2026-01-01T00:00:00Z"}}
 

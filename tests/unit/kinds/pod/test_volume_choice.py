@@ -10,9 +10,8 @@ from berth_server.inspection.replay.encoding import Encoder, decode
 from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.state.cluster import ClusterState
 from testkit.cli import berth
-from testkit.decoded import cycle_of, reasons
-from testkit.pods import class_json, node_json, pod_json, stage, storage_json
-from testkit.volumes import (
+from testkit.objects.decoded import cycle_of, reasons
+from testkit.objects.volumes import (
     HOSTNAME,
     SELECTED_NODE,
     STATIC,
@@ -23,6 +22,7 @@ from testkit.volumes import (
     reporting_driver,
     waiting_claim,
 )
+from testkit.pods import class_json, node_json, pod_json, stage, storage_json
 
 NODES = ["n1", "n2", "n3"]
 LOCAL, DYNAMIC = class_json(provisioner=STATIC), [class_json(), reporting_driver()]

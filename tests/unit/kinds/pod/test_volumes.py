@@ -19,7 +19,7 @@ from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.objects.followed import Absence
 from testkit.builders import metadata
 from testkit.cli import berth
-from testkit.decoded import reasons, state_of, uses
+from testkit.objects.decoded import reasons, state_of, uses
 from testkit.pods import claim_json, class_json, condition_of, node_json, node_of, pod_json, stage, storage_json
 
 VECTORS = sorted((Path(__file__).parents[3] / "vectors" / "claims").glob("volume-*.json"))

@@ -10,7 +10,7 @@ from berth_server.kube.memory import bundles
 from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifests import load_cluster
-from testkit.loading import SERVER_SCHEME, whole
+from testkit.files.loading import SERVER_SCHEME, whole
 
 
 def thing(name, kind="", **metadata):

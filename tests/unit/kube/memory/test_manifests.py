@@ -13,7 +13,7 @@ import pytest
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
 from testkit.builders import SCHEME
-from testkit.loading import whole
+from testkit.files.loading import whole
 
 NOW = datetime(2030, 6, 1, tzinfo=UTC)
 NEW_YEAR = datetime(2026, 1, 1, tzinfo=UTC)

@@ -15,8 +15,8 @@ from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.memory.split import split
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.memory.verbatim import Verbatim
-from testkit import large_dump
-from testkit.loading import SERVER_SCHEME
+from testkit.files import large_dump
+from testkit.files.loading import SERVER_SCHEME
 from testkit.paths import QUICKSTART
 
 OBJECTS = [

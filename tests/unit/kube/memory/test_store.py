@@ -11,8 +11,8 @@ from berth_server.kinds.run.objects import Run
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.decode import version_of
 from testkit.builders import SCHEME
+from testkit.calls.listing import listed
 from testkit.contracts.store import StoreContract, Subject, following, ref_of, told, version
-from testkit.listing import listed
 
 HISTORY = 8
 NEW_YEAR = datetime(2026, 1, 1, tzinfo=UTC)

@@ -24,7 +24,7 @@ from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.item import Item
 from berth_server.state.reservation_records import State
 from testkit.builders import avoids, decoded, run, runtime_pod, term
-from testkit.errors import reason_of
+from testkit.calls.errors import reason_of
 from testkit.harness import Harness
 from testkit.invariants import Bounds, check_nothing_left, check_one, check_same
 from testkit.pods import node_json, pod_json, stage

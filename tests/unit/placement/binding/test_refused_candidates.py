@@ -6,13 +6,13 @@ from berth_server.api.ports import RefusedError
 from berth_server.api.requests import PlanRequest
 from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.placement.binding.refused_candidates import MEMORY_SECONDS
-from testkit import devices
-from testkit.devices import DRIVER, device_claim, device_class, device_slice, results_of, uses
-from testkit.group_objects import RACK, member_pod, pod_group
+from testkit.calls.replays import check_replay
+from testkit.groups.group_objects import RACK, member_pod, pod_group
+from testkit.objects import devices
+from testkit.objects.devices import DRIVER, device_claim, device_class, device_slice, results_of, uses
+from testkit.objects.volumes import CLAIM, SELECTED_NODE, mounts, waiting_claim
 from testkit.pods import class_json, named, node_json, node_of, pod_json
-from testkit.preempting import Preempting
-from testkit.replays import check_replay
-from testkit.volumes import CLAIM, SELECTED_NODE, mounts, waiting_claim
+from testkit.victims.preempting import Preempting
 
 NODES = [node_json(f"n{number}", cpu="4", labels={RACK: rack}) for number, rack in enumerate("abb", 1)]
 SLOW = {"bindingConditions": ["Ready"], "bindingFailureConditions": ["Failed"]}

@@ -9,13 +9,13 @@ from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedEr
 from berth_server.config.queue import QueueConfig
 from berth_server.placement.binding.retries import HOLD_SECONDS
 from testkit.builders import ago, metadata
-from testkit.devices import device_claim, device_class, device_slice, uses
-from testkit.group_objects import member_pod, pod_group
+from testkit.calls.replays import check_replay
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.invariants import check_nothing_left
+from testkit.objects.devices import device_claim, device_class, device_slice, uses
+from testkit.objects.volumes import HOSTNAME, complete, mounts, waiting_claim
 from testkit.pods import class_json, node_json, node_of, pod_json
-from testkit.preempting import Preempting
-from testkit.replays import check_replay
-from testkit.volumes import HOSTNAME, complete, mounts, waiting_claim
+from testkit.victims.preempting import Preempting
 
 FORBIDDEN = RefusedError("denied", code=403, reason="Forbidden")
 WEBHOOK = OutcomeUnknownError("failed calling webhook")

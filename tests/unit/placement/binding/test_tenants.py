@@ -12,7 +12,7 @@ from berth_server.kube.client.api_errors import write_failure
 from berth_server.placement.binding.brake_lines import PROBE_SECONDS
 from berth_server.placement.queueing.completeness import RELEASE_SECONDS
 from testkit.builders import run, runtime_pod
-from testkit.group_objects import member_pod, pod_group, stage
+from testkit.groups.group_objects import member_pod, pod_group, stage
 from testkit.pods import condition_of, named, node_json, node_of, pod_json
 
 NODES = [node_json(f"n{number}", cpu="1000", pods="1000") for number in range(3)]

@@ -14,11 +14,10 @@ from berth_server.objects.followed import Absence
 from berth_server.objects.timestamps import format_time, instant
 from berth_server.placement.binding.pre_bind import NOMINATE_SECONDS, TIMEOUT_SECONDS
 from berth_server.placement.preemption.search.result import NoPreemption
-from testkit import group_objects
-from testkit.group_objects import composite, member_pod, pod_group
-from testkit.pods import claim_json, class_json, condition_of, named, node_json, node_of, pod_json, storage_json
-from testkit.replays import check_replay
-from testkit.volumes import (
+from testkit.calls.replays import check_replay
+from testkit.groups import group_objects
+from testkit.groups.group_objects import composite, member_pod, pod_group
+from testkit.objects.volumes import (
     CLAIM,
     SELECTED_NODE,
     STATIC,
@@ -32,6 +31,7 @@ from testkit.volumes import (
     stored,
     waiting_claim,
 )
+from testkit.pods import claim_json, class_json, condition_of, named, node_json, node_of, pod_json, storage_json
 
 RACK = "example.com/rack"
 NODES = [node_json(f"n{number}", cpu="4", labels={RACK: rack}) for number, rack in enumerate("abb", 1)]

@@ -1,6 +1,6 @@
 import pytest
 
-from testkit.holders import (
+from testkit.calls.holders import (
     Gang,
     OnePod,
 )

@@ -7,9 +7,9 @@ from berth_server.api.requests import ExistingItem, PlanRequest, ReserveGroupReq
 from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.objects.item import PLACED_BY
 from testkit.builders import run, runtime_pod
-from testkit.group_objects import composite, member_pod, pod_group
+from testkit.groups.group_objects import composite, member_pod, pod_group
 from testkit.pods import named, node_json, node_of, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 
 def marked(thing):

@@ -3,8 +3,8 @@
 import pytest
 
 from berth_server.api.requests import Renewal, RenewBatchRequest
-from testkit.devices import device_claim, device_class, device_slice, taint_rule, uses
-from testkit.holders import ME, MINE, Gang, OnePod, add, avoiding, cause_of, error_of, hold_on, holding, successor
+from testkit.calls.holders import ME, MINE, Gang, OnePod, add, avoiding, cause_of, error_of, hold_on, holding, successor
+from testkit.objects.devices import device_claim, device_class, device_slice, taint_rule, uses
 from testkit.pods import node_json, pod_json
 
 

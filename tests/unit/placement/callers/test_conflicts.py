@@ -8,7 +8,7 @@ from berth_server.api.errors import Reason
 from berth_server.api.requests import RenewRequest
 from berth_server.config.reservations import ReservationsConfig
 from berth_server.kinds.pod.writes import RECORD_PREFIX
-from testkit.holders import (
+from testkit.calls.holders import (
     MINE,
     OnePod,
     add,
@@ -21,7 +21,7 @@ from testkit.holders import (
     successor,
 )
 from testkit.pods import node_json, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 
 def resized(h, name, cpu):

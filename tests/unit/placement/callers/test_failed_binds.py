@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.ports import ConflictError, FencedError, OutcomeUnknownError, RefusedError, ThrottledError
-from testkit.holders import (
+from testkit.calls.holders import (
     Gang,
     OnePod,
     assert_binds,

@@ -9,7 +9,7 @@ from berth_server.api.requests import (
     WaitRequest,
 )
 from berth_server.config.queue import QueueConfig
-from testkit.holders import (
+from testkit.calls.holders import (
     ME,
     MINE,
     assert_served,
@@ -21,7 +21,7 @@ from testkit.holders import (
     waiting,
 )
 from testkit.pods import named, node_json, node_of, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 
 @pytest.mark.parametrize(("priority", "want"), [(0, ""), (20, "n1")], ids=["a lower rival", "a higher rival"])

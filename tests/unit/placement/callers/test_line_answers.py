@@ -8,11 +8,11 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ReadOptions, ReleaseGroupRequest, ReserveGroupRequest, WaitRequest
 from berth_server.config.reservations import ReservationsConfig
 from berth_server.placement.context.reader import ANSWER_SECONDS
+from testkit.calls.holders import ME, MINE, Gang, OnePod, error_of, full, running, waiting
 from testkit.fakes.clock import rest
-from testkit.group_objects import composite, member_pod, pod_group
-from testkit.holders import ME, MINE, Gang, OnePod, error_of, full, running, waiting
+from testkit.groups.group_objects import composite, member_pod, pod_group
 from testkit.pods import named, node_json, node_of, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 
 async def started(*things):

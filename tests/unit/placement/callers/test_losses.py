@@ -7,9 +7,9 @@ from berth_server.api.group_results import BindGroupResult, MemberBound
 from berth_server.api.results import Failure
 from berth_server.placement.callers.losses import Losses
 from berth_server.state.reservation_records import End
-from testkit.holders import ME, Gang, holding
+from testkit.calls.holders import ME, Gang, holding
 from testkit.pods import named
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 
 @pytest.fixture

@@ -7,10 +7,10 @@ import pytest
 from berth_server.api.requests import MAX_HOLD
 from berth_server.kinds.pod.writes import RECORD_PREFIX
 from berth_server.placement.callers.inheritance import RETURN_SECONDS
-from testkit.devices import allocated, device_claim, device_class, device_slice, uses
-from testkit.holders import ME, MINE, Gang, OnePod, error_of, hold_on, holding, successor
+from testkit.calls.holders import ME, MINE, Gang, OnePod, error_of, hold_on, holding, successor
+from testkit.objects.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.pods import node_json, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 INHERITED = "id owner attempt_id created_at profile group term fingerprint devices evicted_priority".split()  # noqa: SIM905
 

@@ -14,8 +14,7 @@ from berth_server.api.requests import (
 from berth_server.placement.callers.loss_messages import LOSSES
 from berth_server.placement.cycle import validity
 from berth_server.state.reservation_records import End
-from testkit.group_objects import member_pod
-from testkit.holders import (
+from testkit.calls.holders import (
     ME,
     MINE,
     Gang,
@@ -30,8 +29,9 @@ from testkit.holders import (
     running,
     successor,
 )
+from testkit.groups.group_objects import member_pod
 from testkit.pods import budget_json, named, node_json, node_of, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 ENDS = {
     "not renewed": ("Expired", lambda h, _: h.advance(30)),

@@ -7,11 +7,11 @@ import pytest
 
 from berth_server.api.requests import Renewal, RenewBatchRequest, RenewRequest
 from berth_server.state.reservation_records import UNCHECKED
-from testkit.devices import device_claim, device_class, device_slice, taint_rule, uses
-from testkit.group_objects import pod_group
-from testkit.holders import ME, MINE, Gang, OnePod, add, avoiding, hold_on, holding
+from testkit.calls.holders import ME, MINE, Gang, OnePod, add, avoiding, hold_on, holding
+from testkit.groups.group_objects import pod_group
+from testkit.objects.devices import device_claim, device_class, device_slice, taint_rule, uses
+from testkit.objects.volumes import free_volume, mounts, waiting_claim
 from testkit.pods import class_json, node_json, pod_json
-from testkit.volumes import free_volume, mounts, waiting_claim
 
 
 async def beside_other_holds(caller, *things, spec=None):

@@ -11,9 +11,7 @@ from berth_server.api.requests import (
     ReleaseRequest,
     TransferRequest,
 )
-from testkit.devices import device_claim, device_class, device_slice, results_of, taint_rule, uses
-from testkit.group_objects import member_pod, pod_group
-from testkit.holders import (
+from testkit.calls.holders import (
     ME,
     MINE,
     OnePod,
@@ -26,8 +24,10 @@ from testkit.holders import (
     running,
     successor,
 )
+from testkit.groups.group_objects import member_pod, pod_group
+from testkit.objects.devices import device_claim, device_class, device_slice, results_of, taint_rule, uses
 from testkit.pods import named, node_json, node_of, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 
 def transfer(h, reservation_id, name="real", owner=ME):

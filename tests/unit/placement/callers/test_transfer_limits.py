@@ -5,10 +5,10 @@ import pytest
 from berth_server.api.errors import Reason
 from berth_server.api.requests import BindRequest, TransferRequest
 from berth_server.config.reservations import ReservationsConfig
-from testkit.devices import device_claim, device_class, device_slice, uses
-from testkit.holders import ME, MINE, OnePod, error_of, hold_on, holding
+from testkit.calls.holders import ME, MINE, OnePod, error_of, hold_on, holding
+from testkit.objects.devices import device_claim, device_class, device_slice, uses
 from testkit.pods import named, node_json, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 
 def transfer(h, reservation_id, name="real", **more):

@@ -8,12 +8,23 @@ from berth_server.api.errors import Reason
 from berth_server.api.requests import PlanRequest, ReadOptions, ReleaseRequest, ReserveGroupRequest, TransferRequest
 from berth_server.config.queue import QueueConfig
 from berth_server.placement.callers import new_claims
-from testkit.devices import claim_template, device_claim, device_class, device_slice, from_template
-from testkit.group_objects import member_pod, pod_group
-from testkit.holders import ME, MINE, OnePod, assert_binds, cause_of, error_of, hold_on, holding, successor, waiting
+from testkit.calls.holders import (
+    ME,
+    MINE,
+    OnePod,
+    assert_binds,
+    cause_of,
+    error_of,
+    hold_on,
+    holding,
+    successor,
+    waiting,
+)
+from testkit.groups.group_objects import member_pod, pod_group
+from testkit.objects.devices import claim_template, device_claim, device_class, device_slice, from_template
+from testkit.objects.volumes import waiting_claim
 from testkit.pods import class_json, named, node_json, pod_json
-from testkit.preempting import Preempting
-from testkit.volumes import waiting_claim
+from testkit.victims.preempting import Preempting
 
 PATIENT = {"priority": 5, "preemptionPolicy": "Never"}
 

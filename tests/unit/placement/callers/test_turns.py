@@ -10,9 +10,9 @@ from berth_server.config.queue import QueueConfig
 from berth_server.objects.conditions import NO_CALLER
 from berth_server.placement.callers.inheritance import RETURN_SECONDS
 from berth_server.state.holds import RETRY_HOLD
-from testkit.holders import ME, MINE, OnePod, assert_served, error_of, full, holding, successor, waiting
+from testkit.calls.holders import ME, MINE, OnePod, assert_served, error_of, full, holding, successor, waiting
 from testkit.pods import named, node_json, node_of, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 
 async def broken(h):

@@ -11,11 +11,11 @@ from berth_server.objects.conditions import NO_CALLER
 from berth_server.objects.item import PLACED_BY
 from berth_server.placement.callers.inheritance import RETURN_SECONDS
 from testkit.builders import run, runtime_pod
-from testkit.group_objects import composite, member_pod, pod_group
+from testkit.calls.holders import ME, MINE, Gang, assert_served, full, running, successor, waiting
+from testkit.groups.group_objects import composite, member_pod, pod_group
 from testkit.harness import Harness
-from testkit.holders import ME, MINE, Gang, assert_served, full, running, successor, waiting
 from testkit.pods import named, node_json, node_of, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 LABEL = {PLACED_BY: "loader"}
 REJECTION = "0/1 nodes are available: 1 Insufficient cpu."

@@ -4,10 +4,10 @@ import pytest
 
 from berth_server.api.errors import Reason
 from berth_server.api.requests import BindGroupRequest, ReleaseGroupRequest, ReserveGroupRequest, WaitScope
-from testkit.group_objects import member_pod, pod_group
-from testkit.holders import ME, MINE, Gang, OnePod, error_of, full, running, waiting
+from testkit.calls.holders import ME, MINE, Gang, OnePod, error_of, full, running, waiting
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import named, node_json, node_of, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 
 @pytest.mark.parametrize(

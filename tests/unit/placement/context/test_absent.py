@@ -11,10 +11,10 @@ from berth_server.api.ports import Listing
 from berth_server.api.requests import BindGroupRequest, BindRequest, GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.objects.followed import Absence
 from testkit.builders import metadata, run, runtime_pod
-from testkit.group_objects import pod_group
-from testkit.group_objects import stage as stage_groups
+from testkit.calls.listing import listed
+from testkit.groups.group_objects import pod_group
+from testkit.groups.group_objects import stage as stage_groups
 from testkit.harness import Harness
-from testkit.listing import listed
 from testkit.pods import claim_json, condition_of, named, node_json, node_of, pod_json, stage
 
 CLAIMED = {"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]}

@@ -12,7 +12,7 @@ from berth_server.app.decision_log import log_decisions
 from berth_server.inspection.watch import watch
 from berth_server.placement.context import decision_ring
 from testkit.builders import run, runtime_pod
-from testkit.group_objects import member_run, pod_group, stage
+from testkit.groups.group_objects import member_run, pod_group, stage
 from testkit.harness import Harness
 
 

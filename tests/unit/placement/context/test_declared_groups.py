@@ -13,12 +13,20 @@ from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.followed import Absence
-from testkit.declared_gangs import COSCHEDULING, DISRUPTION_MODE, LABEL, MIN_COUNT, SOURCES, TOPOLOGY_KEY, VOLCANO
-from testkit.group_objects import RACK, pod_group
+from testkit.calls.replays import check_replay
 from testkit.groups.arrivals import add, all_with_metadata, placed, state_of
+from testkit.groups.declared_gangs import (
+    COSCHEDULING,
+    DISRUPTION_MODE,
+    LABEL,
+    MIN_COUNT,
+    SOURCES,
+    TOPOLOGY_KEY,
+    VOLCANO,
+)
+from testkit.groups.group_objects import RACK, pod_group
 from testkit.pods import SCHEDULING, named, node_json, pod_json
-from testkit.preempting import KINDS, Preempting
-from testkit.replays import check_replay
+from testkit.victims.preempting import KINDS, Preempting
 
 every_source = pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.name)
 

@@ -7,11 +7,11 @@ import pytest
 from berth_server.api.errors import Reason
 from berth_server.api.requests import ReadOptions
 from berth_server.placement.context import reader
-from testkit.errors import reason_of
+from testkit.calls.errors import reason_of
 from testkit.fakes.clock import rest
-from testkit.group_objects import pod_group, stage
 from testkit.groups.calls import reserve
-from testkit.members import KINDS
+from testkit.groups.group_objects import pod_group, stage
+from testkit.groups.members import KINDS
 from testkit.pods import node_json
 
 FRESH = ReadOptions(max_view_age=10)

@@ -8,12 +8,12 @@ import pytest
 from berth_server.api.group_results import GroupState
 from berth_server.placement.context import run_groups
 from testkit.builders import ago, metadata
-from testkit.declared_gangs import DISRUPTION_MODE, LABEL, TOPOLOGY_KEY, VOLCANO
-from testkit.gang_owners import job_json, joined, pods_of
-from testkit.group_objects import RACK, pod_group
+from testkit.calls.replays import check_replay
 from testkit.groups.arrivals import FIRST, SECOND, add, all_with_metadata, placed, start, state_of
+from testkit.groups.declared_gangs import DISRUPTION_MODE, LABEL, TOPOLOGY_KEY, VOLCANO
+from testkit.groups.gang_owners import job_json, joined, pods_of
+from testkit.groups.group_objects import RACK, pod_group
 from testkit.pods import node_json, pod_json
-from testkit.replays import check_replay
 
 RUNNING, SUCCEEDED, FAILED = ({"on": "full", "phase": phase} for phase in ("Running", "Succeeded", "Failed"))
 

@@ -3,9 +3,9 @@
 import pytest
 
 from testkit.builders import metadata
-from testkit.gang_owners import pods_of
+from testkit.groups.gang_owners import pods_of
 from testkit.pods import node_json, node_of
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 
 @pytest.mark.parametrize(

@@ -8,14 +8,14 @@ from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import BindGroupRequest, ReserveGroupRequest
 from berth_server.kube.memory.mergepatch import merge_patch
 from testkit.builders import ago, metadata
-from testkit.declared_gangs import LABEL, MIN_COUNT, TOPOLOGY_KEY, VOLCANO
-from testkit.gang_owners import job_json, joined, pods_of
-from testkit.group_objects import RACK, pod_group
-from testkit.holders import ME
-from testkit.members import Pods
+from testkit.calls.holders import ME
+from testkit.calls.replays import check_replay
+from testkit.groups.declared_gangs import LABEL, MIN_COUNT, TOPOLOGY_KEY, VOLCANO
+from testkit.groups.gang_owners import job_json, joined, pods_of
+from testkit.groups.group_objects import RACK, pod_group
+from testkit.groups.members import Pods
 from testkit.pods import named, node_json, pod_json
-from testkit.preempting import Preempting
-from testkit.replays import check_replay
+from testkit.victims.preempting import Preempting
 
 RUNNING, SUCCEEDED, FAILED = ({"on": "full", "phase": phase} for phase in ("Running", "Succeeded", "Failed"))
 GROUPS = {LABEL: [], VOLCANO: VOLCANO.groups("g", 4), None: [pod_group("g", 4)]}

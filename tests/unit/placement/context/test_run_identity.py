@@ -9,13 +9,13 @@ from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import BindGroupRequest, GroupRef, PlanGroupRequest, ReserveGroupRequest
 from berth_server.groups.model.run_names import uid_of
 from berth_server.placement.context import run_groups
-from testkit.declared_gangs import LABEL, VOLCANO
-from testkit.gang_owners import job_json, pods_of
-from testkit.group_objects import pod_group
+from testkit.calls.holders import ME, successor
+from testkit.calls.replays import check_replay
 from testkit.groups.arrivals import FIRST, SECOND, add, placed, start
-from testkit.holders import ME, successor
+from testkit.groups.declared_gangs import LABEL, VOLCANO
+from testkit.groups.gang_owners import job_json, pods_of
+from testkit.groups.group_objects import pod_group
 from testkit.pods import named, node_json, pod_json
-from testkit.replays import check_replay
 
 CALLERS = {"labels": {"berth.dev/placed-by": "me"}}
 

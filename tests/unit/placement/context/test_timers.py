@@ -14,7 +14,7 @@ from berth_server.placement.context.timers import Timers
 from testkit.builders import ago, run, runtime_pod
 from testkit.fakes.clock import FakeClock, rest
 from testkit.harness import Harness
-from testkit.waits import failed
+from testkit.queueing.waits import failed
 
 ONE = {"runs": 1}
 Look = Callable[[Harness], Awaitable[bool]]

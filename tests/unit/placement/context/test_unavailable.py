@@ -20,13 +20,13 @@ from berth_server.objects.followed import Absence
 from berth_server.placement.context.ingest import OPTIONAL_SECONDS, Ingest
 from berth_server.state.cluster import ClusterState
 from testkit.builders import NOW, metadata
-from testkit.declared_gangs import COSCHEDULING, DISRUPTION_MODE, VOLCANO
+from testkit.calls.replays import check_replay
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
+from testkit.groups.declared_gangs import COSCHEDULING, DISRUPTION_MODE, VOLCANO
 from testkit.harness import new_metrics
 from testkit.pods import SCHEDULING, claim_json, node_json, node_of, pod_json
-from testkit.preempting import KINDS, Preempting
-from testkit.replays import check_replay
+from testkit.victims.preempting import KINDS, Preempting
 
 OPTIONAL = [kind for kind, followed in KINDS.followed.items() if followed.optional]
 

@@ -8,7 +8,7 @@ from berth_server.config.reservations import ReservationsConfig
 from berth_server.driver.loop import OWNER
 from berth_server.placement.cycle.quota import TRUSTED
 from testkit.builders import run, runtime_pod
-from testkit.errors import error_of
+from testkit.calls.errors import error_of
 from testkit.harness import Harness
 
 GREEDY = "user:greedy"

@@ -6,7 +6,7 @@ from berth_server.api.errors import Reason
 from berth_server.api.requests import ReleaseRequest
 from berth_server.api.results import AlreadyReserved, Reserved, Unschedulable
 from testkit.builders import avoids, joins, run, runtime_pod, term
-from testkit.errors import error_of
+from testkit.calls.errors import error_of
 from testkit.harness import Harness
 from testkit.invariants import check_same
 

@@ -7,12 +7,12 @@ import pytest
 from berth_server.api.errors import Reason
 from berth_server.api.results import BindOutcome
 from testkit.builders import Json, avoids, joins, term
-from testkit.errors import reason_of
-from testkit.group_objects import RACK, composite, member_run, pod_group, room, stage
+from testkit.calls.errors import reason_of
 from testkit.groups.calls import bind, reserve
+from testkit.groups.group_objects import RACK, composite, member_run, pod_group, room, stage
+from testkit.groups.members import Members, Pods, Runs
 from testkit.groups.progress import after
 from testkit.harness import Harness
-from testkit.members import Members, Pods, Runs
 from testkit.pods import node_json
 
 JOB = {"job": "j"}

@@ -11,8 +11,8 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.outcome import Outcome
 from berth_server.queue.key import KeyState
 from berth_server.state.reservation_records import State
-from testkit.group_objects import gang, member_run, pod_group, room, scheduled, stage
 from testkit.groups.calls import GROUP
+from testkit.groups.group_objects import gang, member_run, pod_group, room, scheduled, stage
 from testkit.groups.progress import GROUP_KEY, queue_state
 
 

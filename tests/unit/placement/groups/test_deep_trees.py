@@ -2,8 +2,8 @@
 
 import pytest
 
-from testkit.group_objects import composite, member_pod, pod_group, stage
-from testkit.members import Pods
+from testkit.groups.group_objects import composite, member_pod, pod_group, stage
+from testkit.groups.members import Pods
 from testkit.pods import node_json
 
 

@@ -19,11 +19,11 @@ from berth_server.api.results import BindOutcome
 from berth_server.config.reservations import ReservationsConfig
 from berth_server.placement.binding.hold_binder import AT_ONCE
 from testkit.builders import run
-from testkit.errors import reason_of
-from testkit.group_objects import RACK, composite, gang, member_pod, member_run, pod_group, room, stage
+from testkit.calls.errors import reason_of
 from testkit.groups.calls import GROUP, ME, bind, reserve
+from testkit.groups.group_objects import RACK, composite, gang, member_pod, member_run, pod_group, room, stage
+from testkit.groups.members import KINDS, Members, Pods
 from testkit.harness import Harness
-from testkit.members import KINDS, Members, Pods
 from testkit.pods import node_json, pod_json
 
 Step = Callable[[Harness], Awaitable[object]]

@@ -14,11 +14,11 @@ from berth_server.rpc.codec.decode_groups import plan_group_request
 from berth_server.rpc.codec.responses import encoded
 from testkit.builders import Json
 from testkit.fakes.clock import no_pause
-from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
 from testkit.groups.calls import goes
+from testkit.groups.group_objects import RACK, composite, member_pod, pod_group, stage
+from testkit.groups.members import KINDS, Members
 from testkit.harness import Harness
 from testkit.invariants import canonical
-from testkit.members import KINDS, Members
 from testkit.pods import node_json, pod_json
 from testkit.soaks.fuzz import Fuzzer
 

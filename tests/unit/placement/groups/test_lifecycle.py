@@ -11,8 +11,8 @@ from berth_server.placement.queueing.completeness import RELEASE_SECONDS
 from berth_server.placement.queueing.tree_reports import REPORT_SECONDS
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
 from testkit.builders import NOW, ago
-from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
-from testkit.members import KINDS, Pods
+from testkit.groups.group_objects import RACK, composite, member_pod, pod_group, stage
+from testkit.groups.members import KINDS, Pods
 from testkit.pods import condition_of, node_json, pod_json
 
 kinds = pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.kind)

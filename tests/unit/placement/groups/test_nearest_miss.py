@@ -9,9 +9,9 @@ from berth_server.api.results import ReasonCount
 from berth_server.framework.contracts import Lack
 from berth_server.placement.cycle.nearest_miss import group_miss_text
 from testkit.builders import Json
-from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
 from testkit.groups.calls import asked
-from testkit.members import KINDS, Members
+from testkit.groups.group_objects import RACK, composite, member_pod, pod_group, stage
+from testkit.groups.members import KINDS, Members
 from testkit.pods import node_json
 
 

@@ -1,7 +1,7 @@
 """Groups of Runs in the queue: a tree waits as one entry, and is placed completely or not at all."""
 
 from testkit.builders import runtime_pod
-from testkit.group_objects import member_run, pod_group, stage
+from testkit.groups.group_objects import member_run, pod_group, stage
 
 
 async def test_a_gang_waits_and_then_starts_whole() -> None:

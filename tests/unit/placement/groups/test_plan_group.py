@@ -13,8 +13,8 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.steps import STEP_SECONDS, ShortSteps
 from testkit.builders import NOW, Json, node_for_runs, runtime_pod
 from testkit.fakes.clock import FakeClock
-from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
 from testkit.groups.calls import GROUP, asked, goes
+from testkit.groups.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
 from testkit.pods import node_json, unsubmitted_claim
 
 

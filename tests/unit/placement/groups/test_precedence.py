@@ -3,9 +3,19 @@
 import pytest
 
 from testkit.builders import Json
-from testkit.group_objects import RACK, composite, gang, member_pod, member_run, pod_group, room, scheduled, stage
+from testkit.groups.group_objects import (
+    RACK,
+    composite,
+    gang,
+    member_pod,
+    member_run,
+    pod_group,
+    room,
+    scheduled,
+    stage,
+)
+from testkit.groups.members import Pods
 from testkit.groups.progress import after
-from testkit.members import Pods
 from testkit.pods import node_json, pod_json
 
 NOMINATED = {"nominatedNodeName": "n1"}

@@ -5,7 +5,7 @@ import pytest
 from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
 from berth_server.queue.key import KeyState
 from testkit.builders import Json, run
-from testkit.group_objects import composite, gang, member_pod, member_run, pod_group, room, stage
+from testkit.groups.group_objects import composite, gang, member_pod, member_run, pod_group, room, stage
 from testkit.groups.progress import queue_state, reasons
 from testkit.pods import node_json
 

@@ -6,8 +6,8 @@ import pytest
 
 from berth_server.api.ports import RefusedError
 from testkit.builders import Json, ago, runtime_pod
-from testkit.group_objects import composite, member_run, pod_group, stage
-from testkit.members import KINDS, Members
+from testkit.groups.group_objects import composite, member_run, pod_group, stage
+from testkit.groups.members import KINDS, Members
 
 TREE = [composite("root", 1), pod_group(parent="root")]
 

@@ -11,11 +11,11 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.requests import BindGroupRequest, ReserveGroupRequest
 from berth_server.objects.steps import ShortSteps
 from testkit.builders import run
-from testkit.group_objects import RACK, gang, member_run, pod_group, room, stage
 from testkit.groups.calls import GROUP
+from testkit.groups.group_objects import RACK, gang, member_run, pod_group, room, stage
+from testkit.groups.members import Runs
 from testkit.harness import Harness
 from testkit.invariants import check_same
-from testkit.members import Runs
 from testkit.sampling import sampled
 
 SIZE = 4

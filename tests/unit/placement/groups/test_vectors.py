@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 import pytest
 
 from testkit.builders import Json
-from testkit.group_objects import RACK, composite, pod_group, stage
+from testkit.groups.group_objects import RACK, composite, pod_group, stage
+from testkit.groups.members import KINDS, Members
 from testkit.groups.progress import conditions, quiet
-from testkit.members import KINDS, Members
 
 ZONE = "example.com/zone"
 Place = tuple[str, int, dict[str, str]]

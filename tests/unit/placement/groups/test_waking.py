@@ -5,7 +5,7 @@ import pytest
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.pending import PendingQueue
 from testkit.builders import ago, node_for_runs, run, runtime_pod
-from testkit.group_objects import RACK, composite, gang, member_pod, pod_group, room, stage
+from testkit.groups.group_objects import RACK, composite, gang, member_pod, pod_group, room, stage
 from testkit.groups.progress import LEAF, after, conditions, reasons
 from testkit.harness import Harness
 from testkit.pods import condition_of, node_json, node_of, unsubmitted_claim

@@ -7,10 +7,10 @@ from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
 from testkit.builders import ago, run, runtime_pod
-from testkit.group_objects import composite, member_pod, member_run, pod_group
+from testkit.groups.group_objects import composite, member_pod, member_run, pod_group
 from testkit.pods import SCHEDULING, budget_json, named, node_json, node_of, pod_json
-from testkit.preempting import ALL, Preempting
 from testkit.victims.builders import full, gang, high
+from testkit.victims.preempting import ALL, Preempting
 
 
 async def test_a_pod_evicts_the_cheapest_victim_and_is_bound_when_it_has_gone():

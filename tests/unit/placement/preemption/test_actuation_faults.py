@@ -3,10 +3,10 @@
 import pytest
 
 from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import claim_json, node_json, node_of, pod_json, storage_json
-from testkit.preempting import ALL, GRACE_SECONDS, Preempting
 from testkit.victims.builders import full, gang, high
+from testkit.victims.preempting import ALL, GRACE_SECONDS, Preempting
 
 DENIED = RefusedError("denied by a webhook", code=403, reason="Forbidden")
 PREEMPTORS = pytest.mark.parametrize("preemptor", [[high("g0")], gang(size=1, minimum=1)], ids=["pod", "gang"])

@@ -19,10 +19,10 @@ from berth_server.placement.preemption.search.victim_rules import InFlight, Vict
 from berth_server.placement.preemption.search.victim_search import VictimSearch
 from berth_server.placement.preemption.search.work import FILTER_WORK, SEARCH_WORK
 from testkit.builders import ago, metadata
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import budget_json, node_json, pod_json
-from testkit.preemption import World
 from testkit.property.preemption_worlds import PRIORITY, CrowdedWorld, RandomWorld
+from testkit.victims.preemption import World
 
 WORLDS = json.loads(gzip.decompress((Path(__file__).parents[3] / "vectors/preemption.json.gz").read_bytes()))
 

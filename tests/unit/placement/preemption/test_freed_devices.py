@@ -6,10 +6,10 @@ import pytest
 
 from berth_server.placement.preemption import plan_fit
 from berth_server.placement.preemption.actuator import HOLD_SECONDS
-from testkit.devices import allocated, device_claim, device_class, device_slice, uses
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
+from testkit.objects.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.pods import node_json, node_of, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 
 def using(name, node, devices, priority):

@@ -3,9 +3,9 @@
 import pytest
 
 from berth_server.objects.writes import DeleteObject
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import node_json, node_of, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 
 @pytest.mark.parametrize("is_gang", [False, True], ids=["a Pod", "a gang"])

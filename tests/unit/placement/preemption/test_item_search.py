@@ -17,10 +17,10 @@ from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.slots import SlotTable
 from berth_server.placement.preemption.search.units import Units
 from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
-from testkit.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import budget_json, node_json, pod_json
-from testkit.preempting import ALL
-from testkit.preemption import World
+from testkit.victims.preempting import ALL
+from testkit.victims.preemption import World
 
 APPS = "abcdefgh"
 TERM = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "a"}}}

@@ -12,12 +12,12 @@ from berth_server.placement.cycle.rivals import HEAD_START_SECONDS, MAX_CYCLES, 
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.tainter import ADOPTION_SECONDS, LINGER_SECONDS
 from berth_server.placement.preemption.waits import RECHECK_SECONDS
-from testkit.devices import allocated, device_claim, device_class, device_slice, uses
-from testkit.group_objects import pod_group
+from testkit.groups.group_objects import pod_group
+from testkit.objects.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.pods import node_json, node_of, pod_json
-from testkit.preempting import GRACE_SECONDS, Preempting
 from testkit.victims.builders import owned
 from testkit.victims.other_schedulers import N1, N2, URGENT, lose_place, ours, rival, started, taints, theirs
+from testkit.victims.preempting import GRACE_SECONDS, Preempting
 
 SMALL = node_json("small", cpu="1")
 GANG = [

@@ -18,12 +18,12 @@ from berth_server.framework.kinds import Kinds
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.scheme import Scheme
 from berth_server.rpc.codec.history import decisions_responses
-from testkit.loading import whole
+from testkit.calls.replays import check_replay, dump_of
+from testkit.files.loading import whole
 from testkit.paths import QUICKSTART
 from testkit.pods import node_json, pod_json
-from testkit.preempting import KINDS, Preempting
-from testkit.replays import check_replay, dump_of
 from testkit.victims.builders import full, gang, high
+from testkit.victims.preempting import KINDS, Preempting
 
 
 def test_the_settings():

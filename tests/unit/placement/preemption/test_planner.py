@@ -10,10 +10,10 @@ from berth_server.placement.preemption.search.units import Units
 from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
 from berth_server.state.trial import Trial
 from testkit.builders import ago, run, runtime_pod
-from testkit.group_objects import member_pod, member_run, pod_group, stage
+from testkit.groups.group_objects import member_pod, member_run, pod_group, stage
 from testkit.pods import budget_json, node_json, pod_json
-from testkit.preempting import ALL, Preempting
 from testkit.victims.plans import HARD, JOB, outcome, plan
+from testkit.victims.preempting import ALL, Preempting
 
 LOW = pod_json("low", cpu="2", on="n1", labels={"app": "low"})
 HIGHER = [node_json("n2"), pod_json("higher", cpu="2", on="n2", priority=5)]

@@ -4,10 +4,10 @@ import pytest
 
 from berth_server.api.ports import RefusedError
 from berth_server.placement.preemption.resizes import RECHECK_SECONDS
-from testkit.group_objects import member_pod, pod_group
+from testkit.calls.replays import check_replay
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import budget_json, node_json, node_of, pod_json
-from testkit.preempting import ALL, Preempting
-from testkit.replays import check_replay
+from testkit.victims.preempting import ALL, Preempting
 
 NODE = node_json("n1", cpu="6")
 

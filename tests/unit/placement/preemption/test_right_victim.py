@@ -4,13 +4,13 @@ import pytest
 
 from berth_server.placement.preemption.actuator import HOLD_SECONDS
 from testkit.builders import ago
-from testkit.devices import allocated, device_claim, device_class, device_slice, uses
-from testkit.group_objects import stage
+from testkit.groups.group_objects import stage
+from testkit.objects.devices import allocated, device_claim, device_class, device_slice, uses
+from testkit.objects.volumes import free_volume, mounts
 from testkit.pods import budget_json, claim_json, node_json, node_of, pod_json, storage_json
-from testkit.preempting import Preempting
 from testkit.victims.builders import full, gang, high, owned
 from testkit.victims.plans import HARD, JOB, outcome, plan
-from testkit.volumes import free_volume, mounts
+from testkit.victims.preempting import Preempting
 
 DAY = 86_400
 NODES = [node_json("n1"), node_json("n2")]

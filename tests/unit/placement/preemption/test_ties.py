@@ -3,10 +3,10 @@
 import pytest
 
 from testkit.builders import ago
-from testkit.group_objects import composite, member_pod, pod_group
+from testkit.groups.group_objects import composite, member_pod, pod_group
 from testkit.pods import budget_json, node_json, pod_json
-from testkit.preempting import ALL, Preempting
-from testkit.preemption import World
+from testkit.victims.preempting import ALL, Preempting
+from testkit.victims.preemption import World
 
 YOUNG = {"status": {"startTime": ago(5)}}
 OLD = {"status": {"startTime": ago(500)}}

@@ -3,8 +3,8 @@
 import pytest
 
 from testkit.builders import run, runtime_pod
-from testkit.group_objects import pod_group, stage
-from testkit.members import KINDS
+from testkit.groups.group_objects import pod_group, stage
+from testkit.groups.members import KINDS
 from testkit.pods import pod_json
 
 TIMINGS = (0.0, 0.3, 0.9, 1.7, 5.0)

@@ -7,7 +7,7 @@ from berth_server.kinds.run.plugins.runtime_pod_availability import RuntimePodAv
 from berth_server.placement.recovery.sweep import Sweeper
 from berth_server.queue.key import KeyState
 from testkit.builders import run, runtime_pod
-from testkit.group_objects import member_run, pod_group, stage
+from testkit.groups.group_objects import member_run, pod_group, stage
 from testkit.harness import Harness
 
 SWEPT = "berth_queue_activations_total"

@@ -15,8 +15,8 @@ from berth_server.placement.standing.planner import StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS
 from berth_server.placement.standing.rules import PERIOD_SECONDS
 from testkit.builders import NOW, ago
-from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
-from testkit.holders import avoiding
+from testkit.calls.holders import avoiding
+from testkit.groups.group_objects import RACK, composite, member_pod, pod_group, stage
 from testkit.pods import node_json, pod_json
 
 ON = QueueConfig(reserve_after=30.0, give_up_after=100.0)

@@ -14,11 +14,11 @@ from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.placement.writes.rate import MESSAGES_A_SECOND
 from berth_server.state.trial import Trial
 from testkit.builders import Json, runtime_pod
-from testkit.group_objects import composite, member_pod, member_run, pod_group, stage
+from testkit.groups.group_objects import composite, member_pod, member_run, pod_group, stage
 from testkit.groups.progress import LEAF, conditions, quiet
 from testkit.harness import Harness
 from testkit.pods import node_json, pod_json
-from testkit.preempting import Preempting
+from testkit.victims.preempting import Preempting
 
 POD = runtime_pod("p1", capacity={"runs": 1})
 TOO_FEW = "scheduling policy's minimum threshold (2) cannot be satisfied: 1 scheduled, 1 unschedulable, 0 not-evaluated"

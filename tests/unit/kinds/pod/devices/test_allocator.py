@@ -8,8 +8,8 @@ import pytest
 from berth_server.kinds.pod.devices.allocator import DeviceSearch
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.selectors import UNKNOWN_FUNCTION, limitation, verdict
-from testkit.device_index import VIEW, device_object, index_of, related, site_of, slice_of
-from testkit.devices import RECORDED, recorded
+from testkit.objects.device_index import VIEW, device_object, index_of, related, site_of, slice_of
+from testkit.objects.devices import RECORDED, recorded
 
 VECTORS = Path(__file__).parents[4] / "vectors"
 SELECTORS = json.loads((VECTORS / "selectors.json").read_text())

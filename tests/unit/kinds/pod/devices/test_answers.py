@@ -12,8 +12,12 @@ from berth_server.placement.preemption.search.result import Preemption
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.codec.simulation import simulate_request
 from testkit.builders import as_submitted
+from testkit.calls.replays import check_replay, dump_of
+from testkit.calls.simulating import placements, simulate
 from testkit.cli import Cluster, berth
-from testkit.devices import (
+from testkit.fakes.clock import no_pause
+from testkit.groups.group_objects import member_pod, pod_group, stage
+from testkit.objects.devices import (
     EXTENDED_RESOURCE_POD,
     GPU,
     allocated,
@@ -25,12 +29,8 @@ from testkit.devices import (
     taint_rule,
     uses,
 )
-from testkit.fakes.clock import no_pause
-from testkit.group_objects import member_pod, pod_group, stage
+from testkit.objects.volumes import STATIC, mounts, waiting_claim
 from testkit.pods import class_json, node_json, pod_json
-from testkit.replays import check_replay, dump_of
-from testkit.simulating import placements, simulate
-from testkit.volumes import STATIC, mounts, waiting_claim
 
 CLASS = device_class(extendedResourceName=GPU)
 NODES = [node_json("n1", cpu="64"), node_json("n2", cpu="64")]

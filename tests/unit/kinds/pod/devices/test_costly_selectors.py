@@ -15,8 +15,10 @@ from berth_server.kinds.pod.devices.inventory import Extent
 from berth_server.kinds.pod.devices.selectors import compile_device_selector
 from berth_server.placement.preemption.search.result import NoPreemption
 from testkit.builders import as_submitted
+from testkit.calls.simulating import simulate
 from testkit.cli import Cluster
-from testkit.devices import (
+from testkit.groups.group_objects import member_pod, pod_group, stage
+from testkit.objects.devices import (
     DRIVER,
     EXTENDED_RESOURCE_POD,
     GPU,
@@ -27,9 +29,7 @@ from testkit.devices import (
     selectors,
     uses,
 )
-from testkit.group_objects import member_pod, pod_group, stage
 from testkit.pods import node_json, pod_json
-from testkit.simulating import simulate
 
 UUID = f"device.attributes['{DRIVER}'].uuid"
 MODEL = f"device.attributes['{DRIVER}'].model"

@@ -8,8 +8,8 @@ import pytest
 from berth_server.kinds.pod.devices import allocator
 from berth_server.kinds.pod.devices.allocator import AllocationError, DeviceSearch, SearchLimitError
 from berth_server.kinds.pod.devices.site_search import NODE_STEPS
-from testkit.device_index import device_object, index_of, site_of, slice_of
-from testkit.devices import selectors
+from testkit.objects.device_index import device_object, index_of, site_of, slice_of
+from testkit.objects.devices import selectors
 
 SIZES = (1, 2, 3, 7)
 

@@ -4,10 +4,10 @@ import pytest
 
 from berth_server.api.requests import FilterRequest
 from berth_server.kinds.pod.devices.stored_counters import KEPT_COUNTERS
-from testkit.devices import CLAIM, allocated, device_claim, device_class, device_slice, results_of, uses
-from testkit.group_objects import stage
+from testkit.calls.replays import check_replay
+from testkit.groups.group_objects import stage
+from testkit.objects.devices import CLAIM, allocated, device_claim, device_class, device_slice, results_of, uses
 from testkit.pods import named, node_json, pod_json
-from testkit.replays import check_replay
 
 
 def part(name, card, memory=4):

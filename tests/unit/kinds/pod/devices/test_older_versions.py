@@ -12,9 +12,11 @@ from berth_server.kinds.pod.devices.stored import ResourceClaimTemplate, device_
 from berth_server.kube.client.discovery import older_api
 from berth_server.kube.client.exchange import Response
 from berth_server.objects.followed import Absence, OlderApi
+from testkit.calls.replays import check_replay
 from testkit.cli import berth
-from testkit.device_index import index_of, related
-from testkit.devices import (
+from testkit.groups.group_objects import stage
+from testkit.objects.device_index import index_of, related
+from testkit.objects.devices import (
     CLAIM,
     claim_template,
     device_claim,
@@ -24,9 +26,7 @@ from testkit.devices import (
     selectors,
     uses,
 )
-from testkit.group_objects import stage
 from testkit.pods import condition_of, named, node_json, pod_json
-from testkit.replays import check_replay
 
 POD = pod_json(resourceClaims=uses("c"))
 REQUEST = {"selectors": selectors("true"), "adminAccess": True, "tolerations": [{"operator": "Exists"}]}

@@ -4,8 +4,8 @@ import pytest
 
 from berth_server.api.requests import ExistingItem, FilterRequest, GroupRef, PlanGroupRequest
 from berth_server.groups.model.outcome import SearchEnd
-from testkit.devices import RECORDED, recorded
-from testkit.group_objects import stage
+from testkit.groups.group_objects import stage
+from testkit.objects.devices import RECORDED, recorded
 
 
 @pytest.mark.one_in(5)

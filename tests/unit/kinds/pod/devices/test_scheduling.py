@@ -9,8 +9,9 @@ from berth_server.config.file import Config, PluginConfig, ProfileConfig
 from berth_server.kinds.pod.devices import selectors as cel_selectors
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.objects.followed import Absence
-from testkit import group_objects
-from testkit.devices import (
+from testkit.groups import group_objects
+from testkit.groups.group_objects import RACK, member_pod, pod_group
+from testkit.objects.devices import (
     CLAIM,
     DRIVER,
     allocated,
@@ -26,9 +27,8 @@ from testkit.devices import (
     taint_rule,
     uses,
 )
-from testkit.group_objects import RACK, member_pod, pod_group
+from testkit.objects.volumes import stored
 from testkit.pods import OURS, condition_of, named, node_json, node_of, pod_json
-from testkit.volumes import stored
 
 NODES = [node_json(f"n{number}", cpu="4", labels={RACK: rack}) for number, rack in enumerate("abb", 1)]
 GPU = "example.com/gpu"

@@ -6,7 +6,7 @@ from berth_server.framework.contracts import Lack
 from berth_server.framework.engine import Engine
 from berth_server.kinds.pod.model.node import Unavailable, candidate_of, facts_of
 from berth_server.state.trial import Trial
-from testkit.decoded import (
+from testkit.objects.decoded import (
     PROFILE,
     claim,
     cycle_of,

@@ -6,7 +6,7 @@ from berth_server.config.file import PluginConfig
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.kinds.pod.plugins import PLUGINS
-from testkit.decoded import node, pod, state_of
+from testkit.objects.decoded import node, pod, state_of
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,122 @@
+"""The checks of `berth doctor` that read what a server reports about itself. This module calls no server."""
+
+from collections.abc import Iterator
+from importlib.metadata import version as version_of
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from berth.cli.doctor.findings import SHARED_NODES_REMEDY, Finding, State, memory_warnings
+
+if TYPE_CHECKING:
+    from berth.v1 import inspection_service_pb2 as pb
+
+MAX_VIEW_AGE_SECONDS: Final = 120.0
+SERVER_DOCTOR_REMEDY: Final = "run `berth-server doctor` with the server's flags and credentials"
+
+
+class _TroubleCount(NamedTuple):
+    """One of the server's `counts` that is 0 in a healthy cluster, and the warning if it is not."""
+
+    name: str
+    check: str
+    description: str
+    remedy: str
+
+
+_TROUBLE_COUNTS: Final = (
+    _TroubleCount(
+        name="overcommitted_candidates",
+        check="capacity",
+        description="overcommitted candidates",
+        remedy="look for a second scheduler, or for capacity that shrank",
+    ),
+    _TroubleCount(
+        name="unguarded_candidates",
+        check="neighbours",
+        description="Nodes that Berth shares with another scheduler without a guard",
+        remedy=SHARED_NODES_REMEDY,
+    ),
+    _TroubleCount(
+        name="partly_bound_groups",
+        check="groups",
+        description="groups bound below their minimum",
+        remedy="`berth get groups -A` shows them; add capacity, or delete their members to free it",
+    ),
+    _TroubleCount(
+        name="device_conflicts",
+        check="devices",
+        description="devices allocated to two claims",
+        remedy=(
+            "the server's log names the claims; delete the Pods of one, and let one scheduler allocate from that pool"
+        ),
+    ),
+)
+
+
+def check_health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
+    """Yield findings about the version and health that a server reports."""
+    yield _check_version(info.version)
+    yield _check_views_are_current(info)
+    yield from _check_missing_views(info)
+    yield from _check_undecodable_objects(info)
+    serves_files = bool(info.cluster.name) and not info.cluster.api_server
+    for trouble in check_trouble_counts(info):
+        # Such as the demo, which shows trouble on purpose. No real Node is at risk.
+        yield (
+            Finding(trouble.check, State.OK, f"in the files that it serves, {trouble.says}")
+            if serves_files
+            else trouble
+        )
+
+    peak_bytes = info.counts.get("memory_peak_bytes", 0)
+    limit_bytes = info.counts.get("memory_limit_bytes", 0)
+    yield from memory_warnings("the server has used", peak_bytes, limit_bytes)
+
+    if info.brake:
+        yield Finding("placement", State.FAILED, f"paused: {info.brake}", SERVER_DOCTOR_REMEDY)
+
+
+def _check_version(server_version: str) -> Finding:
+    client_version = version_of("berth-scheduler")
+    message = f"client {client_version}, server {server_version}"
+    if _major_and_minor(client_version) == _major_and_minor(server_version):
+        return Finding("version", State.OK, message)
+    return Finding("version", State.WARNING, message, f"install version {server_version} of the client")
+
+
+def _major_and_minor(version: str) -> list[str]:
+    return version.split(".")[:2]
+
+
+def _check_views_are_current(info: "pb.GetServerInfoResponse") -> Finding:
+    """Check the server's copy of the cluster, which has a view for each kind that it watches, such as Nodes."""
+    if not info.synced:
+        return Finding("view", State.FAILED, "the server has not read the whole cluster", SERVER_DOCTOR_REMEDY)
+    stale_views = [view for view in info.views if view.age.seconds > MAX_VIEW_AGE_SECONDS]
+    if stale_views:
+        kinds_with_ages = ", ".join(f"{view.kind} ({view.age.seconds}s)" for view in stale_views)
+        return Finding("view", State.FAILED, f"out of date: {kinds_with_ages}", SERVER_DOCTOR_REMEDY)
+    return Finding("view", State.OK, "complete and current")
+
+
+def _check_missing_views(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
+    """Warn of what the server cannot do because it has no list of some kind."""
+    for view in info.views:
+        if view.limitation:
+            # `absent` says why there is no list. Unavailable means that the request fails or hangs.
+            cannot_or_may_not = "cannot" if view.absent == "Unavailable" else "may not"
+            message = f"the server {cannot_or_may_not} list {view.kind} objects, so {view.limitation}"
+            yield Finding("view", State.WARNING, message, SERVER_DOCTOR_REMEDY)
+
+
+def _check_undecodable_objects(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
+    count = sum(view.undecodable for view in info.views)
+    if count:
+        yield Finding("objects", State.WARNING, f"{count} objects cannot be decoded", "the server's log names them")
+
+
+def check_trouble_counts(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
+    """Warn of trouble in the cluster itself, such as overcommitted Nodes."""
+    for trouble in _TROUBLE_COUNTS:
+        count = info.counts.get(trouble.name)
+        if count:
+            yield Finding(trouble.check, State.WARNING, f"{trouble.description}: {count}", trouble.remedy)

@@ -1,0 +1,6 @@
+"""`berth preempt`: shows which Pods would be evicted.
+
+- `command`: parses the command line.
+- `previews`: makes the calls, also for `why`.
+- `preemption_text`: words the victims.
+"""

@@ -1,0 +1,116 @@
+"""`berth simulate`: tests placements on a copy of the cluster, with optional changes.
+
+This module parses the command line. `scenario` builds the request, and `simulation_report` formats the response.
+"""
+
+import re
+from typing import Any, Literal
+
+import click
+
+from berth.cli.arguments import inputs, options
+from berth.cli.connection.session import Session
+from berth.cli.output.printing import print_data, print_lines
+from berth.cli.simulate import candidate_specs as specs
+
+_EXAMPLES = """\b
+Examples:
+  berth simulate -f job.yaml --exit-code         exit with 3 if it does not fit
+  berth simulate -f app/ --add nodes=auto        find how many more Nodes it needs
+  helm upgrade ... --dry-run=server -o json | berth simulate --helm -f - --cluster kubernetes
+  berth simulate -f web.yaml --update --add worker-1=3:gpu=8 --drain worker-2 --without group/old
+"""
+
+
+def _count(value: str) -> int | Literal["max"]:
+    if not re.fullmatch(r"max|[1-9][0-9]{0,8}", value):
+        raise click.BadParameter(f"{value!r}: write a positive number, or max")
+    return "max" if value == "max" else int(value)
+
+
+@click.command(epilog=_EXAMPLES)
+@click.argument("names", type=options.item_or_group, nargs=-1, metavar="[[run/|pod/|group/]NAME]...")
+@inputs.manifest_options  # -f, --kinds and --strict
+@options.namespace_option
+@click.option("--count", type=_count, metavar="N|max", help="Place N new copies of each workload.")
+@click.option("--copies", type=_count, metavar="N|max", help="Place this many copies of the whole input.")
+@click.option(
+    "--add",
+    type=specs.added,
+    multiple=True,
+    metavar="WHAT=N[:CAPACITY]",
+    help="Add N (or auto) Nodes or Runtime Pods.",
+)
+@click.option(
+    "--resize",
+    type=specs.resized,
+    multiple=True,
+    metavar="WHAT:CAPACITY",
+    help="Set resources, as in worker-1:gpu=8,cpu=4.",
+)
+@click.option("--cordon", type=specs.candidate, multiple=True, metavar="WHAT", help="Cordon a Node, or candidate/NAME.")
+@click.option("--drain", type=specs.candidate, multiple=True, metavar="WHAT", help="Cordon a Node, and move its Pods.")
+@click.option(
+    "--without",
+    type=specs.removed,
+    multiple=True,
+    metavar="KIND/NAME",
+    help="Remove a run, pod, group, node or candidate.",
+)
+@click.option("--update", is_flag=True, help="Replace the Pods of workloads that exist.")
+@click.option("--helm", is_flag=True, help="Like --update, for a dry run of Helm.")
+@click.option("--force-conflicts", is_flag=True, help="With --helm, if the upgrade has this flag too.")
+@click.option("--preempt", is_flag=True, help="Evict lower priorities to make things fit.")
+@options.profile_option
+@options.output("text", "wide", "json", "yaml", default="text")
+@click.option("--exit-code", is_flag=True, help="Exit with 3 unless everything fits.")
+@options.pass_read_session
+def simulate(
+    session: Session,
+    files: tuple[str, ...],
+    kinds_file: str,
+    profile: str,
+    output_format: str,
+    *,
+    exit_code: bool,
+    strict: bool,
+    helm: bool,
+    force_conflicts: bool,
+    **scenario_fields: Any,
+) -> None:
+    """Place Runs, Pods and groups one after another on a copy of the cluster."""
+    from berth.cli.simulate.scenario import Scenario  # noqa: PLC0415 - imports gRPC
+
+    # `scenario_fields` has the remaining arguments and options, whose names are those of the fields of Scenario.
+    names = scenario_fields["names"]
+    places_existing_objects = bool(names or scenario_fields["drain"])
+    if not files and not places_existing_objects:
+        raise click.UsageError("name items or groups, or give manifests with -f")
+    if force_conflicts and not helm:
+        raise click.UsageError("--force-conflicts needs --helm")
+
+    if helm:
+        from berth.cli.simulate import helm_upgrade  # noqa: PLC0415 - imports yaml
+
+        upgrade = helm_upgrade.read(session, files, kinds_file, force=force_conflicts)
+        application = upgrade.application
+        scenario_fields["update"] = True
+        report = upgrade.add_findings_to(Scenario(session, application, **scenario_fields).run(profile))
+    else:
+        application = inputs.read_manifests(session, files, kinds_file, required=not places_existing_objects)
+        report = Scenario(session, application, **scenario_fields).run(profile)
+
+    if scenario_fields["update"]:
+        answer = report.data()
+        # The workloads come first, because they have the titles that the text shows.
+        doubt = inputs.first_doubt([answer["workloads"], answer], application) if strict else ""
+        report = report.with_objection(doubt, names_failure=helm or exit_code or strict)
+
+    data = report.data()
+    if output_format in ("json", "yaml"):
+        print_data(data, output_format)
+    else:
+        # Invalid fields of the manifests were printed as warnings. Their results follow those of the named objects.
+        report.refer_to_warnings(first_manifest_step=len(names))
+        print_lines(report.lines(wide=output_format == "wide"))
+    inputs.exit_if_flags_ask(report.verdict, data, application, exit_code=exit_code, strict=strict)

@@ -1,0 +1,219 @@
+"""Formats the ExplainPending response as text. It must not call a server or print.
+
+The response groups items by *cause*, such as "no Node has disktype=ssd". Each cause has an *example*: the full
+explanation of its oldest item. A *stalled* entry is a workload that lacks Pods, or a running Pod that waits for a
+resize. `overview` is the output of `berth why` without a name, and `of_workload` that of `berth why deployment/web`.
+
+The parameter `preemptions` has the lines about preemption for each of `answer.causes`. The parameter `title` is the
+kind and name of a workload, such as "Deployment/web".
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from itertools import zip_longest
+from typing import TYPE_CHECKING, NamedTuple
+
+from berth.cli.output.lines import Line, as_line, indented, join_paragraphs
+from berth.cli.output.table import printable
+from berth.cli.why.all_clear import all_clear
+from berth.cli.why.cause_text import cause_heading, example_advice, workloads_with_cause
+from berth.cli.wording import advice_text, report_text
+from berth.cli.wording.group_text import counted
+from berth.cli.wording.item_text import paragraph
+
+if TYPE_CHECKING:
+    from berth.v1 import inspection_service_pb2 as pb
+
+
+class _PreviewedCause(NamedTuple):
+    cause: "pb.PendingCause"
+    preemption: Sequence[str]
+
+
+def of_workload(
+    answer: "pb.ExplainPendingResponse", preemptions: Sequence[Sequence[str]], title: str, *, all_namespaces: bool
+) -> Iterator[str]:
+    """Yield the counts and the state of a workload, and then for each cause the answer about one Pod."""
+    # With nothing to count, the line of a stalled entry says it all.
+    has_pods = answer.selected > 0
+    has_counts = has_pods or answer.workload.summary or answer.workload.facts
+    if has_counts or not answer.stalled:
+        yield Line(f"{title.lower()}: {_workload_counts(answer)}")
+    yield from indented(answer.workload.facts)
+    yield from stalled(answer, namespaces=all_namespaces)
+
+    for cause, preemption in _pair_with_preemptions(_all_causes(answer), preemptions):
+        example = cause.items[0]
+        yield ""
+        if all_namespaces:
+            yield f"In namespace {example.namespace}:"
+        yield from map(as_line, paragraph(cause.example, preemption, example.name, example.namespace))
+        if cause.count > 1:
+            yield f"{counted(cause.count, cause.kind)} have this cause."
+    yield from _footnotes(answer)
+
+
+def _pair_with_preemptions(
+    causes: Sequence["pb.PendingCause"], preemptions: Sequence[Sequence[str]]
+) -> list[_PreviewedCause]:
+    """Give each cause its lines about preemption. The causes of unready and restarted Pods come last, and have none."""
+    return [_PreviewedCause(cause, lines or ()) for cause, lines in zip_longest(causes, preemptions)]
+
+
+def _all_causes(answer: "pb.ExplainPendingResponse") -> list["pb.PendingCause"]:
+    return [*answer.causes, *answer.unready_causes, *answer.restarted_causes]
+
+
+def _workload_counts(answer: "pb.ExplainPendingResponse") -> str:
+    """Format the workload's own summary, and how many of its Pods are Pending, unready or restarted."""
+    counts = []
+    if answer.HasField("workload") and not answer.workload.exists:
+        counts.append("not found")
+    elif answer.workload.summary:
+        counts.append(answer.workload.summary)
+
+    if answer.pending or not answer.workload.summary:
+        pod_count = answer.selected
+        counts.append(f"{answer.pending} of {counted(pod_count, 'Pod')} Pending" if pod_count else "no Pods")
+    if answer.unready:  # the workload's own counts do not show a surge Pod that crashes
+        counts.append(f"{counted(answer.unready, 'Pod')} not ready")
+    if answer.restarted:
+        counts.append(f"{counted(answer.restarted, 'Pod')} ready after a restart")
+    return "; ".join(counts)
+
+
+def not_found(answer: "pb.ExplainPendingResponse", title: str, namespace: str) -> str:
+    """Word the error for a workload of which nothing was found.
+
+    The error says that the workload does not exist only if the server has looked it up. Otherwise it says that the
+    workload has no Pods.
+    """
+    where = f" in namespace {namespace}" if namespace else ""
+    notes = map(printable, answer.notes)
+    if answer.HasField("workload"):
+        return " ".join([f"there is no {title.replace('/', ' ')}{where}.", *notes])
+    hint = f"If it exists, `kubectl describe {title.lower()}` shows why."
+    return " ".join([f"there are no Pods of {title}{where}.", *notes, hint])
+
+
+def overview(
+    answer: "pb.ExplainPendingResponse", preemptions: Sequence[Sequence[str]], namespace: str, selector: str
+) -> Iterator[str]:
+    """Yield the Pending items by cause, the workloads that lack Pods, and the Pods that are unready or restart."""
+    sections = list(_overview_sections(answer, preemptions, namespace))
+    if sections:
+        yield from join_paragraphs(sections)
+    else:
+        yield printable(all_clear(answer, namespace, selector))
+    yield from _footnotes(answer)
+
+
+def _overview_sections(
+    answer: "pb.ExplainPendingResponse", preemptions: Sequence[Sequence[str]], namespace: str
+) -> Iterator[list[str]]:
+    all_namespaces = not namespace
+    where = "" if all_namespaces else printable(f" in namespace {namespace}")
+
+    def section(subject: str, causes: Sequence["pb.PendingCause"], previews: Sequence[Sequence[str]] = ()) -> list[str]:
+        heading = f"{subject}{where}, {counted(len(causes), 'cause')}"
+        previewed_causes = _pair_with_preemptions(causes, previews)
+        return [heading, *_cause_paragraphs(previewed_causes, all_namespaces=all_namespaces)]
+
+    if answer.pending:
+        yield section(f"{total(answer)} Pending", answer.causes, preemptions)
+    if answer.stalled:
+        yield list(stalled(answer, namespaces=all_namespaces))
+    if answer.unready:
+        yield section(f"{counted(answer.unready, 'Pod')} not ready", answer.unready_causes)
+    if answer.restarted:
+        yield section(f"{counted(answer.restarted, 'Pod')} restarted in the last hour", answer.restarted_causes)
+
+
+def _cause_paragraphs(causes: Sequence[_PreviewedCause], *, all_namespaces: bool) -> Iterator[str]:
+    """Yield a paragraph for each cause, with the causes of Pods before those of Runs."""
+    of_pods = [entry for entry in causes if entry.cause.kind == "Pod"]
+    of_runs = [entry for entry in causes if entry.cause.kind != "Pod"]
+
+    yield from _paragraphs_with_advice(of_pods, all_namespaces=all_namespaces)
+    if all_namespaces and of_pods and of_runs:
+        # A cluster has many more Runs than Pods, so their remedies would scroll those of the Pods off the screen.
+        yield from _runs_without_advice(of_runs)
+    else:
+        yield from _paragraphs_with_advice(of_runs, all_namespaces=all_namespaces)
+
+
+def _paragraphs_with_advice(causes: Sequence[_PreviewedCause], *, all_namespaces: bool) -> Iterator[str]:
+    for cause, preemption in causes:
+        yield ""
+        yield cause_heading(cause)
+        yield from indented(workloads_with_cause(cause, all_namespaces=all_namespaces))
+        yield from indented(advice(cause, preemption))
+
+
+def _runs_without_advice(causes: Sequence[_PreviewedCause]) -> Iterator[str]:
+    yield ""
+    for cause, _ in causes:
+        yield cause_heading(cause)
+        yield from indented(workloads_with_cause(cause, all_namespaces=True))
+    yield "For the remedies of Runs, see `berth why -n NAMESPACE`."
+
+
+def _footnotes(answer: "pb.ExplainPendingResponse") -> Iterator[str]:
+    item_count = answer.pending + answer.unready + answer.restarted
+    shown_count = sum(cause.count for cause in _all_causes(answer))
+    left_out = item_count - shown_count
+    if left_out:
+        yield ""
+        yield f"{left_out} more have other causes. Select fewer with -n or -l."
+    if answer.notes:
+        yield ""
+        yield from map(printable, answer.notes)
+
+
+def stalled(answer: "pb.ExplainPendingResponse", *, namespaces: bool) -> Iterator[str]:
+    """Yield the cause of each workload that lacks Pods, and of each running Pod that waits for a resize.
+
+    With `namespaces`, each name is followed by its namespace.
+    """
+    for entry in answer.stalled:
+        name = f"{entry.kind.lower()}/{entry.name}"
+        where = f" in {entry.namespace}" if namespaces else ""
+        if entry.missing:
+            state = f"lacks {entry.missing} of {counted(entry.wanted, 'Pod')}"
+        elif entry.kind == "Pod":
+            state = "is Running"
+        else:
+            state = "has no Pods"
+        yield from advice_text.cause(f"{name}{where} {state}", entry.cause)
+        yield from indented(report_text.lines(entry.reports, name, entry.cause.message))
+
+    left_out = answer.stalled_count - len(answer.stalled)
+    if left_out:
+        yield f"{left_out} more lack Pods or wait for a resize. Select fewer with -n or -l."
+
+
+def total(answer: "pb.ExplainPendingResponse") -> str:
+    """Count the Pending items: `2 Pods and 12 Runs`."""
+    count_by_kind = Counter[str]()
+    for cause in answer.causes:
+        count_by_kind[cause.kind] += cause.count
+    kinds = sorted(count_by_kind)
+
+    if count_by_kind.total() < answer.pending:
+        # The response leaves out some causes, so only the sum is known: `14 Pods and Runs`.
+        plurals = " and ".join(f"{kind}s" for kind in kinds)
+        return f"{answer.pending} {plurals}"
+    return " and ".join(counted(count_by_kind[kind], kind) for kind in kinds)
+
+
+def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
+    """Return the facts and the remedies of the cause's example, with the lines of `preemption`."""
+    lines = list(example_advice(cause, preemption))
+    # A single item without a controller is listed as its own workload, so its name needs no repeating.
+    is_named_above = cause.count == 1 and all(workload.kind == cause.kind for workload in cause.workloads)
+    if not lines or is_named_above:
+        return lines
+
+    name = f"{cause.kind.lower()}/{cause.items[0].name}"
+    heading = f"For example, {name}:" if cause.count > 1 else f"{name}:"
+    return [heading, *indented(lines)]
