@@ -1,1 +1,1 @@
-"""Steps and observations for tests of groups on a harness. The builders are in `testkit.groups.group_objects`."""
+"""Builders of groups and gangs, and steps and observations for tests of groups on a harness."""

@@ -1,6 +1,6 @@
 """Installs pinned packages of conda-forge into the cache, with micromamba.
 
-`python -m testkit.programs.conda PACKAGE...` prints the folder of their programs. It runs without the virtual environment.
+`python -m testkit.programs.conda PACKAGE...` prints the folder of their programs. It needs no virtual environment.
 """
 
 import shutil

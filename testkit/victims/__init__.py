@@ -1,1 +1,1 @@
-"""Support for the tests of preemption that run on the service of `testkit.victims.preempting`."""
+"""Support for the tests of preemption: `preempting` runs a whole service, `preemption` only the choice of victims."""

@@ -2,12 +2,12 @@
 
 import json
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
 import yaml
 
-from testkit.chart.rendering import CHART
-
+CHART: Final = Path(__file__).parents[2] / "charts" / "berth"
 README: Final = CHART / "README.md"
 _MARK: Final = "# -- "
 _HEAD: Final = """\
@@ -35,7 +35,8 @@ def readme() -> str:
 
 def _rows(mapping: yaml.MappingNode, prefix: str, lines: list[str]) -> Iterator[str]:
     for key, value in mapping.value:
-        path, above = prefix + key.value, lines[key.start_mark.line - 1].strip()
+        path = prefix + key.value
+        above = lines[key.start_mark.line - 1].strip()
         if above.startswith(_MARK):
             default = json.dumps(yaml.safe_load(yaml.serialize(value)))
             yield f"| `{path}` | `{default}` | {above.removeprefix(_MARK)} |\n"

@@ -25,10 +25,12 @@ Gates = dict[str, dict[str, dict[str, str | bool]]]
 
 def stored() -> Gates:
     """Return what `store` last wrote."""
-    return yaml.safe_load(STORED.read_text())
+    gates: Gates = yaml.safe_load(STORED.read_text())
+    return gates
 
 
 def store(gates: Gates) -> None:
+    """Write the gates to their file."""
     STORED.write_text(_HEAD + yaml.safe_dump(gates, default_flow_style=None))
 
 
@@ -54,5 +56,5 @@ def _gated_fields(source: str, types: Collection[str]) -> Iterator[tuple[str, li
 def module_folder(name: str) -> Path:
     """Return the folder of a module from which the API server is built."""
     command = ["go", "mod", "download", "-json", name]
-    output = subprocess.check_output(command, cwd=MODULES / RELEASE, env=os.environ | GO_ENVIRONMENT)
+    output = subprocess.check_output(command, cwd=MODULES / RELEASE, env=os.environ | GO_ENVIRONMENT)  # noqa: S603 - Go
     return Path(json.loads(output)["Dir"])

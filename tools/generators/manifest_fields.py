@@ -15,7 +15,8 @@ _OF_OLDER_RELEASES: Final = {"core.v1.PodSpec": {"workloadRef": ""}}
 
 def generated(document: Path) -> str:
     """Return the text of the file, with one line for each type. A kind is under its `apiVersion/kind`."""
-    definitions, types = json.loads(document.read_text())["definitions"], {}
+    definitions = json.loads(document.read_text())["definitions"]
+    types: dict[str, Any] = {}
 
     def fields_of(name: str) -> dict[str, str]:
         properties = definitions[name].get("properties", {})

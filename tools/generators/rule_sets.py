@@ -90,7 +90,8 @@ def differences(switch: str) -> Iterator[tuple[CorpusCase, Answer, Answer]]:
     """Yield the requests whose result on the older release changes when only this rule is enabled."""
     one: Rules = replace(SERVER, **{switch: True})
     for case in (*MORE, *_once(cases(OLDER.name))):
-        server, documented = replay(case, SERVER), replay(case, one)
+        server = replay(case, SERVER)
+        documented = replay(case, one)
         if server.causes != documented.causes or (documented.accepted and server.warnings != documented.warnings):
             yield case, server, documented
 
@@ -117,6 +118,7 @@ def _once(found: Iterable[CorpusCase]) -> Iterator[CorpusCase]:
 
 
 def generate() -> str:
+    """Return the page."""
     lines = [
         "# Rule sets of `berth.workload`",
         "",
@@ -155,31 +157,31 @@ def _side_by_side() -> Iterator[str]:
     releases = list(RELEASES.values())
     yield f"| | {' | '.join(each.name for each in releases)} |"
     yield f"|---|{'---|' * len(releases)}"
-    for name, cells in {
-        **{
-            f"{kind} is served in": [" and ".join(each.versions[kind]) for each in releases] for kind in NEWEST.versions
-        },
-        "feature gates": [", ".join(sorted(each.all_gates)) for each in releases],
-        "always on": [", ".join(sorted(each.graduated)) or "-" for each in releases],
-        "rules that its server checks": [_checked(each) for each in releases],
-        "levels of a tree of templates": [str(each.max_tree_depth) for each in releases],
-        "highest `priority` of groups": [str(each.max_group_priority or "any") for each in releases],
-        "`preemptionPolicy` of a group that omits it": [
-            "`PreemptLowerPriority`, which a class of policy Never refuses"
-            if each.defaults_preemption_policy
-            else "that of its class"
-            for each in releases
-        ],
-        "finalizer of a CompositePodGroup": ["yes" if each.protects_composites else "-" for each in releases],
-        "`minGroupCount` of a CompositePodGroup": [
-            "may change" if each.composite_counts_change else "is for good" for each in releases
-        ],
-        "`workloadRef` of a PodGroup below a parent": [
-            "required" if each.parent_needs_workload_always else "required on create" for each in releases
-        ],
-        "another value of a PriorityClass": [each.class_value_changed.removeprefix("FieldValue") for each in releases],
-    }.items():
-        yield f"| {name} | {' | '.join(cells)} |"
+    columns = [_column_of(release) for release in releases]
+    for name in columns[0]:
+        yield f"| {name} | {' | '.join(column[name] for column in columns)} |"
+
+
+def _column_of(release: Release) -> dict[str, str]:
+    """Return the cells of one release, by the name of the row."""
+    cells = {f"{kind} is served in": " and ".join(release.versions[kind]) for kind in NEWEST.versions}
+    cells["feature gates"] = ", ".join(sorted(release.all_gates))
+    cells["always on"] = ", ".join(sorted(release.graduated)) or "-"
+    cells["rules that its server checks"] = _checked(release)
+    cells["levels of a tree of templates"] = str(release.max_tree_depth)
+    cells["highest `priority` of groups"] = str(release.max_group_priority or "any")
+    cells["`preemptionPolicy` of a group that omits it"] = (
+        "`PreemptLowerPriority`, which a class of policy Never refuses"
+        if release.defaults_preemption_policy
+        else "that of its class"
+    )
+    cells["finalizer of a CompositePodGroup"] = "yes" if release.protects_composites else "-"
+    cells["`minGroupCount` of a CompositePodGroup"] = "may change" if release.composite_counts_change else "is for good"
+    cells["`workloadRef` of a PodGroup below a parent"] = (
+        "required" if release.parent_needs_workload_always else "required on create"
+    )
+    cells["another value of a PriorityClass"] = release.class_value_changed.removeprefix("FieldValue")
+    return cells
 
 
 def _checked(release: Release) -> str:

@@ -51,7 +51,10 @@ class Rule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def status(self) -> str:
-        return "evaluated" if self.evaluated else "caveat" if self.caveat else "irrelevant"
+        """How Berth treats the rule."""
+        if self.evaluated:
+            return "evaluated"
+        return "caveat" if self.caveat else "irrelevant"
 
 
 def rules(section: str) -> dict[str, Rule]:
