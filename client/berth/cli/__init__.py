@@ -86,6 +86,7 @@ Examples:
   berth simulate -f app.yaml    test whether manifests would fit
 
 \b
+A Run is a task of kruntimes, which runs inside an existing Runtime Pod.
 An item is a Run or a Pod. A candidate is where an item can go: a Runtime
 Pod for a Run, a Node for a Pod.
 

@@ -56,3 +56,7 @@ def test_completion(shell: str, want: str) -> None:
 def test_version_of_the_program() -> None:
     """`--client` needs no server."""
     assert berth("version", "--client").stdout.split()[:2] == ["client:", version("berth-scheduler")]
+
+
+def test_help_says_what_a_run_is() -> None:
+    assert "A Run is a task of kruntimes" in berth("--help").stdout

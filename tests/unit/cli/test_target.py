@@ -60,7 +60,7 @@ def chosen(tmp_path, monkeypatch, default_address):
 
 
 CHOICES = {
-    "berth-never-falls-back": ("berth why a", {}, ("default server", "default")),
+    "a-script-never-falls-back": ("berth why a", {}, ("default server", "default")),
     "explicit": ("berth why a --cluster kubernetes", {}, ("kube", "of-dev")),
     "kubeconfig-implies-it": ("berth why a --kubeconfig {kube}", {"KUBECONFIG": None}, ("kube", "of-dev")),
     "explicit-over-variable": ("berth why a --cluster kubernetes", {"BERTH_SERVER": "s:1"}, ("kube", "of-dev")),
@@ -91,6 +91,55 @@ CHOICES = {
 @pytest.mark.parametrize(("line", "given", "want"), CHOICES.values(), ids=CHOICES)
 def test_choice(chosen, line, given, want):
     assert chosen(line, **given) == want
+
+
+DEFAULT = "127.0.0.1"
+AT_A_TERMINAL = {
+    "why": ("why a", {}, "kubernetes"),
+    "why-everywhere": ("why -A", {}, "kubernetes"),
+    "ui": ("ui", {}, "kubernetes"),
+    "windows-home": ("why a", {"KUBECONFIG": None, "HOME": None, "USERPROFILE": "."}, "kubernetes"),
+    "another-verb": ("get pods", {}, DEFAULT),
+    "no-kubeconfig": ("why a", {"KUBECONFIG": None}, DEFAULT),
+    "server-option": ("why a -s s:1", {}, "s"),
+    "server-variable": ("ui", {"BERTH_SERVER": "s:1"}, "s"),
+    "files": ("why a --cluster x.yaml", {}, "x.yaml"),
+}
+
+
+@pytest.mark.parametrize("situation", ["terminal", "script", "server-listens"])
+@pytest.mark.parametrize(("line", "given", "want"), AT_A_TERMINAL.values(), ids=AT_A_TERMINAL)
+def test_why_and_ui_use_the_kubeconfig_at_a_terminal(
+    default_address, tmp_path, monkeypatch, situation, line, given, want
+):
+    sources = []
+
+    def record(session, *_, **__):
+        sources.append(session.cluster or session.settings.server.partition(":")[0])
+        raise SystemExit(0)
+
+    monkeypatch.setattr(Session, "_run", record)
+    monkeypatch.setattr("berth.ui.server.run", record)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / ".kube").mkdir()
+    (tmp_path / ".kube/config").write_text(yaml.safe_dump(KUBECONFIG))
+    monkeypatch.setattr("berth.embedded.context_namespace", lambda *_: "of-dev")
+    if situation != "script":
+        monkeypatch.setattr("berth.cli.connection.target._is_at_terminal", lambda: True)
+    if situation == "server-listens":
+        default_address.listen()
+    if situation != "terminal" and want == "kubernetes":
+        want = DEFAULT
+
+    result = berth(*line.split(), **{"KUBECONFIG": ".kube/config"} | given)
+    assert sources == [want]
+    assert ("using your kubeconfig" in result.stderr) == (want == "kubernetes")
+
+
+def test_a_terminal_gets_the_kubeconfigs_namespace_but_no_guess_at_a_context(chosen, monkeypatch):
+    monkeypatch.setattr("berth.cli.connection.target._is_at_terminal", lambda: True)
+    assert chosen("berth why a --context typo")[0] == 1
+    assert chosen("berth why a") == ("kube", "of-dev")
 
 
 OURS, THEIRS = ClusterInfo(api_server="https://ours"), ClusterInfo(api_server="https://theirs")

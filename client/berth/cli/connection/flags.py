@@ -60,6 +60,7 @@ class ConnectionFlags:
             as_user=self.as_user,
             as_groups=self.as_groups,
             is_version=is_version,
+            falls_back_at_terminal=invocation.info_name in ("why", "ui"),
         )
         session = target.session(
             os.environ,

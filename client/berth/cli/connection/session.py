@@ -52,7 +52,7 @@ class Kubernetes:
         kubeconfig: The kubeconfig file; empty for the one that kubectl would use.
         context: The kubeconfig context; empty for the current one.
         everywhere: The command covers all namespaces, so permissions in one namespace are not enough.
-        is_fallback: The cluster is read because the kubectl plugin found no server, not because the user chose it.
+        is_fallback: The cluster is read because the command found no server, not because the user chose it.
         scope: What the command will query.
         warn: Called with each warning about data that could not be read; None prints it on standard error.
         as_user: The user to impersonate; empty for the kubeconfig's.

@@ -6,7 +6,9 @@ The first of these rules that applies decides:
 2. `kubectl berth`, with no server or files chosen, means the cluster of the kubeconfig. A server at the default address
    is used unless it follows another cluster, as `berth demo` does. Without a usable server, most read-only commands
    read the cluster directly.
-3. Otherwise the command reads the files of --cluster, or calls the server that `settings` resolves.
+3. At a terminal, `berth why` and `berth ui` read the cluster of the kubeconfig if nothing is chosen and no server
+   listens at the default address. A script gets an error instead, so that its source never changes unnoticed.
+4. Otherwise the command reads the files of --cluster, or calls the server that `settings` resolves.
 """
 
 import asyncio
@@ -45,13 +47,15 @@ class Target:
     as_groups: tuple[str, ...] = ()
     is_version: bool = False
     """True for the command `version`, which also works without a server and without a kubeconfig."""
+    falls_back_at_terminal: bool = False
+    """True for the commands `why` and `ui`."""
 
     def session(
         self, environment: Mapping[str, str], timeout: float, *, is_plugin: bool, may_fall_back: bool, everywhere: bool
     ) -> Session:
         """Return the command's session. Raises UsageError and CliError.
 
-        The three branches are the three rules at the top of this module. `is_plugin` is True for `kubectl berth`.
+        The four branches are the four rules at the top of this module. `is_plugin` is True for `kubectl berth`.
         `may_fall_back` says that the command can read the cluster directly if there is no usable server. `everywhere`
         says that it covers all namespaces.
         """
@@ -64,7 +68,19 @@ class Target:
             if fallback is not None:
                 return self._kubeconfig_session(fallback, environment, timeout)
 
+        if self.falls_back_at_terminal and _is_at_terminal() and self._has_only_kubeconfig(environment):
+            source = Kubernetes(everywhere=everywhere, is_fallback=True)
+            session = self._kubeconfig_session(source, environment, timeout)
+            click.echo(f"note: no Berth server answers at {settings.DEFAULT_SERVER}; using your kubeconfig", err=True)
+            return session
+
         return self._server_or_files_session(environment, timeout)
+
+    def _has_only_kubeconfig(self, environment: Mapping[str, str]) -> bool:
+        """Whether a kubeconfig exists, while nothing is chosen and no server listens at the default address."""
+        if self.context or self._has_chosen_source(environment):
+            return False
+        return _has_kubeconfig(environment) and not _accepts(settings.DEFAULT_SERVER)
 
     def _has_chosen_source(self, environment: Mapping[str, str]) -> bool:
         """Whether the user has chosen a cluster or a server, by an option, a variable or the configuration file."""
@@ -154,8 +170,13 @@ def _why_default_server_is_wrong(environment: Mapping[str, str], timeout: float)
     return _format_objection(local.server, f"serves {cluster_name}" if cluster_name else _UNKNOWN_CLUSTER)
 
 
+def _is_at_terminal() -> bool:
+    return sys.stdout.isatty()
+
+
 def _has_kubeconfig(environment: Mapping[str, str]) -> bool:
-    default_file = Path(environment.get("HOME", ""), ".kube", "config")
+    home = environment.get("HOME") or environment.get("USERPROFILE", "")  # Windows has only the second
+    default_file = Path(home, ".kube", "config")
     files = environment.get("KUBECONFIG") or str(default_file)
     return any(Path(file).is_file() for file in files.split(os.pathsep))
 
