@@ -56,6 +56,8 @@ REPELLED = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution"
 SPREAD = [{"topologyKey": "zone", "maxSkew": 1, "labelSelector": SELECTOR, "whenUnsatisfiable": "DoNotSchedule"}]
 OLD = pod("old", nodeName="n1")
 STARTING = {"status": {"phase": "Pending", "initContainerStatuses": [{"name": "proxy", "state": {"running": {}}}]}}
+BETA_DEFAULT = {"storageclass.beta.kubernetes.io/is-default-class": "true"}
+BETA_CLASS = CLASS | {"metadata": {"name": "standard", "annotations": BETA_DEFAULT}}
 CAUSES = {
     "capacity": ([pod("p", THREE)], "fits"),
     "limits": ([pod("p", {"resources": {"limits": {"cpu": "5"}}})], "5 cpu"),
@@ -64,6 +66,7 @@ CAUSES = {
     "overhead": ([RUNTIME, pod("p", THREE, runtimeClassName="vm")], "5 cpu"),
     "host-network": ([pod("old", PORT, hostNetwork=True, nodeName="n1"), pod("p", PORT, hostNetwork=True)], "port"),
     "default-class": ([CLASS, claim(), pod("p", **CLAIMING)], "fits"),
+    "beta-default-class": ([BETA_CLASS, claim(), pod("p", **CLAIMING)], "fits"),
     "no-class": ([CLASS, claim(storageClassName=""), pod("p", **CLAIMING)], "no StorageClass"),
     "namespace": ([thing("Namespace", metadata={"name": "ns"}), OLD, pod("p", affinity=REPELLED)], "anti-affinity"),
     "tainted-domain": (

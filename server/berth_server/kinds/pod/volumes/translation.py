@@ -46,7 +46,7 @@ from berth_server.objects.timestamps import micros
 _BETA_CLASS_ANNOTATION: Final = "volume.beta.kubernetes.io/storage-class"
 _BIND_COMPLETED_ANNOTATION: Final = "pv.kubernetes.io/bind-completed"
 _MIGRATED_PLUGINS_ANNOTATION: Final = "storage.alpha.kubernetes.io/migrated-plugins"
-_DEFAULT_CLASS_ANNOTATIONS: Final = (
+DEFAULT_CLASS_ANNOTATIONS: Final = (
     "storageclass.kubernetes.io/is-default-class",
     "storageclass.beta.kubernetes.io/is-default-class",
 )
@@ -216,7 +216,7 @@ def _zone_labels(labels: Mapping[str, str]) -> tuple[tuple[str, frozenset[str]],
 
 def _class_facts(storage_class: StorageClass) -> ClassFacts:
     annotations = storage_class.metadata.annotations or {}
-    is_default = any(annotations.get(key) == "true" for key in _DEFAULT_CLASS_ANNOTATIONS)
+    is_default = any(annotations.get(key) == "true" for key in DEFAULT_CLASS_ANNOTATIONS)
     allowed_topologies = tuple(map(_node_term, storage_class.allowed_topologies or ()))
     return ClassFacts(
         provisioner=storage_class.provisioner or "",

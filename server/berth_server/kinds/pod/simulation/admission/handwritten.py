@@ -13,10 +13,10 @@ import msgspec
 from berth_server.kinds.pod.simulation.admission import defaults, limits
 from berth_server.kinds.pod.simulation.admission.class_plugins import AdmissionNotes, add_runtime_class_fields
 from berth_server.kinds.pod.simulation.admission.values import fill_missing
+from berth_server.kinds.pod.volumes.translation import DEFAULT_CLASS_ANNOTATIONS
 from berth_server.objects.template import JSON, at
 
 _POD_FIELDS_WITH_DEFAULTS: Final = re.compile(rb'"(?:limits|hostNetwork|runtimeClassName)"')
-_IS_DEFAULT_CLASS: Final = "storageclass.kubernetes.io/is-default-class"
 
 
 class HandwrittenDefaults:
@@ -60,7 +60,8 @@ class HandwrittenDefaults:
             return
         created_by_name = {}
         for name, storage_class in self._objects_of("StorageClass", "").items():
-            if at(storage_class, "metadata", "annotations").get(_IS_DEFAULT_CLASS) == "true":
+            annotations = at(storage_class, "metadata", "annotations")
+            if any(annotations.get(key) == "true" for key in DEFAULT_CLASS_ANNOTATIONS):
                 created_by_name[name] = storage_class["metadata"].get("creationTimestamp") or ""
         if created_by_name:
             spec["storageClassName"] = max(sorted(created_by_name), key=lambda name: created_by_name[name])
