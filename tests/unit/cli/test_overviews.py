@@ -132,6 +132,14 @@ def test_doctor_without_a_server() -> None:
         pytest.param(
             {"counts": {"memory_peak_bytes": 8, "memory_limit_bytes": 10}}, {"memory": "warning"}, id="memory"
         ),
+        pytest.param(
+            {"counts": {"partly_bound_groups": 1}, "cluster": {"name": "demo.yaml"}}, {}, id="trouble-in-files"
+        ),
+        pytest.param(
+            {"counts": {"partly_bound_groups": 1}, "cluster": {"name": "prod", "api_server": "https://prod"}},
+            {"groups": "warning"},
+            id="trouble-in-a-named-cluster",
+        ),
         pytest.param({"brake": "403"}, {"placement": "failed"}, id="brake"),
     ],
 )
