@@ -32,8 +32,6 @@ from berth_server.kube.dry_run import DryRunClient
 from berth_server.kube.patches import NullEntryError
 
 _ADMISSION_DEPENDS_ON: Final = {
-    "RoleBinding": ("Role", "ClusterRole"),
-    "ClusterRoleBinding": ("ClusterRole",),
     "PersistentVolumeClaim": ("ResourceQuota", "LimitRange"),
     "Pod": ("ResourceQuota", "LimitRange", "ServiceAccount", "PriorityClass", "RuntimeClass"),
 }
@@ -59,10 +57,12 @@ class _EarlierChanges:
         self._manifests_by_kind.setdefault(manifest["kind"], []).append(manifest)
 
     def may_lift(self, refusal: Response, manifest: JSON) -> bool:
-        """Whether one of the manifests is of a kind that can explain the refusal."""
+        """Whether one of the manifests can explain the refusal."""
         message = messages.message_of(refusal)
         if messages.is_from_rule(message) or "cannot create resource" in message or "cannot patch resource" in message:
             return False
+        if manifest["kind"] in ("RoleBinding", "ClusterRoleBinding"):
+            return self.include(text(manifest, "roleRef", "kind"), text(manifest, "roleRef", "name"))
         deciding_kinds = _ADMISSION_DEPENDS_ON.get(manifest["kind"], ())
         return any(kind in self._manifests_by_kind for kind in deciding_kinds)
 
@@ -70,9 +70,9 @@ class _EarlierChanges:
         crds = self._manifests_by_kind.get("CustomResourceDefinition", ())
         return any(_is_crd_of(crd, manifest) for crd in crds)
 
-    def include_namespace(self, name: str) -> bool:
-        namespaces = self._manifests_by_kind.get("Namespace", ())
-        return any(text(namespace, "metadata", "name") == name for namespace in namespaces)
+    def include(self, kind: str, name: str) -> bool:
+        manifests = self._manifests_by_kind.get(kind, ())
+        return any(text(manifest, "metadata", "name") == name for manifest in manifests)
 
 
 class HelmUpgrade:
@@ -139,7 +139,7 @@ class HelmUpgrade:
     def _creates_namespace(self, name: str) -> bool:
         if self._is_install and name == self._release.namespace:  # with --create-namespace
             return True
-        return self._earlier_changes.include_namespace(name)
+        return self._earlier_changes.include("Namespace", name)
 
     async def _validate_in_default_namespace(self, manifest: JSON) -> TriedObject:
         """Check an object whose namespace is new. Any namespace that exists will do for validation."""

@@ -112,10 +112,11 @@ async def test_pods_need_their_configuration(upgrade, kind, use, optional):
 
 
 CRD = thing("CustomResourceDefinition", spec={"group": "example.com", "names": {"kind": "Widget"}})
+BINDING = thing("RoleBinding", roleRef={"kind": "Role", "name": "reader"})
 EXCUSED = {
-    "role": ([thing("Role"), thing("RoleBinding")], [], 403),
+    "role": ([thing("Role", "reader"), BINDING], [], 403),
     "quota": ([thing("ResourceQuota"), thing("PersistentVolumeClaim")], [], 403),
-    "hook": ([], [thing("Role"), thing("RoleBinding")], 403),
+    "hook": ([], [thing("Role", "reader"), BINDING], 403),
     "namespace": ([thing("Namespace", "ns"), thing("ConfigMap")], [], 404),
     "crd": ([CRD, thing("Widget", apiVersion="example.com/v2")], [], 404),
 }
@@ -233,3 +234,20 @@ async def test_a_node_port_that_the_api_server_fills_in_is_no_finding():
     stored = Response(201, msgspec.json.encode(thing("Service", spec={"ports": [{"nodePort": 32768}]})))
     (tried,) = await HelmCluster(answer=lambda _: stored).upgrade(revision(2, [thing("Service")]))
     assert not tried.doubt
+
+
+@pytest.mark.parametrize(
+    ("role", "binding"),
+    [
+        pytest.param(thing("Role", "writer"), BINDING, id="another-name"),
+        pytest.param(thing("ClusterRole", "reader"), BINDING, id="another-kind"),
+        pytest.param(
+            thing("ClusterRole", "reader"),
+            thing("ClusterRoleBinding", roleRef={"kind": "ClusterRole", "name": "admin"}),
+            id="cluster-wide",
+        ),
+    ],
+)
+async def test_only_its_own_role_excuses_a_refused_binding(upgrade, role, binding):
+    _, tried = await upgrade([], [role, binding], [], {"code": 403})
+    assert "the API server refuses it" in tried.refusal
