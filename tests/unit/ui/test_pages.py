@@ -159,6 +159,17 @@ async def test_the_map_needs_only_the_right_to_list_candidates(serve, monkeypatc
     assert "Namespace Labels Apply Permission denied You may not" in await site.text("/waiting", 403)
 
 
+@pytest.mark.parametrize("reason", ["PERMISSION_DENIED", "NO_LEADER"])
+async def test_the_waiting_page_needs_no_preview(serve, monkeypatch, reason):
+    site = await serve()
+
+    def refuse(*_, **__):
+        raise BerthError(grpc.StatusCode.UNAVAILABLE, "not now", reason=reason)
+
+    monkeypatch.setattr(site.source.client, "preview_preemption", refuse)
+    assert (await site.text("/waiting")).count("Not shown: previews of preemption") == 1
+
+
 async def test_a_what_if_adds_nodes_and_changes_nothing(serve, tmp_path):
     site = await serve(racks.write(tmp_path / "racks.json"))
     before = await site.source.client.server_info()

@@ -117,11 +117,14 @@ async def _read_from_server(source: Source, namespace: str, selector: str, cause
 
     shown_causes = []
     for cause in causes:
-        preview = await preview_for_cause(source.client, source.session, cause, profile="")
+        preview = None
+        with skip_if_unavailable(notes, "previews of preemption"):
+            preview = await preview_for_cause(source.client, source.session, cause, profile="")
         advice = outline(pending_text.advice(cause, preview_lines(preview)))
         rows = _rows_of(cause, ages, queue)
         shown_causes.append(Cause(_key_of(cause), cause, advice, rows, _section_of(cause, answer)))
-    return Waiting(answer, shown_causes, notes)
+    distinct_notes = list(dict.fromkeys(notes))
+    return Waiting(answer, shown_causes, distinct_notes)
 
 
 def _causes_in_page_order(answer: pb.ExplainPendingResponse) -> list[pb.PendingCause]:
