@@ -54,7 +54,9 @@ def _get(path: str, seconds: float) -> tuple[int, bytes]:
         raise BerthError(grpc.StatusCode.FAILED_PRECONDITION, message)
 
     token = read_utf8(token_file).decode().strip()
-    context = ssl.create_default_context(cafile=ACCOUNT_FOLDER / "ca.crt")
+    ca_file = ACCOUNT_FOLDER / "ca.crt"
+    read_utf8(ca_file)  # OpenSSL would read the file without a limit on its size
+    context = ssl.create_default_context(cafile=ca_file)
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 would refuse the CA of many older clusters
     with closing(HTTPSConnection(host, port, timeout=seconds, context=context)) as connection:
         connection.request("GET", path, headers={"Authorization": f"Bearer {token}"})
