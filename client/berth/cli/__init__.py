@@ -13,7 +13,7 @@ The verbs. A verb that needs several modules has a folder:
 
 What the verbs share, in the order in which a command needs it:
 
-- `lazy`: finds and imports the verb.
+- `lazy`: finds and imports the verb. `verbose` is the option -v, which may come before the verb.
 - `arguments`: reads the shared options, the files of -f and bare names.
 - `connection`: chooses what the command talks to, and runs the calls.
 - `wording`: turns responses into sentences.
@@ -26,8 +26,8 @@ from berth.extras import missing
 try:
     import click
 
-    from berth.cli.arguments.verbose import verbose_option
     from berth.cli.lazy import LazyGroup
+    from berth.cli.verbose import verbose_option
 except ModuleNotFoundError:
     # pip installs the `berth` script even without the `cli` extra.
     raise SystemExit(f"error: {missing('berth', 'cli')}") from None

@@ -132,10 +132,10 @@ def _fields_of_item(item: Any, kind: str, current_time: datetime) -> Iterator[_F
 
 
 async def _describe_group(client: "Client", session: Session, subject: tuple[str, str]) -> list[str]:
-    from berth.cli.place import groups  # noqa: PLC0415 - imports gRPC
+    from berth.cli.arguments import group_lookup  # noqa: PLC0415 - imports gRPC
     from berth.cli.wording import group_text  # noqa: PLC0415 - imports gRPC
 
-    group, current_time = await asyncio.gather(groups.look_up(client, session, subject), now(client))
+    group, current_time = await asyncio.gather(group_lookup.look_up(client, session, subject), now(client))
     plan = await client.plan_group(group)
 
     lines = _format_fields(_fields_of_group(group, current_time))

@@ -13,12 +13,12 @@ import click
 
 from berth import embedded
 from berth.cli.arguments import options
-from berth.cli.arguments.verbose import verbose_option
 from berth.cli.connection.session import Session
 from berth.cli.failures import CliError
 from berth.cli.output.printing import escape_json, print_data, print_lines
 from berth.cli.output.table import printable
 from berth.cli.output.terminal import Progress, coloured
+from berth.cli.verbose import verbose_option
 
 if TYPE_CHECKING:
     from berth.client import Client

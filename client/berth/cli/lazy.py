@@ -11,8 +11,8 @@ from typing import Any, Final, TypeVar
 import click
 from typing_extensions import override
 
-from berth.cli.arguments.verbose import FLAGS as VERBOSE_FLAGS
 from berth.cli.failures import CommandLineError
+from berth.cli.verbose import FLAGS as VERBOSE_FLAGS
 
 C = TypeVar("C", bound=click.Command)
 # The options that may also precede the verb, as in `berth -n shop why`. Each takes a value.

@@ -12,7 +12,7 @@ from typing import BinaryIO, Final
 
 import click
 
-from berth.cli.arguments.verbose import verbose_option
+from berth.cli.verbose import verbose_option
 from berth.lint.findings import Finding, Summary
 from berth.lint.report import Format, json_report, line_for_github, line_of_text
 from berth.lint.run import lint as lint_documents

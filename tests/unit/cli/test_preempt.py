@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from berth.cli.preempt import preemption_text
+from berth.cli.wording import preemption_text
 from berth.testing import Cluster
 from berth.v1 import preemption_pb2 as pb
 from testkit.cli import berth

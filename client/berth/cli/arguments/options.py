@@ -10,8 +10,8 @@ from typing import Any, Final, TypeVar
 
 import click
 
-from berth.cli.arguments.verbose import verbose_option
 from berth.cli.connection.flags import ConnectionFlags
+from berth.cli.verbose import verbose_option
 from berth.durations import seconds_of
 
 F = TypeVar("F", bound=Callable[..., Any])

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from berth.application import Application
-    from berth.cli.place.groups import Named
+    from berth.cli.arguments.group_lookup import Named
     from berth.cli.simulate.simulation_report import SimulationReport
     from berth.client import Client
     from berth.v1 import placement_service_pb2 as placement_pb
@@ -178,10 +178,11 @@ def _dry_run_tree(
     session: Session, tree: "Named | PlanGroupRequest", application: "Application", flags: _PlanFlags
 ) -> "pb.Verdict":
     """Print where the members would go, and return the verdict."""
+    from berth.cli.arguments import group_lookup  # noqa: PLC0415 - imports gRPC
     from berth.cli.place import groups  # noqa: PLC0415 - imports gRPC
     from berth.cli.wording.verdicts import verdict_of  # noqa: PLC0415 - imports gRPC
 
-    answer = session.call(lambda client: groups.plan_dry_run(client, session, tree, flags.profile))
+    answer = session.call(lambda client: group_lookup.plan_dry_run(client, session, tree, flags.profile))
     groups.show_plan(answer, tree, flags.output_format)
 
     verdict = verdict_of(answer)

@@ -2,5 +2,4 @@
 
 - `command`: parses the command line.
 - `previews`: makes the calls, also for `why`.
-- `preemption_text`: words the victims.
 """

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import grpc
 
+from berth.cli.arguments import group_lookup
 from berth.cli.connection.session import Session
 from berth.cli.output.printing import to_json_dict
-from berth.cli.place import groups
-from berth.cli.preempt import preemption_text
+from berth.cli.wording import preemption_text
 from berth.cli.wording.verdicts import verdict_of
 from berth.client import Client
 from berth.errors import BerthError
@@ -29,7 +29,7 @@ from berth.v1.resources_pb2 import Diagnosis, Item, Verdict
 if TYPE_CHECKING:
     from berth.cli.simulate.simulation_report import SimulationReport
 
-Preemptor = Item | groups.Named | PlanGroupRequest
+Preemptor = Item | group_lookup.Named | PlanGroupRequest
 """A Pod or Run, the kind and name of a group in the cluster, or a tree of groups from manifests."""
 _ALWAYS_PRESENT_LISTS: Final = ("victims", "brokenBudgets", "placements")
 """The JSON fields that are present even if they are empty, so that scripts can iterate over them."""
@@ -102,7 +102,9 @@ async def _call_preview(
     if not isinstance(preemptor, tuple):
         return await client.preview_preemption(preemptor, profile=profile)
     # `group/NAME` may be a PodGroup or a CompositePodGroup, so `by_name` tries each.
-    return await groups.by_name(session, preemptor, lambda group: client.preview_preemption(group, profile=profile))
+    return await group_lookup.by_name(
+        session, preemptor, lambda group: client.preview_preemption(group, profile=profile)
+    )
 
 
 def _to_json(answer: pb.PreviewPreemptionResponse) -> dict[str, Any]:

@@ -5,10 +5,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from berth import items, whatif
+from berth.cli.arguments.group_lookup import Named, look_up
 from berth.cli.arguments.lookup import is_name_of_node
 from berth.cli.arguments.options import ANY_GROUP, ANY_KIND
 from berth.cli.connection.session import Session
-from berth.cli.place.groups import Named, look_up
 from berth.cli.simulate.candidate_specs import CandidateSpec
 from berth.client import Client
 from berth.v1 import simulation_pb2 as pb

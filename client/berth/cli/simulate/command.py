@@ -4,7 +4,7 @@ This module parses the command line. `scenario` builds the request, and `simulat
 """
 
 import re
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import click
 
@@ -12,6 +12,10 @@ from berth.cli.arguments import inputs, options
 from berth.cli.connection.session import Session
 from berth.cli.output.printing import print_data, print_lines
 from berth.cli.simulate import candidate_specs as specs
+
+if TYPE_CHECKING:
+    from berth.application import Application
+    from berth.cli.simulate.simulation_report import SimulationReport
 
 _EXAMPLES = """\b
 Examples:
@@ -101,16 +105,24 @@ def simulate(
         report = Scenario(session, application, **scenario_fields).run(profile)
 
     if scenario_fields["update"]:
-        answer = report.data()
-        # The workloads come first, because they have the titles that the text shows.
-        doubt = inputs.first_doubt([answer["workloads"], answer], application) if strict else ""
+        doubt = _first_doubt(report, application) if strict else ""
         report = report.with_objection(doubt, names_failure=helm or exit_code or strict)
 
     data = report.data()
+    _print_report(report, data, output_format, named_objects=len(names))
+    inputs.exit_if_flags_ask(report.verdict, data, application, exit_code=exit_code, strict=strict)
+
+
+def _first_doubt(report: "SimulationReport", application: "Application") -> str:
+    answer = report.data()
+    # The workloads come first, because they have the titles that the text shows.
+    return inputs.first_doubt([answer["workloads"], answer], application)
+
+
+def _print_report(report: "SimulationReport", data: dict[str, Any], output_format: str, *, named_objects: int) -> None:
     if output_format in ("json", "yaml"):
         print_data(data, output_format)
     else:
         # Invalid fields of the manifests were printed as warnings. Their results follow those of the named objects.
-        report.refer_to_warnings(first_manifest_step=len(names))
+        report.refer_to_warnings(first_manifest_step=named_objects)
         print_lines(report.lines(wide=output_format == "wide"))
-    inputs.exit_if_flags_ask(report.verdict, data, application, exit_code=exit_code, strict=strict)

@@ -28,11 +28,11 @@ import click
 from berth import whatif
 from berth.application import Application, Workload
 from berth.application.model import Entry
+from berth.cli.arguments.group_lookup import Named
 from berth.cli.arguments.inputs import TOLERATE, warn_of_invalid_fields, with_file_and_line
 from berth.cli.arguments.manifests import subjects_of
 from berth.cli.connection.session import Session
 from berth.cli.failures import is_not_watched
-from berth.cli.place.groups import Named
 from berth.cli.simulate.candidate_specs import CandidateSpec
 from berth.cli.simulate.cluster_changes import RequestedChanges, resolve_name
 from berth.cli.simulate.fewest_added import find_fewest_added

@@ -9,8 +9,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from berth.application import Workload
-from berth.cli.preempt import preemption_text
-from berth.cli.wording import group_text
+from berth.cli.wording import group_text, preemption_text
 from berth.v1 import simulation_pb2 as pb
 
 _MAX_INT32: Final = 2**31 - 1

@@ -9,8 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from berth.cli.output.lines import Line, bullets, indented
-from berth.cli.preempt import preemption_text
-from berth.cli.wording import advice_text, group_text
+from berth.cli.wording import advice_text, group_text, preemption_text
 from berth.cli.wording.item_text import caveat, rejection_lines
 from berth.v1 import simulation_pb2 as pb
 

@@ -15,14 +15,14 @@ This module imports gRPC, so verbs import it only when they are about to call a 
 from collections.abc import Sequence
 from typing import Any, Final
 
+from berth.cli.arguments import group_lookup
 from berth.cli.arguments.lookup import try_each_kind
 from berth.cli.arguments.options import ANY_GROUP
 from berth.cli.connection.session import Session
 from berth.cli.failures import ServerError
 from berth.cli.output.lines import as_line
 from berth.cli.output.printing import to_json_dict
-from berth.cli.place import groups
-from berth.cli.preempt import preemption_text, previews
+from berth.cli.preempt import previews
 from berth.cli.why import pending_text
 from berth.cli.why.explanation_parts import (
     Explanation,
@@ -33,7 +33,7 @@ from berth.cli.why.explanation_parts import (
     preview_lines,
 )
 from berth.cli.why.group_explanation import explain_group_in_manifests, explain_member, explain_named_group
-from berth.cli.wording import item_text
+from berth.cli.wording import item_text, preemption_text
 from berth.cli.wording.verdicts import verdict_of
 from berth.client import Client
 from berth.errors import BerthError
@@ -51,7 +51,7 @@ _WORKLOAD_KINDS: Final = ("Deployment", "StatefulSet", "DaemonSet", "Job", "Cron
 async def explain_subject(
     client: Client,
     session: Session,
-    what: pb.Item | groups.Named | PlanGroupRequest,
+    what: pb.Item | group_lookup.Named | PlanGroupRequest,
     profile: str = "",
     *,
     matrix_rows: int = 0,

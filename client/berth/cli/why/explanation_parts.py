@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from berth.cli.output.printing import to_json_dict
-from berth.cli.preempt import preemption_text, previews
+from berth.cli.preempt import previews
+from berth.cli.wording import preemption_text
 from berth.v1 import resources_pb2 as pb
 from berth.v1.inspection_service_pb2 import ExplainResponse
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse

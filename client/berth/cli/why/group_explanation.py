@@ -18,13 +18,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from berth.cli.arguments import group_lookup
 from berth.cli.arguments.lookup import watched_kinds
 from berth.cli.arguments.options import ANY_GROUP
 from berth.cli.connection.session import Session
 from berth.cli.failures import ServerError, is_not_watched, skip_if_unavailable
 from berth.cli.output.lines import as_line, indented
 from berth.cli.output.printing import to_json_dict
-from berth.cli.place import groups
 from berth.cli.preempt import previews
 from berth.cli.why import pending_text
 from berth.cli.why.explanation_parts import (
@@ -75,17 +75,17 @@ async def explain_group_in_manifests(
     client: Client, session: Session, tree: PlanGroupRequest, profile: str
 ) -> Explanation:
     """Explain a group that is given as manifests."""
-    plan = await groups.plan_dry_run(client, session, tree, profile)
+    plan = await group_lookup.plan_dry_run(client, session, tree, profile)
     preview = await _preview_unless_all_fit(client, session, tree, plan, profile)
     advice = await _simulate_advice(client, tree, plan, profile)
     return _explanation_of_plan(plan, advice, preview)
 
 
-async def explain_named_group(client: Client, session: Session, group: groups.Named, profile: str) -> Explanation:
+async def explain_named_group(client: Client, session: Session, group: group_lookup.Named, profile: str) -> Explanation:
     """Explain a group in the cluster, and any workload that has yet to create members of the group."""
     kind, name = group
     try:
-        plan = await groups.plan_dry_run(client, session, group, profile)
+        plan = await group_lookup.plan_dry_run(client, session, group, profile)
     except (BerthError, ServerError) as error:
         if error.reason != "UNKNOWN_ITEM" and not is_not_watched(error):
             raise
@@ -136,7 +136,7 @@ async def _explain_stalled_workload(client: Client, session: Session, group_name
 
 
 async def _explain_plan_of_named_group(
-    client: Client, session: Session, group: groups.Named, plan: PlanGroupResponse, profile: str
+    client: Client, session: Session, group: group_lookup.Named, plan: PlanGroupResponse, profile: str
 ) -> Explanation:
     preview = await _preview_unless_all_fit(client, session, group, plan, profile)
     member = _choose_waiting_member(plan)

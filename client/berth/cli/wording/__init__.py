@@ -5,5 +5,6 @@
 - `group_text`: one tree of groups.
 - `status_text`: an item's place in the queue.
 - `advice_text`: causes with their remedies.
+- `preemption_text`: the victims of a preemption.
 - `report_text`: quotations from other programs.
 """

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from berth import listing
+from berth.cli.arguments import group_lookup
 from berth.cli.failures import is_not_watched, skip_if_unavailable
 from berth.cli.get import columns
-from berth.cli.place import groups
 from berth.cli.why.explanation import explain_subject
 from berth.cli.wording import group_text
 from berth.errors import InvalidArgumentError
@@ -89,9 +89,9 @@ async def show(source: Source, query: Query) -> Page:
     return Page("group.html", name, values, reading)
 
 
-async def _read_tree(source: Source, namespace: str, kind_and_name: groups.Named) -> Tree:
+async def _read_tree(source: Source, namespace: str, kind_and_name: group_lookup.Named) -> Tree:
     session = source.session_in(namespace)
-    plan = await groups.plan_dry_run(source.client, session, kind_and_name, profile="")
+    plan = await group_lookup.plan_dry_run(source.client, session, kind_and_name, profile="")
     tree = Tree(plan)
 
     if plan.outcome != pb.GROUP_OUTCOME_FITS:
