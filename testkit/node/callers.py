@@ -57,7 +57,7 @@ _ASKER: Final = """
 import berth
 
 with berth.SyncClient.in_cluster("berth") as client:
-    for row in client.score("run/load/asked").rows:
+    for row in client.score(berth.run("asked", namespace="load")).rows:
         print(row.candidate.name, "scores", row.total)
     client.reserve(client.list_runs(namespace="load", names=["asked"]).runs[0], row)
 """

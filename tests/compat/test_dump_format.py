@@ -8,7 +8,7 @@ import gzip
 import json
 import re
 from collections import Counter
-from dataclasses import is_dataclass, make_dataclass
+from dataclasses import MISSING, is_dataclass, make_dataclass
 from enum import Enum
 from pathlib import Path
 from typing import get_args, get_type_hints
@@ -151,6 +151,14 @@ def test_the_schema_is_the_committed_one():
     committed, current = snapshot.load("dump"), schema()
     assert list(snapshot.breaking_changes(committed, current)) == []
     assert current == committed, "run make compat-update"
+
+
+def test_the_check_of_types_accepts_the_default_of_every_field():
+    """A dump omits defaults, so the stored dumps do not try every field."""
+    for record in RECORDS.by_name.values():
+        if not issubclass(record.cls, Enum):
+            for name, field in record.fields.items():
+                assert field.default is MISSING or isinstance(field.default, record.types[name]), (record.name, name)
 
 
 def test_every_record_is_documented():

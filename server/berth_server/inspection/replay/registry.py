@@ -10,12 +10,15 @@ from collections.abc import Mapping
 from dataclasses import MISSING
 from enum import Enum
 from functools import cached_property
-from types import UnionType
-from typing import Any, get_args, get_origin
+from types import NoneType, UnionType
+from typing import Any, Final, get_args, get_origin
 
 import msgspec
 
 from berth_server.objects.frozen import Frozen
+
+_NUMBERS: Final = (bool, int, float)
+_CONTAINERS: Final = (tuple, list, set, frozenset, dict, Mapping)
 
 
 class Field(Frozen):
@@ -95,13 +98,16 @@ def _fields_of_class(cls: Any) -> list[Field]:
 
 
 def _classes_of(annotation: Any) -> tuple[type, ...]:
-    """Return the classes for `isinstance`. The elements of a container are not checked."""
-    if isinstance(annotation, UnionType):
-        return tuple(cls for option in get_args(annotation) for cls in _classes_of(option))
-    if annotation is float:
-        return float, int  # a tool such as jq writes 1.0 as 1
+    """Return the classes for `isinstance`. The check is coarse, because it must never refuse what a release wrote."""
     cls = get_origin(annotation) or annotation
-    return (cls,) if isinstance(cls, type) and cls is not Any else (object,)
+    if cls is UnionType:
+        return tuple(option_class for option in get_args(annotation) for option_class in _classes_of(option))
+    if cls in _NUMBERS:
+        return _NUMBERS
+    if cls in _CONTAINERS:
+        return _CONTAINERS
+    is_record = isinstance(cls, type) and (dataclasses.is_dataclass(cls) or issubclass(cls, msgspec.Struct | Enum))
+    return (cls,) if is_record or cls in (str, NoneType) else (object,)
 
 
 def _default_of(declared: Any, unset: object) -> object:
