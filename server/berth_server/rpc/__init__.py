@@ -20,6 +20,7 @@ What every call passes through:
 - `deadlines`: gives each call a deadline.
 - `long_lived_calls`: ends streams and waiting calls at shutdown.
 - `forwarding`: passes calls from a standby to the leader, over a `leader_channel`.
+- `response_writer`: writes the responses of a stream.
 - `call_status`: records how a call has ended, and sends its error.
 - `errors`: turns an error into a gRPC status.
 

@@ -24,6 +24,7 @@ from berth_server.observability.logging import Log
 from berth_server.rpc.callers import Context, identity_of, token_of
 from berth_server.rpc.deadlines import time_remaining
 from berth_server.rpc.leader_channel import LeaderChannel
+from berth_server.rpc.response_writer import ResponseWriter
 from berth_server.rpc.tls import Certificates
 
 FORWARDED_KEY: Final = "berth-forwarded"
@@ -80,9 +81,10 @@ class Forwarder:
             outgoing = iter([requests]) if isinstance(requests, bytes) else requests
             send: grpc.aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(method)
             call = send(outgoing, timeout=time_remaining(context), metadata=_metadata_for_leader(context))
+            writer = ResponseWriter(context)
             try:
                 async for response in call:
-                    await context.write(response)
+                    await writer.write(response)
             finally:
                 call.cancel()  # the leader then requeues what was popped on the stream
             return True

@@ -49,6 +49,7 @@ from berth_server.rpc.handlers import (
 from berth_server.rpc.long_lived_calls import LongLivedCalls
 from berth_server.rpc.method_rights import READS, RIGHTS, SERVER_INFO
 from berth_server.rpc.read_throttle import ReadThrottle
+from berth_server.rpc.response_writer import ResponseWriter
 
 MAX_STREAMS: Final = 1024
 _WAIT_FOR_RESERVATION: Final = "/berth.v1.PlacementService/WaitForReservation"
@@ -262,5 +263,6 @@ def _within_callers_trace(tracer: OtelTracer, behaviour: Behaviour) -> Behaviour
 
 async def _write_all(messages: AsyncGenerator[Any, Any], context: Context) -> None:
     async with aclosing(messages):
+        writer = ResponseWriter(context)
         async for message in messages:
-            await context.write(message)
+            await writer.write(message)

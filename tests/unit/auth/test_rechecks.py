@@ -140,6 +140,20 @@ async def test_a_call_that_keeps_its_access_outlasts_many_reviews_and_a_failed_o
     assert await asyncio.wait_for(site.call, 10) == ""
 
 
+@pytest.mark.parametrize("chunks_before", [0, 1], ids=["the first write", "a later write"])
+async def test_a_stream_that_ends_during_a_write_gets_its_status(site, chunks_before):
+    async def chunks():
+        for _ in range(chunks_before):
+            yield "{"
+        site.reviewer.rights.clear()
+        site.h.clock.advance(RIGHT_SECONDS)
+        yield "x" * 4_000_000
+        await asyncio.Future()
+
+    site.h.inspector.dump = lambda **_: asyncio.sleep(0, result=chunks())
+    assert await asyncio.wait_for(site._call("Dump"), 10) == "PERMISSION_DENIED"
+
+
 async def test_a_wait_ends_if_its_review_cannot_be_repeated(site):
     await site.open("WaitForReservation")
     site.reviewer.away = True
