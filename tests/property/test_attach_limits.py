@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
-from berth_server.kinds.pod.volumes import limits, taken_slots
+from berth_server.kinds.pod.volumes import limits, volume_counts
+from berth_server.kinds.pod.volumes.csi_volumes import attached_csi_volumes, csi_volumes_of
 from berth_server.kinds.pod.volumes.facts import drivers_on
-from berth_server.kinds.pod.volumes.slots import attached_slots, slots_of
 from berth_server.state.trial import Trial
 from testkit.lived_in.cluster import LivedIn
 from testkit.objects.volumes import free_volume, mounts
@@ -41,8 +41,10 @@ def counted_from_scratch(view, wanted):
         node = view.columns.names[row]
         held = [term for at, other in view.holds if at == row for term in other.terms]
         released = [term for gone in view.removed.values() if gone.assigned_name == node for term in gone.terms]
-        used = set(slots_of(view, [*terms, *held]))
-        attached = set(attached_slots(view, node) if view.departed is None else ()) - set(slots_of(view, released))
+        used = set(csi_volumes_of(view, [*terms, *held]))
+        attached = set(attached_csi_volumes(view, node) if view.departed is None else ()) - set(
+            csi_volumes_of(view, released)
+        )
         new = set(wanted) - used
         total, drivers = Counter(slot.driver for slot in [*new, *(used | attached)]), drivers_on(view, node)
         yield drivers is not None and any(total[slot.driver] > drivers.limits[slot.driver] for slot in new)
@@ -77,11 +79,11 @@ async def test_kept_counts_equal_new_ones(seed) -> None:
 
         # Objects also change while the indexes are half built.
         if step > 30 and not list(islice(indexing, 1)):
-            indexing = taken_slots.index_volumes(lambda: state.view(first))
+            indexing = volume_counts.index_volumes(lambda: state.view(first))
         if step > 60 and random.random() < 0.5:
             for item in state.items.values():
                 view = random_trial(random, state).view(item)
-                wanted = slots_of(view, item.terms)
+                wanted = csi_volumes_of(view, item.terms)
                 want = list(counted_from_scratch(view, wanted))
                 assert limits.rows_over_attach_limit(view, wanted).tolist() == want
                 verdicts.update(want)
@@ -97,8 +99,10 @@ async def test_a_decision_counts_only_the_nodes_that_have_changed(attached, want
     world, counted = LivedIn(30, pods_per_node=0), []
     world.run(world.workload(kind="StatefulSet", disks=attached), world.nodes)
     harness = await stage(*world.objects, *world.workload(kind="StatefulSet", disks=1, replicas=6).pending())
-    for module in (limits, taken_slots):
-        monkeypatch.setattr(module, "attached_slots", lambda *given: counted.append(1) or attached_slots(*given))
+    for module in (limits, volume_counts):
+        monkeypatch.setattr(
+            module, "attached_csi_volumes", lambda *given: counted.append(1) or attached_csi_volumes(*given)
+        )
     await harness.drive()
     await harness.service.recovery.sweeper.sweep()
     assert sum(item.assigned for item in harness.service.state.items.values()) == 30 + want_bound

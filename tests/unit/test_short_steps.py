@@ -98,7 +98,7 @@ async def calls_in_each_step(harness, work, slow, monkeypatch):
         pytest.param(None, drive, "kinds.pod.devices.index.build_pool", id="device pools for the driver"),
         pytest.param(None, dry_runs, "kinds.pod.devices.index.build_pool", id="device pools for a caller"),
         pytest.param(None, drive, "kinds.pod.volumes.index.StorageIndex.apply", id="an index on first use"),
-        pytest.param(None, drive, "kinds.pod.volumes.taken_slots.attached_slots", id="attached volumes"),
+        pytest.param(None, drive, "kinds.pod.volumes.volume_counts.attached_csi_volumes", id="attached volumes"),
         pytest.param(add_equal_pods, drive, "queue.class_probe.ClassProbe.try_to_join_class", id="joining a class"),
         pytest.param(add_equal_pods, report, "placement.status.reporter.Reporter._report", id="shared messages"),
         pytest.param(None, list_pods, "api.paging.ListQuery.selects", id="selecting Pods"),
@@ -126,7 +126,7 @@ async def test_a_slow_loop_yields(before, work, slow, monkeypatch) -> None:
     ("needs", "slow"),
     [
         pytest.param({"gpus": 1}, "kinds.pod.devices.index.build_pool", id="devices"),
-        pytest.param({"disks": 1}, "kinds.pod.volumes.taken_slots.attached_slots", id="volumes"),
+        pytest.param({"disks": 1}, "kinds.pod.volumes.volume_counts.attached_csi_volumes", id="volumes"),
     ],
 )
 async def test_a_pod_keeps_its_turn_while_the_cluster_is_indexed(needs, slow, monkeypatch) -> None:

@@ -38,10 +38,10 @@ from berth_server.framework.profile import Profile
 MAX_CLASSES = 256
 """Each class keeps several arrays as long as its pool, so this bounds the memory."""
 WAYS = 4
-"""The number of slots in a *bucket*, which is the part of the cache for items with the same pool and requests.
+"""The number of cells in a *bucket*, which is the part of the cache for items with the same pool and requests.
 
 An item's class key cannot be computed in advance, because only a cached class knows which plugins are part of it. So a
-lookup compares the item with the class in each slot of the item's bucket.
+lookup compares the item with the class in each cell of the item's bucket.
 """
 
 _PreparedByPlugin = dict[str, Prepared | None]
@@ -49,13 +49,13 @@ _PreparedByPlugin = dict[str, Prepared | None]
 
 
 class ClassCache:
-    """An LRU cache of classes. Each class has a slot: one of the `WAYS` places in its bucket."""
+    """An LRU cache of classes. Each class has a cell: one of the `WAYS` places in its bucket."""
 
     __slots__ = ("_classes", "_miss_count")
 
     def __init__(self) -> None:
         self._miss_count = 0
-        """Modulo WAYS, it picks the slot to replace in a full bucket."""
+        """Modulo WAYS, it picks the cell to replace in a full bucket."""
         self._classes: OrderedDict[Hashable, CachedClass] = OrderedDict()
 
     def __len__(self) -> int:
@@ -80,13 +80,13 @@ class ClassCache:
         if volatile and profile.custom:
             volatile |= _prepare_custom_after_volatile_filters(cycle, volatile)
 
-        slot, cached = self._find(cycle, volatile)
+        cell, cached = self._find(cycle, volatile)
         if cached is None:
-            return self._decide_for_new_class(cycle, slot, volatile)
-        up_to_date = self._bring_up_to_date(slot, cached, cycle)
+            return self._decide_for_new_class(cycle, cell, volatile)
+        up_to_date = self._bring_up_to_date(cell, cached, cycle)
         return decide_from_class(cycle, up_to_date, volatile)
 
-    def _decide_for_new_class(self, cycle: Cycle, slot: Hashable, volatile: _PreparedByPlugin) -> RowAndCounts | None:
+    def _decide_for_new_class(self, cycle: Cycle, cell: Hashable, volatile: _PreparedByPlugin) -> RowAndCounts | None:
         """Compute and store the item's class, if that is possible and worthwhile, and decide like `decide`."""
         profile = cycle.profile
         stable = _stable_cycle_state(cycle, volatile)
@@ -101,66 +101,66 @@ class ClassCache:
         if computed is None:
             set_cycle_state(cycle, stable, volatile)
             return None
-        self._store(slot, computed)
+        self._store(cell, computed)
         return decide_from_class(cycle, computed, volatile)
 
     def _find(self, cycle: Cycle, volatile: _PreparedByPlugin) -> tuple[Hashable, CachedClass | None]:
-        """Return the slot for the item's class, and the class if it is cached."""
+        """Return the cell for the item's class, and the class if it is cached."""
         pool = cycle.view.pool.key
         bucket = _bucket_with_custom_plugins(cycle, volatile) if cycle.profile.custom else cycle.item.requests
-        first_free_slot: Hashable | None = None
+        first_free_cell: Hashable | None = None
         for way in range(WAYS):
-            slot = (pool, bucket, way)
-            cached = self._classes.get(slot)
+            cell = (pool, bucket, way)
+            cached = self._classes.get(cell)
             if cached is not None and cached.columns is cycle.view.columns:
                 if cached.is_valid_for(cycle):
-                    return slot, cached
-            elif first_free_slot is None:  # the slot is empty, or its class is for an earlier layout of the pool
-                first_free_slot = slot
+                    return cell, cached
+            elif first_free_cell is None:  # the cell is empty, or its class is for an earlier layout of the pool
+                first_free_cell = cell
 
         self._miss_count += 1
-        if first_free_slot is not None:
-            return first_free_slot, None
-        # All slots are taken, so they are replaced in turn. A wrong choice costs only one full evaluation.
+        if first_free_cell is not None:
+            return first_free_cell, None
+        # All cells are taken, so they are replaced in turn. A wrong choice costs only one full evaluation.
         return (pool, bucket, self._miss_count % WAYS), None
 
-    def _bring_up_to_date(self, slot: Hashable, cached: CachedClass, cycle: Cycle) -> CachedClass:
+    def _bring_up_to_date(self, cell: Hashable, cached: CachedClass, cycle: Cycle) -> CachedClass:
         """Return the class with the rows recomputed that have changed since it was last used."""
         changed_rows = cycle.view.pool.changed_since(cached.position)
         if changed_rows is None:  # the pool bounds its log, and has dropped changes that this class has not seen
-            return self._recompute(slot, cached, cycle)
+            return self._recompute(cell, cached, cycle)
         if changed_rows:
             try:
                 cached.update_rows(changed_rows, cycle.view)
             except PluginError:
                 # The entry may be partly updated. Drop it, so that the next item recomputes it.
-                del self._classes[slot]
+                del self._classes[cell]
                 raise
-        self._classes.move_to_end(slot)
+        self._classes.move_to_end(cell)
         return cached
 
-    def _recompute(self, slot: Hashable, outdated: CachedClass, cycle: Cycle) -> CachedClass:
+    def _recompute(self, cell: Hashable, outdated: CachedClass, cycle: Cycle) -> CachedClass:
         fixed_codes = fixed_filter_codes(cycle.profile, outdated.cycle_state, cycle.view)
         recomputed = compute_class(cycle, outdated.cycle_state, fixed_codes)
         assert recomputed is not None
-        self._store(slot, recomputed)
+        self._store(cell, recomputed)
         return recomputed
 
-    def _store(self, slot: Hashable, cached: CachedClass) -> None:
+    def _store(self, cell: Hashable, cached: CachedClass) -> None:
         """Store the class as the most recently used one."""
         last_used = next(reversed(self._classes.values()), None)
         if last_used is not None and last_used.columns is not cached.columns:
             self._drop_classes_of_old_layouts()
-        self._classes[slot] = cached
-        self._classes.move_to_end(slot)
+        self._classes[cell] = cached
+        self._classes.move_to_end(cell)
         if len(self._classes) > MAX_CLASSES:
             self._classes.popitem(last=False)  # the least recently used
 
     def _drop_classes_of_old_layouts(self) -> None:
         """Such classes can never match again, and they keep the old columns in memory."""
-        outdated = [slot for slot, cached in self._classes.items() if not cached.pool.has_layout(cached.columns)]
-        for slot in outdated:
-            del self._classes[slot]
+        outdated = [cell for cell, cached in self._classes.items() if not cached.pool.has_layout(cached.columns)]
+        for cell in outdated:
+            del self._classes[cell]
 
 
 def _prepare_volatile(cycle: Cycle) -> _PreparedByPlugin:

@@ -5,7 +5,7 @@ small Pod would take what the first victim has freed. A reservation is a hold to
 itself, so `state.reservations` keeps it.
 
 A hold covers all that its *owner*, the waiting item or tree, needs on one candidate, also while only a part of that is
-free: capacity, host ports, devices, volumes, attach slots, and anti-affinity in the topology domain. It counts against
+free: capacity, host ports, devices, volumes, attachments, and anti-affinity in the topology domain. It counts against
 items of equal and lower priority, and ends when its owner no longer waits.
 
     record                  cause                           also ends when

@@ -1,12 +1,12 @@
 """Caches a custom plugin's answers (filter codes or scores) by the values that it declares to read.
 
 A plugin's Python code is too slow to run on every Node for every Pod. If it reads only the label `zone`, then 5,000
-Nodes in three zones need just three answers. Rows (candidates) that the plugin cannot tell apart share a *slot*. If the
-plugin reads capacity or usage, called *amounts* here, every row has a slot of its own.
+Nodes in three zones need just three answers. Rows (candidates) that the plugin cannot tell apart are one case. If the
+plugin reads capacity or usage, called *amounts* here, every row is a case of its own.
 
 There are two caches, and neither needs to be notified of changes:
 
-- `of_rows` uses a `_Table` with the answer of each slot. The pool drops the tables when a candidate's name, label or
+- `of_rows` uses a `_Table` with the answer of each case. The pool drops the tables when a candidate's name, label or
   annotation changes. Amounts are compared on every read, so a table also serves what-if trials and gangs.
 - `of_row` uses the memo, a dict whose key is all the values that the plugin saw.
 
@@ -37,26 +37,26 @@ _AnswerArray = NDArray[np.uint8]
 MAX_TABLES: Final = 64
 MAX_MEMO: Final = 65_536
 _UNKNOWN: Final = 255
-"""In a table, marks a slot without an answer. Every code and every score is smaller."""
+"""In a table, marks a case without an answer. Every code and every score is smaller."""
 
 
 class _Table(Mutable):
     """The cached answers for the items with one set of declared values."""
 
     answers: _AnswerArray
-    """The answer for each slot, or _UNKNOWN."""
+    """The answer for each case, or _UNKNOWN."""
     amounts: Int64s
-    """int64[amounts, slots]: the amounts from which each answer was computed."""
+    """int64[amounts, cases]: the amounts from which each answer was computed."""
 
 
 @dataclass
-class _Slots:
-    """The slots of one pool, and their tables."""
+class _Cases:
+    """The cases of one pool, and their tables."""
 
     of_row: Rows
-    """The slot of each row."""
+    """The case of each row."""
     values: list[Values]
-    """The declared name, labels and annotations of each slot."""
+    """The declared name, labels and annotations of each case."""
     tables: dict[Values, _Table] = field(default_factory=dict)
     """By the declared values of the item, oldest first."""
 
@@ -67,17 +67,17 @@ class _Slots:
 
 
 @dataclass(slots=True)
-class _SlotBatch:
-    """Distinct slots about which the plugin is asked in one call."""
+class _CaseBatch:
+    """Distinct cases about which the plugin is asked in one call."""
 
-    slot_ids: Rows
+    case_ids: Rows
     amounts: Int64s
-    """int64[amounts, slots of the batch]: the amounts to show to the plugin."""
+    """int64[amounts, cases of the batch]: the amounts to show to the plugin."""
 
-    def part(self, positions: range) -> "_SlotBatch":
-        """Return the batch of the slots at these positions."""
+    def part(self, positions: range) -> "_CaseBatch":
+        """Return the batch of the cases at these positions."""
         selected = slice(positions.start, positions.stop)
-        return _SlotBatch(self.slot_ids[selected], self.amounts[:, selected])
+        return _CaseBatch(self.case_ids[selected], self.amounts[:, selected])
 
 
 class Answers(ABC):
@@ -99,41 +99,41 @@ class Answers(ABC):
 
     def of_rows(self, item: Values, view: View, rows: Rows | slice) -> _AnswerArray:
         """Return the answer for each of `rows`. Raises PluginError."""
-        slots = view.facet(self, self._assign_slots)  # cached in the pool, with this object as the key
-        slot_ids = slots.of_row[rows]
-        table = slots.tables.get(item) or self._add_table(slots, item)
-        amounts = self._amounts.of_rows(view, rows, len(slot_ids))
+        cases = view.facet(self, self._assign_cases)  # cached in the pool, with this object as the key
+        case_ids = cases.of_row[rows]
+        table = cases.tables.get(item) or self._add_table(cases, item)
+        amounts = self._amounts.of_rows(view, rows, len(case_ids))
 
         # An answer is stale if it is missing, or was computed from other amounts.
-        cached_answers = table.answers.take(slot_ids)
+        cached_answers = table.answers.take(case_ids)
         is_stale = cached_answers == _UNKNOWN
         for current, cached in zip(amounts, table.amounts, strict=True):
-            is_stale |= current != cached.take(slot_ids)
+            is_stale |= current != cached.take(case_ids)
         if not is_stale.any():
             return cached_answers
 
-        # Ask once for each stale slot, with the amounts of its first row.
+        # Ask once for each stale case, with the amounts of its first row.
         stale_positions = np.flatnonzero(is_stale)
-        stale_slot_ids, first_of_each_slot = np.unique(slot_ids[stale_positions], return_index=True)
-        asked_positions = stale_positions[first_of_each_slot]
-        batch = _SlotBatch(stale_slot_ids, amounts[:, asked_positions])
+        stale_case_ids, first_of_each_case = np.unique(case_ids[stale_positions], return_index=True)
+        asked_positions = stale_positions[first_of_each_case]
+        batch = _CaseBatch(stale_case_ids, amounts[:, asked_positions])
         try:
-            table.answers[batch.slot_ids] = self._caller.run(self._compute, item, slots, batch)
+            table.answers[batch.case_ids] = self._caller.run(self._compute, item, cases, batch)
         except CustomPluginError as error:
             # Find the candidate on which the plugin fails, so that the error can name it.
-            position_in_batch = self._find_failing_slot(item, slots, batch)
+            position_in_batch = self._find_failing_case(item, cases, batch)
             if position_in_batch is None:
                 raise
             row_numbers = np.arange(len(view.columns))[rows]
             failing_row = row_numbers[asked_positions[position_in_batch]]
             raise error.on(view.columns.names[failing_row]) from error
-        table.amounts[:, batch.slot_ids] = batch.amounts
-        return table.answers.take(slot_ids)
+        table.amounts[:, batch.case_ids] = batch.amounts
+        return table.answers.take(case_ids)
 
     def of_row(self, item: Values, view: View, row: int) -> int:
         """Return the answer for one row. This avoids numpy, because every decision calls it. Raises PluginError."""
-        slots = view.facet(self, self._assign_slots)
-        candidate = slots.values[slots.of_row.item(row)]
+        cases = view.facet(self, self._assign_cases)
+        candidate = cases.values[cases.of_row.item(row)]
         if self._amounts.count:
             candidate += self._amounts.of_row(view, row)
 
@@ -147,60 +147,60 @@ class Answers(ABC):
 
     def tentative(self, item: Values, view: View, rows: Rows) -> _AnswerArray:
         """Like `of_rows`, for rows that other filters reject. The answer is 0 where the plugin fails."""
-        slots = view.facet(self, self._assign_slots)
+        cases = view.facet(self, self._assign_cases)
         amounts = self._amounts.of_rows(view, rows, len(rows))
-        slot_ids, first_of_each_slot, position_of_row = np.unique(
-            slots.of_row[rows], return_index=True, return_inverse=True
+        case_ids, first_of_each_case, position_of_row = np.unique(
+            cases.of_row[rows], return_index=True, return_inverse=True
         )
-        batch = _SlotBatch(slot_ids, amounts[:, first_of_each_slot])
-        answers = self._compute_where_possible(item, slots, batch)
+        batch = _CaseBatch(case_ids, amounts[:, first_of_each_case])
+        answers = self._compute_where_possible(item, cases, batch)
         return answers[position_of_row]
 
-    def _compute_where_possible(self, item: Values, slots: _Slots, batch: _SlotBatch) -> _AnswerArray:
-        """Return the answer for each slot of the batch, or 0 for a slot on which the plugin fails."""
-        size = len(batch.slot_ids)
+    def _compute_where_possible(self, item: Values, cases: _Cases, batch: _CaseBatch) -> _AnswerArray:
+        """Return the answer for each case of the batch, or 0 for a case on which the plugin fails."""
+        size = len(batch.case_ids)
         answers = np.zeros(size, np.uint8)
         parts_to_ask = [range(size)] if size else []
         while parts_to_ask:
             part = parts_to_ask.pop()
             try:
-                answers[part.start : part.stop] = self._compute_unreported(item, slots, batch.part(part))
+                answers[part.start : part.stop] = self._compute_unreported(item, cases, batch.part(part))
             except PluginError:
                 # Split a part that fails, so that one candidate does not hide the answers for the others.
                 if len(part) > 1:
                     parts_to_ask += _halves(part)
         return answers
 
-    def _find_failing_slot(self, item: Values, slots: _Slots, batch: _SlotBatch) -> int | None:
-        """Halve a batch that has failed until one slot is left, and return that slot's position in the batch.
+    def _find_failing_case(self, item: Values, cases: _Cases, batch: _CaseBatch) -> int | None:
+        """Halve a batch that has failed until one case is left, and return that case's position in the batch.
 
-        Return None if the plugin fails only on several slots together.
+        Return None if the plugin fails only on several cases together.
         """
-        suspects = range(len(batch.slot_ids))
+        suspects = range(len(batch.case_ids))
         while len(suspects) > 1:
             first_half, second_half = _halves(suspects)
-            if self._fails_on(item, slots, batch.part(first_half)):
+            if self._fails_on(item, cases, batch.part(first_half)):
                 suspects = first_half
-            elif self._fails_on(item, slots, batch.part(second_half)):
+            elif self._fails_on(item, cases, batch.part(second_half)):
                 suspects = second_half
             else:
                 return None
         return suspects.start
 
-    def _fails_on(self, item: Values, slots: _Slots, batch: _SlotBatch) -> bool:
+    def _fails_on(self, item: Values, cases: _Cases, batch: _CaseBatch) -> bool:
         try:
-            self._compute_unreported(item, slots, batch)
+            self._compute_unreported(item, cases, batch)
         except CustomPluginError:
             return True
         return False
 
-    def _compute_unreported(self, item: Values, slots: _Slots, batch: _SlotBatch) -> Sequence[int] | _AnswerArray:
+    def _compute_unreported(self, item: Values, cases: _Cases, batch: _CaseBatch) -> Sequence[int] | _AnswerArray:
         """Ask the plugin about a batch. A failure is raised, but is not reported to the plugin's observer."""
-        return self._caller.run(self._compute, item, slots, batch, counts_errors=False)
+        return self._caller.run(self._compute, item, cases, batch, counts_errors=False)
 
     @abstractmethod
-    def _compute(self, item: Values, slots: _Slots, batch: _SlotBatch) -> Sequence[int] | _AnswerArray:
-        """Ask the plugin about the slots of the batch."""
+    def _compute(self, item: Values, cases: _Cases, batch: _CaseBatch) -> Sequence[int] | _AnswerArray:
+        """Ask the plugin about the cases of the batch."""
 
     @abstractmethod
     def _compute_one(self, item: Values, candidate: Values) -> int:
@@ -214,32 +214,32 @@ class Answers(ABC):
         self._memo[item, candidate] = answer
         return answer
 
-    def _assign_slots(self, candidates: Sequence[Candidate]) -> _Slots:
-        """Assign a slot to each of a pool's candidates."""
+    def _assign_cases(self, candidates: Sequence[Candidate]) -> _Cases:
+        """Assign a case to each of a pool's candidates."""
         values_of_rows = [candidate_values(self._reads, candidate) for candidate in candidates]
         if self._amounts.count:
-            # Amounts differ from row to row, so each row is a slot.
-            return _Slots(np.arange(len(values_of_rows)), values_of_rows)
+            # Amounts differ from row to row, so each row is a case.
+            return _Cases(np.arange(len(values_of_rows)), values_of_rows)
 
-        slot_by_values: dict[Values, int] = {}
-        slot_of_row = []
+        case_by_values: dict[Values, int] = {}
+        case_of_row = []
         for values in values_of_rows:
-            next_free_slot = len(slot_by_values)
-            slot_of_row.append(slot_by_values.setdefault(values, next_free_slot))
-        return _Slots(np.array(slot_of_row, np.intp), list(slot_by_values))
+            next_case = len(case_by_values)
+            case_of_row.append(case_by_values.setdefault(values, next_case))
+        return _Cases(np.array(case_of_row, np.intp), list(case_by_values))
 
-    def _add_table(self, slots: _Slots, item: Values) -> _Table:
+    def _add_table(self, cases: _Cases, item: Values) -> _Table:
         """Add an empty table for an item's values. If there are too many tables, drop the oldest."""
-        if len(slots.tables) >= MAX_TABLES:
-            oldest_item = next(iter(slots.tables))
-            del slots.tables[oldest_item]
+        if len(cases.tables) >= MAX_TABLES:
+            oldest_item = next(iter(cases.tables))
+            del cases.tables[oldest_item]
 
-        slot_count = len(slots.values)
+        case_count = len(cases.values)
         table = _Table(
-            answers=np.full(slot_count, _UNKNOWN, np.uint8),
-            amounts=np.zeros((self._amounts.count, slot_count), np.int64),
+            answers=np.full(case_count, _UNKNOWN, np.uint8),
+            amounts=np.zeros((self._amounts.count, case_count), np.int64),
         )
-        slots.tables[item] = table
+        cases.tables[item] = table
         return table
 
 
@@ -251,11 +251,11 @@ def _halves(positions: range) -> tuple[range, range]:
 class SimpleAnswers(Answers):
     """The answers of a Filter or Score, which is called once for each candidate."""
 
-    def _compute(self, item: Values, slots: _Slots, batch: _SlotBatch) -> list[int]:
+    def _compute(self, item: Values, cases: _Cases, batch: _CaseBatch) -> list[int]:
         answers = []
-        amounts_by_slot = batch.amounts.T.tolist()
-        for slot, amounts in zip(batch.slot_ids.tolist(), amounts_by_slot, strict=True):
-            candidate = (*slots.values[slot], *amounts)
+        amounts_by_case = batch.amounts.T.tolist()
+        for case, amounts in zip(batch.case_ids.tolist(), amounts_by_case, strict=True):
+            candidate = (*cases.values[case], *amounts)
             answer = self._memo.get((item, candidate))
             if answer is None:
                 answer = self._memoize(item, candidate)
@@ -270,12 +270,12 @@ class SimpleAnswers(Answers):
 class ArrayAnswers(Answers):
     """The answers of an ArrayFilter or ArrayScore, which is called once with arrays for many candidates."""
 
-    def _compute(self, item: Values, slots: _Slots, batch: _SlotBatch) -> _AnswerArray:
+    def _compute(self, item: Values, cases: _Cases, batch: _CaseBatch) -> _AnswerArray:
         # One array for each declared value: first the names, labels and annotations, then the amounts.
-        metadata_columns = [column.take(batch.slot_ids) for column in slots.columns]
+        metadata_columns = [column.take(batch.case_ids) for column in cases.columns]
         amount_columns = [column.copy() for column in batch.amounts]
         item_view = self._views.item(item)
-        candidates_view = self._views.candidates(metadata_columns + amount_columns, len(batch.slot_ids))
+        candidates_view = self._views.candidates(metadata_columns + amount_columns, len(batch.case_ids))
         answers: _AnswerArray = self._ask(item_view, candidates_view)
         return answers
 

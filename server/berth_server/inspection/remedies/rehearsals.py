@@ -174,7 +174,7 @@ async def _lower_partition(rehearsal: Rehearsal, owner: Participant) -> int | No
     stuck_pods = [pod for pod in model.active if not pod.node and pod.revision != model.target]
     if not stuck_pods:
         return None
-    lowest_ordinal = min(pod.slot for pod in stuck_pods)
+    lowest_ordinal = min(pod.pod_index for pod in stuck_pods)
     lowest_index = max(lowest_ordinal - policy.first_ordinal, 0)
 
     if _lacks_rolling_update(policy):

@@ -123,7 +123,7 @@ class CurrentRollout:
         """
         for pod in self._outdated_pods:
             if pod.item.uid == item.uid:
-                return pod.slot - self._model.policy.first_ordinal
+                return pod.pod_index - self._model.policy.first_ordinal
         return None
 
     def successor_of(self, reader: Reader, item: Item) -> Item:

@@ -21,7 +21,7 @@ from berth_server.kinds.pod.plugins.inter_pod_affinity import InterPodAffinity
 from berth_server.kinds.pod.plugins.node_ports import NodePorts
 from berth_server.kinds.pod.plugins.pod_topology_spread import PodTopologySpread
 from berth_server.kinds.pod.related import NAMESPACE, TERMINATING
-from berth_server.kinds.pod.volumes.taken_slots import VOLUME_TERMS
+from berth_server.kinds.pod.volumes.volume_counts import VOLUME_TERMS
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
 from berth_server.state.domains import ONE_CANDIDATE, WHOLE_POOL

@@ -43,7 +43,7 @@ async def misfit(
 ) -> str:
     """Describe the first member that a filter rejects once the items with the UIDs `gone` are gone, or return "".
 
-    With `departed`, the devices and attach slots of items that have ended count as released.
+    With `departed`, the devices and attachments of items that have ended count as released.
     """
     trial = Trial(reader.state, departed=departed)
     for chunk in chunks(list(gone)):

@@ -146,7 +146,7 @@ async def test_the_index_leaves_out_earlier_victims_until_they_are_spared():
         index = await current_index(
             Units(state, 9, VictimRules(in_flight=InFlight(evicting))), state.view(victim).pool, ["cpu"], pause
         )
-        assert set(index.slots.count_by_priority) == priorities
+        assert set(index.arrays.count_by_priority) == priorities
 
 
 @pytest.mark.parametrize("number", range(6))

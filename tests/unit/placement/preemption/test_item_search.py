@@ -12,9 +12,9 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.placement.preemption.search.bounds import least_costs
 from berth_server.placement.preemption.search.cost import cost_of
 from berth_server.placement.preemption.search.index import current_index
+from berth_server.placement.preemption.search.item_arrays import ItemTable
 from berth_server.placement.preemption.search.item_search import MAX_SAMPLE, MAX_SEARCHED
 from berth_server.placement.preemption.search.scenario import Scenario
-from berth_server.placement.preemption.search.slots import SlotTable
 from berth_server.placement.preemption.search.units import Units
 from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
 from testkit.groups.group_objects import member_pod, pod_group
@@ -54,7 +54,7 @@ def varied(rng, nodes, size=12):
 def test_bounds_against_all_subsets(seed, resources):
     rng, shape = np.random.default_rng(Random(seed).getrandbits(32)), (6, 60)
     amounts = rng.integers(1, 9, (resources, *shape)).astype(float)
-    slots = SlotTable(rng.integers(0, 4, shape), rng.random(shape) < 0.5, list(amounts))
+    slots = ItemTable(rng.integers(0, 4, shape), rng.random(shape) < 0.5, list(amounts))
     deficits = np.ceil(amounts.sum(axis=1) * rng.uniform(0.01, 1, (resources, shape[1])))
     subsets = [list(some) for size in range(1, 7) for some in combinations(range(6), size)]
     for row, bound in enumerate(least_costs(slots, deficits, range(4)).T.tolist()):
@@ -172,8 +172,8 @@ async def test_the_index_follows_nodes_pods_and_budgets(seed):
             change(rng, state)
         units = Units(state, 9, VictimRules(in_flight=InFlight(spent={(f"budget/ns/{rng.choice(APPS)}", 1): 1})))
         index = await current_index(units, pool, ["cpu"], world.context().pause)
-        priorities, protected, (cpus,) = index.slots.select(np.arange(len(pool)), ["cpu"])
-        assert sorted(index.slots.count_by_priority.elements()) == sorted(priorities[priorities < 9])
+        priorities, protected, (cpus,) = index.arrays.select(np.arange(len(pool)), ["cpu"])
+        assert sorted(index.arrays.count_by_priority.elements()) == sorted(priorities[priorities < 9])
         for row, node in enumerate(pool.columns().uids):
             slots = zip(priorities[:, row], protected[:, row], cpus[:, row], strict=True)
             want = [

@@ -10,11 +10,11 @@ from typing import Final
 from berth_server.api.simulation import StepResult
 from berth_server.api.verdict import Verdict
 from berth_server.inspection.simulate.forecast.templates import PodFactory
-from berth_server.kinds.pod.controllers.base import NO_SLOT, ControllerModel, NewPod, OwnedPod
+from berth_server.kinds.pod.controllers.base import NO_INDEX, ControllerModel, NewPod, OwnedPod
 from berth_server.kinds.pod.controllers.census import Census
 from berth_server.objects.item import Item
 
-UNKNOWN_ROW: Final = NO_SLOT
+UNKNOWN_ROW: Final = NO_INDEX
 """The row of a DaemonSet's Pod whose Node is not known."""
 
 
@@ -47,13 +47,13 @@ class Participant:
     def replica_index(self, new: NewPod) -> int:
         """Return the number of the replica that the controller creates next, counted from 0."""
         if self.census.key.kind == "StatefulSet":
-            ordinal = new.slot
+            ordinal = new.pod_index
             return ordinal - self.model.policy.first_ordinal
         return self.created
 
     def daemon_row(self, pod: OwnedPod) -> int | None:
         """For a DaemonSet's Pod, return the row of its Node, or UNKNOWN_ROW. For any other Pod, return None."""
-        return pod.slot if self.census.key.kind == "DaemonSet" else None
+        return pod.pod_index if self.census.key.kind == "DaemonSet" else None
 
 
 def exists_in_cluster(pod: OwnedPod) -> bool:

@@ -250,7 +250,7 @@ class Rehearsal:
             await self.survey.reader.warm_up(item)  # the plugins' slow preparations, done for the first Pod only
         self.survey.creator.admission.charge([item])
         owner.created += 1
-        self._pods.add_pending(OwnedPod(item, new.revision, new.slot), owner)
+        self._pods.add_pending(OwnedPod(item, new.revision, new.pod_index), owner)
         return None
 
     # --- schedulers -----------------------------------------------------------------------------------------------

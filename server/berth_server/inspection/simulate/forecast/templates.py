@@ -181,7 +181,7 @@ class PodFactory:
         # A DaemonSet's Pod is tied to its Node, and a StatefulSet's Pod to the claims of its ordinal. A copy of either
         # cannot stand in for another Node or ordinal.
         last_pod = pods_of_revision[-1]
-        is_for_node_or_ordinal = new.slot >= 0
+        is_for_node_or_ordinal = new.pod_index >= 0
         if is_for_node_or_ordinal and (last_pod.is_daemon or needs_of(last_pod).claims):
             return None
         return last_pod
@@ -194,7 +194,7 @@ class PodFactory:
         # Without stored templates, look among the Pods of all revisions.
         pods = pods_of_revision if census.stored else census.live
         for pod in pods:
-            if pod.name.endswith(f"-{new.slot}"):
+            if pod.name.endswith(f"-{new.pod_index}"):
                 return pod
         return None
 

@@ -27,8 +27,8 @@ from berth_server.inspection.simulate.forecast.release_workload import ReleaseWo
 from berth_server.inspection.simulate.forecast.upgrade_apply import apply_manifest, manifest_after_dry_run
 from berth_server.inspection.simulate.forecast.upgrade_results import build_workload_result
 from berth_server.kinds.pod.controllers.census import OwnerKey
+from berth_server.kinds.pod.controllers.indexed import IndexedModel
 from berth_server.kinds.pod.controllers.initial_models import MAX_REPLICAS
-from berth_server.kinds.pod.controllers.slotted import SlottedModel
 from berth_server.objects.updates import IntOrPercent, ReleasePhase, Strategy
 
 
@@ -193,7 +193,7 @@ class UpgradeRehearsal:
         """
         if not workload.completes or not workload.awaits_pod_deletion():
             return
-        is_stateful_set_or_daemon_set = isinstance(workload.owner.model, SlottedModel)
+        is_stateful_set_or_daemon_set = isinstance(workload.owner.model, IndexedModel)
         if not is_stateful_set_or_daemon_set:
             return
         question = "whether the Pods are deleted to get the new template, as OnDelete requires"

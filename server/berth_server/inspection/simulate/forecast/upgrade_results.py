@@ -16,7 +16,7 @@ from berth_server.inspection.simulate.forecast import blockers
 from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
 from berth_server.inspection.simulate.forecast.release_workload import ReleaseWorkload
 from berth_server.inspection.simulate.forecast.templates import NEW
-from berth_server.kinds.pod.controllers.slotted import SlottedModel
+from berth_server.kinds.pod.controllers.indexed import IndexedModel
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.volumes.claims import claim_with_missing_class
 from berth_server.objects.item import Item
@@ -138,7 +138,7 @@ def _rehearsal_caveats(rehearsal: Rehearsal, workload: ReleaseWorkload) -> Itera
 
 def _is_pod_deletion_rehearsed(workload: ReleaseWorkload) -> bool:
     """Whether some rehearsals delete the old Pods under OnDelete, as they do for a StatefulSet or a DaemonSet."""
-    return isinstance(workload.owner.model, SlottedModel)
+    return isinstance(workload.owner.model, IndexedModel)
 
 
 def _caveats_of_pod_creation(rehearsal: Rehearsal, workload: ReleaseWorkload) -> Iterator[str]:

@@ -23,8 +23,8 @@ from berth_server.kinds.pod.model.neighbours import is_being_set_up, node_group_
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.requests import PODS
 from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.volumes.csi_volumes import csi_volumes_of, planned_csi_volumes
 from berth_server.kinds.pod.volumes.facts import claim_of, drivers_on
-from berth_server.kinds.pod.volumes.slots import planned_slots, slots_of
 from berth_server.objects.advice import Cause, Mention
 from berth_server.objects.item import Item
 from berth_server.objects.plural import counted
@@ -120,9 +120,8 @@ def _describe_attach_limits(rejections: NodeRejections, row: int) -> Iterator[st
     if not installed_drivers:
         return
 
-    # A slot is a volume that counts against the attach limit of its driver.
-    slots = slots_of(view, (*needs.claims, *needs.disks)) | planned_slots(rejections.item, view)
-    used_drivers = {slot.driver for slot in slots}
+    csi_volumes = csi_volumes_of(view, (*needs.claims, *needs.disks)) | planned_csi_volumes(rejections.item, view)
+    used_drivers = {csi_volume.driver for csi_volume in csi_volumes}
     for driver in sorted(used_drivers & installed_drivers.limits.keys()):
         limit = installed_drivers.limits[driver]
         yield f"{node.name} can attach at most {counted(limit, 'volume')} of {driver}."

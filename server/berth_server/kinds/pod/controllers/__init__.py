@@ -7,7 +7,7 @@ changes no state. docs/design/forecasts.md has the design.
 are below `pkg/controller`. In reading order:
 
 - `base`: the interface of a model, and the Pods that it sees.
-- `slotted`: what the models of StatefulSets and DaemonSets share.
+- `indexed`: what the models of StatefulSets and DaemonSets share.
 - `chance`: decides ties, races and unknown facts, repeatably.
 - `plain`, `deployment`, `stateful_set`, `daemon_set`: the models.
 - `census`: the Pods and controllers of one running workload. `census_taker` finds the workloads in the state.

@@ -25,8 +25,8 @@ from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.objects.updates import Strategy, UpdatePolicy
 
-NO_SLOT: Final = -1
-"""The slot of a Pod that has none. A *slot* is an ordinal of a StatefulSet, or the row of a DaemonSet's Node."""
+NO_INDEX: Final = -1
+"""The index of a Pod that has none. An index is an ordinal of a StatefulSet, or the row of a DaemonSet's Node."""
 
 
 class OwnedPod(Mutable, eq=False):
@@ -35,7 +35,7 @@ class OwnedPod(Mutable, eq=False):
     item: Item
     revision: str
     """Identifies the Pod's template among those of the workload."""
-    slot: int = NO_SLOT
+    pod_index: int = NO_INDEX
     node: str = ""
     """The name of the Pod's Node, or "" while the Pod is not placed."""
     has_started: bool = False
@@ -53,7 +53,7 @@ class NewPod(NamedTuple):
     """A Pod to create."""
 
     revision: str
-    slot: int = NO_SLOT
+    pod_index: int = NO_INDEX
 
 
 class NextStep(NamedTuple):

@@ -22,10 +22,10 @@ from typing import Final, NamedTuple
 import msgspec
 import numpy as np
 
-from berth_server.kinds.pod.controllers.base import NO_SLOT, ControllerModel, OwnedPod
+from berth_server.kinds.pod.controllers.base import NO_INDEX, ControllerModel, OwnedPod
 from berth_server.kinds.pod.controllers.daemon_set import DaemonSetModel
 from berth_server.kinds.pod.controllers.initial_models import (
-    SLOTTED_KINDS,
+    INDEXED_KINDS,
     build_deployment_model,
     build_direct_owner_model,
 )
@@ -130,7 +130,7 @@ class Census:
 
     def revision_of(self, item: Item) -> str:
         """Return the name of the template version that a Pod was created from."""
-        if self.key.kind in SLOTTED_KINDS:
+        if self.key.kind in INDEXED_KINDS:
             template_hash = item.labels.get(REVISION_LABEL)
             if template_hash:
                 return template_hash
@@ -172,13 +172,13 @@ class Census:
         for pod in pods:
             model.observe(pod)
         if isinstance(model, DaemonSetModel):
-            rows = {pod.slot for pod in active if pod.slot != NO_SLOT}
+            rows = {pod.pod_index for pod in active if pod.pod_index != NO_INDEX}
             model.select(rows, allowed=rows)
         return model
 
     def _revision_of_stored(self, stored: StoredController) -> str:
         """Return the revision of a stored controller's template, in the form that `revision_of` gives for its Pods."""
-        if self.key.kind not in SLOTTED_KINDS:
+        if self.key.kind not in INDEXED_KINDS:
             return direct_owner(stored.owners)
         if stored.status.update_revision:
             return stored.status.update_revision
@@ -207,7 +207,7 @@ class Census:
         has_started = item.assigned and item.phase != "Pending"
         return OwnedPod(
             item,
-            slot=self._slot_of(item, node_name, state),
+            pod_index=self._index_of(item, node_name, state),
             revision=self.revision_of(item),
             node=node_name,
             has_started=has_started,
@@ -215,13 +215,13 @@ class Census:
             is_terminating=item.terminating,
         )
 
-    def _slot_of(self, item: Item, node_name: str, state: ClusterState) -> int:
-        """Return the ordinal of a StatefulSet's Pod, the row of the Node that a DaemonSet's Pod is for, or NO_SLOT."""
+    def _index_of(self, item: Item, node_name: str, state: ClusterState) -> int:
+        """Return the ordinal of a StatefulSet's Pod, the row of the Node that a DaemonSet's Pod is for, or NO_INDEX."""
         if self.key.kind == "StatefulSet":
             return self._ordinal_of(item)
         if self.key.kind == "DaemonSet":
             return _row_of_daemon(item, node_name, state)
-        return NO_SLOT
+        return NO_INDEX
 
     def _ordinal_of(self, item: Item) -> int:
         """Return 2 for web-2, or else the Pod's position among the live Pods. Follows `getOrdinal`."""
@@ -239,13 +239,13 @@ def _bound_or_reserved_node(item: Item, state: ClusterState) -> str:
 
 
 def _row_of_daemon(item: Item, node_name: str, state: ClusterState) -> int:
-    """Return the row of the Node that a DaemonSet's Pod is for, or NO_SLOT. Follows `GetTargetNodeName`."""
+    """Return the row of the Node that a DaemonSet's Pod is for, or NO_INDEX. Follows `GetTargetNodeName`."""
     view = state.view(item)
     if node_name:
-        return view.columns.row_of_name.get(node_name, NO_SLOT)
+        return view.columns.row_of_name.get(node_name, NO_INDEX)
     # A pending Pod of a DaemonSet names its Node in its node affinity.
     selected_rows = np.flatnonzero(nodes_selected_by(view, needs_of(item)))
-    return int(selected_rows[0]) if len(selected_rows) else NO_SLOT
+    return int(selected_rows[0]) if len(selected_rows) else NO_INDEX
 
 
 def is_left_outdated(pending: Item, state: ClusterState) -> bool:

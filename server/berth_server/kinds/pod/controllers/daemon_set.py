@@ -1,11 +1,11 @@
-"""Predicts which Pods the DaemonSet controller creates and deletes next. A slot is the row of a Node.
+"""Predicts which Pods the DaemonSet controller creates and deletes next. An index is the row of a Node.
 
 A sync first gives each Node the Pods that it should have. Only then does a rolling update take its next step: with a
 surge it starts new Pods beside old ones, and without one it deletes old Pods, which a later sync replaces.
 
 An *old* Pod has another revision than the target. It is *working* if it is available, and otherwise *broken*. A Node is
 *unsettled* if its Pod is missing, unavailable or unwanted, or if it has two. It is *outdated* if its only Pod is a
-working old one. `SlottedModel` keeps both sets of slots up to date, and a sync looks at no other Node.
+working old one. `IndexedModel` keeps both sets of indexes up to date, and a sync looks at no other Node.
 
 "Follows" names the function of Kubernetes that a rule follows.
 """
@@ -16,28 +16,28 @@ from typing_extensions import override
 
 from berth_server.kinds.pod.controllers.base import NewPod, NextStep, OwnedPod, RolloutLimits
 from berth_server.kinds.pod.controllers.chance import Chance
-from berth_server.kinds.pod.controllers.slotted import SlottedModel
+from berth_server.kinds.pod.controllers.indexed import IndexedModel
 from berth_server.objects.updates import Strategy
 
 _PodsByNode = dict[int, list[OwnedPod]]
-"""The Pods that are not terminating, oldest first, for the slot of each unsettled Node."""
+"""The Pods that are not terminating, oldest first, for the index of each unsettled Node."""
 
 
-class DaemonSetModel(SlottedModel):
+class DaemonSetModel(IndexedModel):
     """Keeps one Pod on each selected Node. Call `select` after `apply`."""
 
-    _slots_that_get_a_pod: frozenset[int] = frozenset()
-    _slots_that_may_keep_a_pod: frozenset[int] = frozenset()
+    _indexes_that_get_a_pod: frozenset[int] = frozenset()
+    _indexes_that_may_keep_a_pod: frozenset[int] = frozenset()
 
     def select(self, rows: Iterable[int], allowed: Iterable[int]) -> None:
         """Set the Nodes that get a Pod (`rows`), and those on which an existing Pod may stay (`allowed`).
 
         They differ because a NoSchedule taint prevents a new Pod, but removes none. Follows `NodeShouldRunDaemonPod`.
         """
-        self._slots_that_get_a_pod = frozenset(rows)
-        self._slots_that_may_keep_a_pod = frozenset(allowed)
-        self.wanted = len(self._slots_that_get_a_pod)
-        self._classify({*self._pods_by_slot, *self._slots_that_get_a_pod})
+        self._indexes_that_get_a_pod = frozenset(rows)
+        self._indexes_that_may_keep_a_pod = frozenset(allowed)
+        self.wanted = len(self._indexes_that_get_a_pod)
+        self._classify({*self._pods_by_index, *self._indexes_that_get_a_pod})
 
     @property
     @override
@@ -55,16 +55,16 @@ class DaemonSetModel(SlottedModel):
     @override
     def is_complete(self) -> bool:
         """Follows `updateDaemonSetStatus`."""
-        has_working_old_pods = bool(self._outdated_slots)
+        has_working_old_pods = bool(self._outdated_indexes)
         if has_working_old_pods:
             return False
         # The status describes the oldest Pod of each Node, even while it terminates, so no unsettled Node is done.
-        return self._slots_that_get_a_pod.isdisjoint(self._unsettled_slots)
+        return self._indexes_that_get_a_pod.isdisjoint(self._unsettled_indexes)
 
     @override
     def sync(self, chance: Chance) -> NextStep:
         """Follows `updateDaemonSet`."""
-        unsettled = {slot: self._active_pods_on(slot) for slot in sorted(self._unsettled_slots)}
+        unsettled = {pod_index: self._active_pods_on(pod_index) for pod_index in sorted(self._unsettled_indexes)}
         step = self._fix_pod_counts(unsettled, chance)
         if step.create or step.delete:
             return step
@@ -76,35 +76,35 @@ class DaemonSetModel(SlottedModel):
             return self._start_beside_old(unsettled, max_surge, chance)
         return self._delete_old(unsettled, max_unavailable, chance)
 
-    def _active_pods_on(self, slot: int) -> list[OwnedPod]:
-        return [pod for pod in self._pods_by_slot[slot] if not pod.is_terminating]
+    def _active_pods_on(self, pod_index: int) -> list[OwnedPod]:
+        return [pod for pod in self._pods_by_index[pod_index] if not pod.is_terminating]
 
     def _fix_pod_counts(self, unsettled: _PodsByNode, chance: Chance) -> NextStep:
         """Create the missing Pods, and delete the superfluous ones. Follows `manage`."""
         # The Pods are created at about the same time, so some rehearsals shuffle them.
-        empty_slots = chance.raced(self._empty_slots(unsettled))
-        create = [NewPod(self.target, slot) for slot in empty_slots if self._is_wanted(slot)]
+        empty_indexes = chance.raced(self._empty_indexes(unsettled))
+        create = [NewPod(self.target, pod_index) for pod_index in empty_indexes if self._is_wanted(pod_index)]
 
         delete = []
-        for slot, pods in unsettled.items():
-            delete += self._superfluous_pods(slot, pods)
+        for pod_index, pods in unsettled.items():
+            delete += self._superfluous_pods(pod_index, pods)
         return NextStep(create, delete)
 
-    def _empty_slots(self, unsettled: _PodsByNode) -> list[int]:
-        """Return the slots that can get a new Pod now."""
-        without_active_pod = [slot for slot, pods in unsettled.items() if not pods]
+    def _empty_indexes(self, unsettled: _PodsByNode) -> list[int]:
+        """Return the indexes that can get a new Pod now."""
+        without_active_pod = [pod_index for pod_index, pods in unsettled.items() if not pods]
         if self.limits.max_surge:
             return without_active_pod
         # Without a surge, a new Pod waits until the terminating one is gone.
-        return [slot for slot in without_active_pod if not self._pods_by_slot[slot]]
+        return [pod_index for pod_index in without_active_pod if not self._pods_by_index[pod_index]]
 
-    def _superfluous_pods(self, slot: int, pods: list[OwnedPod]) -> list[OwnedPod]:
+    def _superfluous_pods(self, pod_index: int, pods: list[OwnedPod]) -> list[OwnedPod]:
         """Return the Pods to delete from one Node. Follows `podsShouldBeOnNode`.
 
         A Node keeps its oldest Pod. During a surge it keeps one old and one new Pod, until the new one is available or
         the old one is not ready.
         """
-        if slot not in self._slots_that_may_keep_a_pod:
+        if pod_index not in self._indexes_that_may_keep_a_pod:
             return pods
         if not self.policy.max_surge.amount:
             return pods[1:]  # no surge: all but the oldest
@@ -119,7 +119,7 @@ class DaemonSetModel(SlottedModel):
     def _delete_old(self, unsettled: _PodsByNode, max_unavailable: int, chance: Chance) -> NextStep:
         """Delete all broken old Pods, and working ones up to the limit. Follows `rollingUpdate` without a surge."""
         # A Node counts as unavailable while it has a terminating Pod, even if it is to get no new one.
-        unavailable = [slot for slot, pods in unsettled.items() if not pods or not pods[0].is_available]
+        unavailable = [pod_index for pod_index, pods in unsettled.items() if not pods or not pods[0].is_available]
         old = self._lone_old_pods(unsettled)
         broken = [pod for pod in old if not pod.is_available]
         working = self._pick_working_pods(old, max_unavailable - len(unavailable), chance)
@@ -127,13 +127,13 @@ class DaemonSetModel(SlottedModel):
 
     def _start_beside_old(self, unsettled: _PodsByNode, max_surge: int, chance: Chance) -> NextStep:
         """Give successors to all broken old Pods, and to working ones up to the limit. Follows `rollingUpdate`."""
-        surging = [slot for slot, pods in unsettled.items() if len(pods) > 1]
+        surging = [pod_index for pod_index, pods in unsettled.items() if len(pods) > 1]
         old = self._lone_old_pods(unsettled)
-        wanted = [pod for pod in old if self._is_wanted(pod.slot)]
-        unwanted = [pod for pod in old if not self._is_wanted(pod.slot)]
+        wanted = [pod for pod in old if self._is_wanted(pod.pod_index)]
+        unwanted = [pod for pod in old if not self._is_wanted(pod.pod_index)]
         broken = [pod for pod in wanted if not pod.is_available]
         working = self._pick_working_pods(wanted, max_surge - len(surging), chance)
-        successors = [NewPod(self.target, pod.slot) for pod in broken + working]
+        successors = [NewPod(self.target, pod.pod_index) for pod in broken + working]
         return NextStep(create=successors, delete=unwanted)
 
     def _lone_old_pods(self, unsettled: _PodsByNode) -> list[OwnedPod]:
@@ -148,15 +148,15 @@ class DaemonSetModel(SlottedModel):
         """
         if count <= 0:
             return []
-        slots_of_working_pods = [pod.slot for pod in old if pod.is_available]
-        slots = sorted([*self._outdated_slots, *slots_of_working_pods])
+        indexes_of_working_pods = [pod.pod_index for pod in old if pod.is_available]
+        indexes = sorted([*self._outdated_indexes, *indexes_of_working_pods])
         picked = []
-        for _ in range(min(count, len(slots))):
-            position = chance.one_of(range(len(slots)))
-            slot = slots.pop(position)
-            picked += [pod for pod in self._pods_by_slot[slot] if pod.is_available]
+        for _ in range(min(count, len(indexes))):
+            position = chance.one_of(range(len(indexes)))
+            pod_index = indexes.pop(position)
+            picked += [pod for pod in self._pods_by_index[pod_index] if pod.is_available]
         return picked
 
     @override
-    def _is_wanted(self, slot: int) -> bool:
-        return slot in self._slots_that_get_a_pod
+    def _is_wanted(self, pod_index: int) -> bool:
+        return pod_index in self._indexes_that_get_a_pod

@@ -23,8 +23,8 @@ from berth_server.objects.updates import REPLICA_SETS, IntOrPercent, Strategy, U
 MAX_REPLICAS: Final = 50_001
 """A model wants no more Pods than this, which is more than a simulation places."""
 
-SLOTTED_KINDS: Final = ("StatefulSet", "DaemonSet")
-"""The kinds whose Pods carry their revision in a label, and whose models are `SlottedModel`s."""
+INDEXED_KINDS: Final = ("StatefulSet", "DaemonSet")
+"""The kinds whose Pods carry their revision in a label, and whose models are `IndexedModel`s."""
 
 
 def build_direct_owner_model(
@@ -52,7 +52,7 @@ def _target_of_direct_owner(kind: str, controllers: Mapping[str, StoredControlle
     stored_revision = next(iter(controllers), "")
     if stored_revision:
         return stored_revision
-    pods_share_template = kind in (*SLOTTED_KINDS, *REPLICA_SETS)
+    pods_share_template = kind in (*INDEXED_KINDS, *REPLICA_SETS)
     if active_pods and pods_share_template:
         return active_pods[-1].revision
     return ""
@@ -60,11 +60,11 @@ def _target_of_direct_owner(kind: str, controllers: Mapping[str, StoredControlle
 
 def _infer_spec_from_pods(kind: str, active_pods: list[OwnedPod]) -> tuple[UpdatePolicy, int]:
     """Return the policy and the replicas of a controller that wants the Pods that it has, and updates none of them."""
-    slots = [pod.slot for pod in active_pods]
-    first_ordinal = min(slots, default=0)
+    indexes = [pod.pod_index for pod in active_pods]
+    first_ordinal = min(indexes, default=0)
     policy = UpdatePolicy(Strategy.ON_DELETE, first_ordinal=first_ordinal, is_parallel=True)
     if kind == "StatefulSet" and active_pods:
-        return policy, max(slots) - first_ordinal + 1  # web-0 and web-2 imply three replicas
+        return policy, max(indexes) - first_ordinal + 1  # web-0 and web-2 imply three replicas
     return policy, len(active_pods)
 
 

@@ -1,4 +1,4 @@
-"""Predicts which Pods the StatefulSet controller creates and deletes next. A slot is an ordinal, with at most one Pod.
+"""Predicts which Pods the StatefulSet controller creates and deletes next. Each ordinal has at most one Pod.
 
 A sync first creates the missing Pods and deletes the surplus ones. With the policy OrderedReady it takes one Pod at a
 time, and waits for each. With Parallel it takes all at once. Only then does a rolling update delete outdated Pods, from
@@ -11,8 +11,8 @@ There are two special cases:
   Parallel, the real controller deletes that Pod at once and creates it again, without end. The model does not create
   such a Pod, and `is_looping` reports the case.
 
-A slot is *unsettled* if its Pod is missing, unavailable or surplus. It is *outdated* if its Pod is available, but is to
-be replaced. `SlottedModel._classify` sorts slots into these two sets.
+An index is *unsettled* if its Pod is missing, unavailable or surplus. It is *outdated* if its Pod is available, but is
+to be replaced. `IndexedModel._classify` sorts indexes into these two sets.
 
 "Follows" names the function of Kubernetes that a rule follows.
 """
@@ -21,11 +21,11 @@ from typing_extensions import override
 
 from berth_server.kinds.pod.controllers.base import NewPod, NextStep, OwnedPod, RolloutLimits
 from berth_server.kinds.pod.controllers.chance import Chance
-from berth_server.kinds.pod.controllers.slotted import SlottedModel
+from berth_server.kinds.pod.controllers.indexed import IndexedModel
 from berth_server.objects.updates import Strategy, UpdatePolicy
 
 
-class StatefulSetModel(SlottedModel):
+class StatefulSetModel(IndexedModel):
     """Keeps one Pod for each ordinal.
 
     `current` is the revision of the last complete rollout. `is_serial` means that an update replaces one Pod at a time,
@@ -41,7 +41,7 @@ class StatefulSetModel(SlottedModel):
     @override
     def apply(self, policy: UpdatePolicy, wanted: int, target: str) -> None:
         super().apply(policy, wanted, target)
-        self._classify({*self._pods_by_slot, *self._ordinals})
+        self._classify({*self._pods_by_index, *self._ordinals})
 
     @property
     @override
@@ -56,13 +56,13 @@ class StatefulSetModel(SlottedModel):
     @override
     def keeps(self, pod: OwnedPod) -> bool:
         """Whether the controller has no reason to replace the Pod. Below the partition it keeps an old revision."""
-        is_below_partition = self._is_wanted(pod.slot) and pod.slot not in self._ordinals_to_update
+        is_below_partition = self._is_wanted(pod.pod_index) and pod.pod_index not in self._ordinals_to_update
         return super().keeps(pod) or (is_below_partition and not pod.is_terminating)
 
     @property
     @override
     def is_complete(self) -> bool:
-        return not self._unsettled_slots and not self._outdated_slots
+        return not self._unsettled_indexes and not self._outdated_indexes
 
     @override
     def awaited(self) -> OwnedPod | None:
@@ -70,12 +70,12 @@ class StatefulSetModel(SlottedModel):
         if self.policy.is_parallel:
             return super().awaited()
         unavailable_pods = [pod for pod in self.pods if not pod.is_available]
-        return min(unavailable_pods, key=lambda pod: pod.slot, default=None)
+        return min(unavailable_pods, key=lambda pod: pod.pod_index, default=None)
 
     @override
     def must_be_deleted(self, pod: OwnedPod) -> bool:
         """Whether an awaited Pod is surplus, or would get another revision if somebody deleted it."""
-        return pod.revision != self._new_pod(pod.slot).revision or not self._is_wanted(pod.slot)
+        return pod.revision != self._new_pod(pod.pod_index).revision or not self._is_wanted(pod.pod_index)
 
     @override
     def sync(self, chance: Chance) -> NextStep:
@@ -84,19 +84,19 @@ class StatefulSetModel(SlottedModel):
             return NextStep(delete=[pod for pod in self.active if pod.revision != self.target])
         if self.policy.is_parallel:
             return self._sync_in_parallel()
-        if self._unsettled_slots:
+        if self._unsettled_indexes:
             return self._scale_in_order()
         return self._delete_outdated()
 
     def _sync_in_parallel(self) -> NextStep:
         """Delete all surplus Pods, or else create all missing ones, or else go on with the update."""
-        slots = sorted(self._unsettled_slots)
-        unwanted_slots = [slot for slot in slots if not self._is_wanted(slot)]
-        surplus_pods = self._active_pods_in(unwanted_slots)
+        indexes = sorted(self._unsettled_indexes)
+        unwanted_indexes = [pod_index for pod_index in indexes if not self._is_wanted(pod_index)]
+        surplus_pods = self._active_pods_in(unwanted_indexes)
         if surplus_pods:
             return NextStep(delete=surplus_pods)
 
-        missing_pods = [self._new_pod(slot) for slot in slots if not self._pods_by_slot[slot]]
+        missing_pods = [self._new_pod(pod_index) for pod_index in indexes if not self._pods_by_index[pod_index]]
         lasting_pods = [new for new in missing_pods if not self._is_deleted_at_once(new)]
         if lasting_pods:
             return NextStep(create=lasting_pods)
@@ -107,16 +107,16 @@ class StatefulSetModel(SlottedModel):
 
         Follows `processReplica` and `processCondemned`.
         """
-        for slot in sorted(self._unsettled_slots):
-            if not self._is_wanted(slot):
+        for pod_index in sorted(self._unsettled_indexes):
+            if not self._is_wanted(pod_index):
                 continue
-            if self._pods_by_slot[slot]:
+            if self._pods_by_index[pod_index]:
                 return NextStep()  # wait for that Pod to become available
-            return NextStep(create=[self._new_pod(slot)])
+            return NextStep(create=[self._new_pod(pod_index)])
 
         # Only surplus Pods are left.
-        highest_slot = max(self._unsettled_slots)
-        pod = self._pods_by_slot[highest_slot][0]
+        highest_index = max(self._unsettled_indexes)
+        pod = self._pods_by_index[highest_index][0]
         if pod.is_terminating:
             return NextStep()
         # An unavailable Pod goes only if no lower Pod is unavailable too.
@@ -130,29 +130,31 @@ class StatefulSetModel(SlottedModel):
         Unless the update is serial, an outdated Pod that is unavailable already is always deleted. Follows
         `updateStatefulSetAfterInvariantEstablished`.
         """
-        pods = self._active_pods_in(self._slots_to_update_now())
+        pods = self._active_pods_in(self._indexes_to_update_now())
         return NextStep(delete=[pod for pod in pods if not self.keeps(pod)])
 
-    def _slots_to_update_now(self) -> list[int]:
-        unavailable_slots = sorted(slot for slot in self._unsettled_slots if slot in self._ordinals_to_update)
+    def _indexes_to_update_now(self) -> list[int]:
+        unavailable_indexes = sorted(
+            pod_index for pod_index in self._unsettled_indexes if pod_index in self._ordinals_to_update
+        )
         if self._is_serial:
-            slots = [*unavailable_slots, *self._outdated_slots]
-            return [max(slots)] if slots else []
+            indexes = [*unavailable_indexes, *self._outdated_indexes]
+            return [max(indexes)] if indexes else []
 
-        stops_allowed = max(self.limits.max_unavailable - len(unavailable_slots), 0)
-        highest_first = sorted(self._outdated_slots, reverse=True)
-        return unavailable_slots + highest_first[:stops_allowed]
+        stops_allowed = max(self.limits.max_unavailable - len(unavailable_indexes), 0)
+        highest_first = sorted(self._outdated_indexes, reverse=True)
+        return unavailable_indexes + highest_first[:stops_allowed]
 
-    def _active_pods_in(self, slots: list[int]) -> list[OwnedPod]:
+    def _active_pods_in(self, indexes: list[int]) -> list[OwnedPod]:
         pods = []
-        for slot in slots:
-            pods += [pod for pod in self._pods_by_slot[slot] if not pod.is_terminating]
+        for pod_index in indexes:
+            pods += [pod for pod in self._pods_by_index[pod_index] if not pod.is_terminating]
         return pods
 
     @override
-    def _is_wanted(self, slot: int) -> bool:
+    def _is_wanted(self, pod_index: int) -> bool:
         """Follows `podInOrdinalRange`."""
-        return slot in self._ordinals
+        return pod_index in self._ordinals
 
     @property
     def _ordinals(self) -> range:
@@ -166,12 +168,12 @@ class StatefulSetModel(SlottedModel):
 
     # --- the template of a new Pod --------------------------------------------------------------------------------
 
-    def _new_pod(self, slot: int) -> NewPod:
+    def _new_pod(self, pod_index: int) -> NewPod:
         """Return the Pod to create for an ordinal. Follows `newVersionedStatefulSetPod`."""
         old_ordinals = self._ordinals[: self._count_of_old_ordinals()]
-        if self._last_complete_revision and slot in old_ordinals:
-            return NewPod(self._last_complete_revision, slot)
-        return NewPod(self.target, slot)
+        if self._last_complete_revision and pod_index in old_ordinals:
+            return NewPod(self._last_complete_revision, pod_index)
+        return NewPod(self.target, pod_index)
 
     def _count_of_old_ordinals(self) -> int:
         """Return how many of the lowest ordinals get the old template when their Pod is created.
@@ -190,14 +192,14 @@ class StatefulSetModel(SlottedModel):
         return sum(1 for pod in self.active if pod.revision == self._last_complete_revision)
 
     def _is_deleted_at_once(self, new: NewPod) -> bool:
-        """Whether a new Pod would get the old template in a slot that the update replaces.
+        """Whether a new Pod would get the old template for an index that the update replaces.
 
         With the policy Parallel, the controller does not wait for such a Pod to be ready before it deletes the Pod.
         """
-        return self.policy.is_parallel and new.revision != self.target and new.slot in self._ordinals_to_update
+        return self.policy.is_parallel and new.revision != self.target and new.pod_index in self._ordinals_to_update
 
     @property
     def is_looping(self) -> bool:
         """Whether the controller creates a Pod from the old template and deletes it as outdated, without end."""
-        empty_slots = [slot for slot in self._unsettled_slots if not self._pods_by_slot[slot]]
-        return any(self._is_deleted_at_once(self._new_pod(slot)) for slot in empty_slots)
+        empty_indexes = [pod_index for pod_index in self._unsettled_indexes if not self._pods_by_index[pod_index]]
+        return any(self._is_deleted_at_once(self._new_pod(pod_index)) for pod_index in empty_indexes)

@@ -32,11 +32,11 @@ from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import VOLUMES_FREED
 from berth_server.kinds.pod.plugins.nodes import Mask, nodes_with_conflict
 from berth_server.kinds.pod.volumes.claims import UNBOUND_IMMEDIATE, VolumeRefusal, refusal
+from berth_server.kinds.pod.volumes.csi_volumes import csi_volumes_of, planned_csi_volumes
 from berth_server.kinds.pod.volumes.facts import claim_of
 from berth_server.kinds.pod.volumes.limits import missing_drivers, rows_over_attach_limit
-from berth_server.kinds.pod.volumes.slots import planned_slots, slots_of
-from berth_server.kinds.pod.volumes.taken_slots import index_volumes
 from berth_server.kinds.pod.volumes.templates import existing_claims
+from berth_server.kinds.pod.volumes.volume_counts import index_volumes
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
@@ -149,12 +149,12 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
 
     def _check_attach_limits(self, item: Item, view: View) -> Iterator[_FailedCheck]:
         """Yield the Nodes that cannot attach that many volumes, and those that lack a driver."""
-        existing_slots = slots_of(view, (*existing_claims(item), *needs_of(item).disks))
+        existing_csi_volumes = csi_volumes_of(view, (*existing_claims(item), *needs_of(item).disks))
         # The claims that would be created for the Pod count against the limits too.
-        slots = existing_slots | planned_slots(item, view)
+        csi_volumes = existing_csi_volumes | planned_csi_volumes(item, view)
         if self._is_enabled("TooManyVolumes"):
-            yield _FailedCheck("TooManyVolumes", rows_over_attach_limit(view, slots))
-        for driver, rows in missing_drivers(view, slots).items():
+            yield _FailedCheck("TooManyVolumes", rows_over_attach_limit(view, csi_volumes))
+        for driver, rows in missing_drivers(view, csi_volumes).items():
             yield _FailedCheck("DriverNotInstalled", rows, cause=driver)
 
     def _is_enabled(self, reason: str) -> bool:

@@ -26,8 +26,8 @@ Claims that wait for their first consumer:
 
 Attach limits:
 
-- `slots`: which volumes count against a driver's limit.
-- `taken_slots`: how many of them each Node has.
+- `csi_volumes`: which volumes count against a driver's limit.
+- `volume_counts`: how many of them each Node has.
 - `limits`: the Nodes on which the Pod would exceed a limit, or that lack a driver.
 - `unknown_limits`: the caveats if Berth cannot list what the limits depend on.
 """

@@ -1,13 +1,13 @@
 """Finds the Nodes that lack a Pod's CSI driver, or on which the Pod's volumes would exceed a driver's attach limit.
 
-The rules are those of kube-scheduler's NodeVolumeLimits. Each distinct volume on a Node takes one *slot* of its driver.
-The argument `wanted` maps the slot of each of the Pod's volumes to whether the volume is in-tree. A Pod's *terms*
-(`Item.terms`) include its claims and inline disks, from which `slots_of` finds its slots.
+The rules are those of kube-scheduler's NodeVolumeLimits. Each distinct volume on a Node counts once for its driver. The
+argument `wanted` maps each of the Pod's volumes to whether the volume is in-tree. A Pod's *terms* (`Item.terms`)
+include its claims and inline disks, from which `csi_volumes_of` finds its CSI volumes.
 
 Counting the volumes of every Node for every Pod would be slow. So the limit is checked in two steps:
 
-1. All Nodes get an upper bound: the count that `TakenSlots` has cached, plus the Pod's volumes, plus one for each term
-   that a trial or a hold adds. A Node whose bound is within the limit can take the Pod.
+1. All Nodes get an upper bound: the count that `VolumeCounts` has cached, plus the Pod's volumes, plus one for each
+   term that a trial or a hold adds. A Node whose bound is within the limit can take the Pod.
 2. Any other Node is counted exactly if its bound may be too high, and else rejected. For example, a Node has 25 of 25
    volumes, so its bound is 26. But if a Pod there already uses the wanted volume, the exact count is 25.
 """
@@ -19,6 +19,7 @@ from typing import Final
 import numpy as np
 
 from berth_server.kinds.pod.model.node_masks import Mask
+from berth_server.kinds.pod.volumes.csi_volumes import CsiVolume, attached_csi_volumes, csi_volumes_of
 from berth_server.kinds.pod.volumes.facts import (
     CSI_NODE,
     NodeDrivers,
@@ -27,8 +28,7 @@ from berth_server.kinds.pod.volumes.facts import (
 )
 from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.sites import cached
-from berth_server.kinds.pod.volumes.slots import Slot, attached_slots, slots_of
-from berth_server.kinds.pod.volumes.taken_slots import VOLUME_TERMS, TakenSlots
+from berth_server.kinds.pod.volumes.volume_counts import VOLUME_TERMS, VolumeCounts
 from berth_server.objects.item import Item
 from berth_server.state.holds import HeldRow
 from berth_server.state.pool import Int64s
@@ -38,11 +38,11 @@ _NO_LIMIT: Final = 2**62
 _TermsByNode = Mapping[str, Sequence[Hashable]]
 
 
-def missing_drivers(view: View, wanted: dict[Slot, bool]) -> dict[str, Mask]:
+def missing_drivers(view: View, wanted: dict[CsiVolume, bool]) -> dict[str, Mask]:
     """Return each of the Pod's drivers that sets `preventPodSchedulingIfMissing`, with the rows that lack it."""
     rows_by_driver: dict[str, Mask] = {}
-    for slot, is_in_tree in wanted.items():
-        driver = slot.driver
+    for csi_volume, is_in_tree in wanted.items():
+        driver = csi_volume.driver
         if not driver_named(view, driver).must_be_installed or view.is_forbidden(CSI_NODE):
             continue
         # A Node without a CSINode has no drivers. It has migrated nothing either, so an in-tree volume needs none.
@@ -54,9 +54,9 @@ def missing_drivers(view: View, wanted: dict[Slot, bool]) -> dict[str, Mask]:
     return rows_by_driver
 
 
-def rows_over_attach_limit(view: View, wanted: dict[Slot, bool]) -> Mask:
+def rows_over_attach_limit(view: View, wanted: dict[CsiVolume, bool]) -> Mask:
     """Return the rows on which the Pod's volumes would exceed a driver's attach limit."""
-    wanted_counts = Counter(slot.driver for slot in wanted)
+    wanted_counts = Counter(csi_volume.driver for csi_volume in wanted)
     limits = {driver: by_csi_node(view, _attach_limit, driver, default=_NO_LIMIT) for driver in wanted_counts}
     if all(map(_is_unlimited_everywhere, limits.values())):
         return np.zeros(len(view.columns), np.bool_)
@@ -70,11 +70,11 @@ def _is_unlimited_everywhere(limit_by_row: Int64s) -> bool:
 class _AttachLimitCheck:
     """Compares the volumes on each Node, plus those of one Pod, with the attach limits."""
 
-    def __init__(self, view: View, wanted: dict[Slot, bool], limits_by_driver: Mapping[str, Int64s]) -> None:
+    def __init__(self, view: View, wanted: dict[CsiVolume, bool], limits_by_driver: Mapping[str, Int64s]) -> None:
         self._view = view
         self._wanted = wanted
         self._limits_by_driver = limits_by_driver
-        self._cached_counts = view.index(TakenSlots)
+        self._cached_counts = view.index(VolumeCounts)
         self._placed_terms = view.placed_terms()
         self._holds = view.holds
         self._unused_volumes_are_detached = view.departed is not None
@@ -135,21 +135,24 @@ class _AttachLimitCheck:
     def _is_over_limit_exactly(self, row: int, terms: Sequence[Hashable], removed_terms: _TermsByNode) -> bool:
         """Count the volumes of one row. `terms` are those of the Pods that are on the row or have a hold there."""
         node = self._view.columns.names[row]
-        used_slots = slots_of(self._view, terms)
-        taken_slots = self._slots_still_attached(node, removed_terms).union(used_slots)
-        new_slots = [slot for slot in self._wanted if slot not in used_slots]
+        used_csi_volumes = csi_volumes_of(self._view, terms)
+        volume_counts = self._csi_volumes_still_attached(node, removed_terms).union(used_csi_volumes)
+        new_csi_volumes = [csi_volume for csi_volume in self._wanted if csi_volume not in used_csi_volumes]
 
-        # As in kube-scheduler, a new volume takes a slot even if a VolumeAttachment already holds one for it.
-        count_by_driver = Counter(slot.driver for slot in (*taken_slots, *new_slots))
-        return any(count_by_driver[slot.driver] > self._limits_by_driver[slot.driver][row] for slot in new_slots)
+        # As in kube-scheduler, a new volume counts even if a VolumeAttachment for it is counted already.
+        count_by_driver = Counter(csi_volume.driver for csi_volume in (*volume_counts, *new_csi_volumes))
+        return any(
+            count_by_driver[csi_volume.driver] > self._limits_by_driver[csi_volume.driver][row]
+            for csi_volume in new_csi_volumes
+        )
 
-    def _slots_still_attached(self, node: str, removed_terms: _TermsByNode) -> set[Slot]:
-        """Return the Node's attached volumes that take a slot even if no Pod in the view uses them."""
+    def _csi_volumes_still_attached(self, node: str, removed_terms: _TermsByNode) -> set[CsiVolume]:
+        """Return the Node's attached volumes that count even if no Pod in the view uses them."""
         if self._unused_volumes_are_detached:
             return set()
-        attached = set(attached_slots(self._view, node))
-        slots_of_removed_pods = slots_of(self._view, removed_terms.get(node, ()))
-        return attached.difference(slots_of_removed_pods)
+        attached = set(attached_csi_volumes(self._view, node))
+        csi_volumes_of_removed_pods = csi_volumes_of(self._view, removed_terms.get(node, ()))
+        return attached.difference(csi_volumes_of_removed_pods)
 
 
 def _terms_of_removed_pods(view: View) -> _TermsByNode:

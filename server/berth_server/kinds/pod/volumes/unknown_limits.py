@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from typing import Final
 
 from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.volumes.csi_volumes import csi_volumes_of
 from berth_server.kinds.pod.volumes.facts import CLAIM, CSI_NODE, VOLUME
 from berth_server.kinds.pod.volumes.objects import CSIDriver, VolumeAttachment
-from berth_server.kinds.pod.volumes.slots import slots_of
 from berth_server.objects.item import Item
 from berth_server.state.view import View
 
@@ -50,4 +50,4 @@ def limit_caveats(item: Item, view: View) -> Iterator[str]:
 
 
 def _has_csi_volumes(item: Item, view: View) -> bool:
-    return bool(slots_of(view, needs_of(item).terms))
+    return bool(csi_volumes_of(view, needs_of(item).terms))

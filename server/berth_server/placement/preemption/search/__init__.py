@@ -37,6 +37,6 @@ What the searches use:
 - `row_covers`, `covers`: list the covers of one row, with the filters and by arithmetic.
 - `constraints`: remembers the verdicts of the filters other than capacity.
 - `scenario`: runs the real filters without a set of victims. It uses `blockers` and `sparing`.
-- `index`: what each row could free, by priority. It is kept between searches, in `slots` and `spent_budgets`.
+- `index`: what each row could free, by priority. It is kept between searches, in `item_arrays` and `spent_budgets`.
 - `capacity`, `bounds`: lower bounds on the cost, from that index.
 """

@@ -9,41 +9,41 @@
 For example, a Node lacks 4 cpu. It runs two Pods of priority 0 with 1 cpu each, one of priority 10 with 3 cpu, and one
 of priority 20 with 4 cpu. Priority 10 is enough, and then two Pods must go, so the bound is `Cost(0, 10, 2)`.
 
-A bound is exact if one resource is short, all items can go singly, and no victims share a budget. Arrays of
-amounts are indexed by [slot, row], where a row is a candidate and a slot is one of its items.
+A bound is exact if one resource is short, all items can go singly, and no victims share a budget. Arrays of amounts are
+indexed by [position, row], where a row is a candidate and a position has one of its items.
 """
 
 from collections.abc import Sequence
 
 import numpy as np
 
+from berth_server.placement.preemption.search.item_arrays import Floats, ItemTable
 from berth_server.placement.preemption.search.shapes import Mask
-from berth_server.placement.preemption.search.slots import Floats, SlotTable
 from berth_server.state.pool import Int64s
 
 
-def least_costs(slots: SlotTable, deficits: Floats, priorities: Sequence[int]) -> Int64s:
+def least_costs(arrays: ItemTable, deficits: Floats, priorities: Sequence[int]) -> Int64s:
     """Return a lower bound on each row's Cost, indexed by [field of `Cost`, row].
 
-    `deficits` has what each row lacks, with one line for each resource of `slots.amounts`. `priorities` are those that
+    `deficits` has what each row lacks, with one line for each resource of `arrays.amounts`. `priorities` are those that
     may be evicted, in ascending order, and the highest must free enough on every row.
     """
     ascending = np.array(priorities)
-    violations = _least_violations(slots, deficits, admitted=slots.priorities <= ascending[-1])
-    priority = _lowest_sufficient_priority(slots, deficits, ascending, violations)
-    items = _least_items(slots, deficits, violations, admitted=slots.priorities <= priority)
+    violations = _least_violations(arrays, deficits, admitted=arrays.priorities <= ascending[-1])
+    priority = _lowest_sufficient_priority(arrays, deficits, ascending, violations)
+    items = _least_items(arrays, deficits, violations, admitted=arrays.priorities <= priority)
     return np.array([violations, priority, items])
 
 
-def _least_violations(slots: SlotTable, deficits: Floats, admitted: Mask) -> Int64s:
+def _least_violations(arrays: ItemTable, deficits: Floats, admitted: Mask) -> Int64s:
     """Count, for each row, the protected items that must go even if all other admitted items do.
 
-    The count exceeds the number of slots if even all admitted items free too little.
+    The count exceeds the number of positions if even all admitted items free too little.
     """
     violations = np.zeros(deficits.shape[1], np.int64)
-    for amounts, deficit in zip(slots.amounts, deficits, strict=True):
-        unprotected = _zero_unless(admitted & ~slots.protected, amounts)
-        protected = _zero_unless(admitted & slots.protected, amounts)
+    for amounts, deficit in zip(arrays.amounts, deficits, strict=True):
+        unprotected = _zero_unless(admitted & ~arrays.protected, amounts)
+        protected = _zero_unless(admitted & arrays.protected, amounts)
         still_lacking = deficit - unprotected.sum(axis=0)
         rows = np.flatnonzero(still_lacking > 0)
         for_resource = _fewest_to_reach(still_lacking[rows], protected[:, rows])
@@ -51,7 +51,7 @@ def _least_violations(slots: SlotTable, deficits: Floats, admitted: Mask) -> Int
     return violations
 
 
-def _lowest_sufficient_priority(slots: SlotTable, deficits: Floats, ascending: Int64s, violations: Int64s) -> Int64s:
+def _lowest_sufficient_priority(arrays: ItemTable, deficits: Floats, ascending: Int64s, violations: Int64s) -> Int64s:
     """Return, for each row, the lowest of the priorities that needs no more than the row's `violations`."""
     # A higher priority only admits more victims, so this is a bisection, on all rows at once.
     row_count = deficits.shape[1]
@@ -59,22 +59,22 @@ def _lowest_sufficient_priority(slots: SlotTable, deficits: Floats, ascending: I
     high = np.full(row_count, len(ascending) - 1)
     while (low < high).any():
         middle = (low + high) // 2
-        admitted = slots.priorities <= ascending[middle]
-        is_enough = _least_violations(slots, deficits, admitted) <= violations
+        admitted = arrays.priorities <= ascending[middle]
+        is_enough = _least_violations(arrays, deficits, admitted) <= violations
         low = np.where(is_enough, low, middle + 1)
         high = np.where(is_enough, middle, high)
     lowest: Int64s = ascending[high]
     return lowest
 
 
-def _least_items(slots: SlotTable, deficits: Floats, violations: Int64s, admitted: Mask) -> Int64s:
+def _least_items(arrays: ItemTable, deficits: Floats, violations: Int64s, admitted: Mask) -> Int64s:
     """Count, for each row, the admitted items that must go. The resource that needs the most victims decides."""
     items = violations  # each violation is one evicted item
-    for amounts, deficit in zip(slots.amounts, deficits, strict=True):
-        usable = _zero_unless(admitted & ~slots.protected, amounts)
+    for amounts, deficit in zip(arrays.amounts, deficits, strict=True):
+        usable = _zero_unless(admitted & ~arrays.protected, amounts)
         if violations.any():
             # Of the protected items, only as many may be used as the row has violations.
-            protected = _zero_unless(admitted & slots.protected, amounts)
+            protected = _zero_unless(admitted & arrays.protected, amounts)
             usable = np.vstack([usable, _keep_largest(protected, counts=violations)])
         items = np.maximum(items, _fewest_to_reach(deficit, usable))
     return items
@@ -82,14 +82,14 @@ def _least_items(slots: SlotTable, deficits: Floats, violations: Int64s, admitte
 
 def _keep_largest(amounts: Floats, counts: Int64s) -> Floats:
     """Return as many of each row's largest amounts as `counts` says, with zeros in place of the others."""
-    slot_numbers = np.arange(len(amounts))[:, None]
-    return _zero_unless(slot_numbers < counts, _largest_first(amounts))
+    position_numbers = np.arange(len(amounts))[:, None]
+    return _zero_unless(position_numbers < counts, _largest_first(amounts))
 
 
 def _fewest_to_reach(deficit: Floats, amounts: Floats) -> Int64s:
     """Count, for each row, the largest amounts that it takes to reach its deficit.
 
-    The count exceeds the number of slots if all amounts together are too little.
+    The count exceeds the number of positions if all amounts together are too little.
     """
     running_sums = _largest_first(amounts).cumsum(axis=0)
     falling_short = (running_sums < deficit).sum(axis=0)

@@ -23,7 +23,7 @@ from berth_server.framework.standing import capacity_not_kept
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.bounds import least_costs
 from berth_server.placement.preemption.search.cost import NO_PRIORITY
-from berth_server.placement.preemption.search.slots import Floats, SlotArrays
+from berth_server.placement.preemption.search.item_arrays import Floats, ItemArrays
 from berth_server.placement.preemption.search.victim_unit import ITEM_LEVEL, Unit
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
@@ -73,12 +73,12 @@ class FreeCapacity:
     - The members and victims of the search's current branch, which `place` adds and `unplace` takes back.
     """
 
-    def __init__(self, profile: Profile, view: View, slots: SlotArrays, resources: Sequence[str]) -> None:
+    def __init__(self, profile: Profile, view: View, arrays: ItemArrays, resources: Sequence[str]) -> None:
         self.columns = view.columns
-        self._slots = slots
+        self._arrays = arrays
         """The placed items of each row, in order of priority, with the totals of their requests."""
         self._resources = resources
-        self._top_level = slots.top_level()
+        self._top_level = arrays.top_level()
         # What standing reservations keep for other items does not count as free.
         resource_indexes = [view.columns.resources[resource] for resource in resources]
         self._free: Floats = capacity_not_kept(profile, view)[resource_indexes].astype(np.float64)
@@ -108,7 +108,7 @@ class FreeCapacity:
         """
         self._max_priority = max_priority
         self._used_above_level = []
-        totals = self._slots.up_to(max_priority, self._resources)
+        totals = self._arrays.up_to(max_priority, self._resources)
         self._largest_victim = totals.largest
         evictable = totals.sums if only is None else self._freed_by_all(only)
         self._free_at_most = self._free + evictable
@@ -182,7 +182,7 @@ class FreeCapacity:
         # Only the resources that some row lacks matter.
         lacking_indexes = np.flatnonzero((deficits > 0).any(axis=1))
         lacking_resources = [self._resources[index] for index in lacking_indexes.tolist()]
-        return least_costs(self._slots.select(rows, lacking_resources), deficits[lacking_indexes], priorities)
+        return least_costs(self._arrays.select(rows, lacking_resources), deficits[lacking_indexes], priorities)
 
     def prospects(self, requests: Floats, rows: Rows, members: int) -> Prospects:
         """Evaluate rows for up to `members` members that each request at least `requests`."""
@@ -241,7 +241,7 @@ class FreeCapacity:
             return
         if not self._used_above_level:
             for level in range(self._top_level):
-                self._used_above_level.append(self._slots.sums_above_level(level, self._max_priority, self._resources))
+                self._used_above_level.append(self._arrays.sums_above_level(level, self._max_priority, self._resources))
 
         for staying in self._used_above_level:
             fitting = np.full(len(rows), float(members))

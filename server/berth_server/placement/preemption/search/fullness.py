@@ -14,7 +14,7 @@ import numpy as np
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.scores import MAX_SCORE
 from berth_server.objects.item import Item
-from berth_server.placement.preemption.search.slots import Floats, SlotArrays
+from berth_server.placement.preemption.search.item_arrays import Floats, ItemArrays
 from berth_server.state.view import Rows, View
 
 ONE_DOMAIN: Final = np.zeros(1, np.intp)
@@ -36,9 +36,9 @@ class Fullness:
     """The fullness of the domains of one pool, for one preemptor."""
 
     def __init__(
-        self, context: PlacementContext, members: Sequence[Item], view: View, slots: SlotArrays, priority: int
+        self, context: PlacementContext, members: Sequence[Item], view: View, arrays: ItemArrays, priority: int
     ) -> None:
-        """`slots` must record the `scored_resources` of the members. `priority` is the preemptor's."""
+        """`arrays` must record the `scored_resources` of the members. `priority` is the preemptor's."""
         self._context = context
         self._capacity: dict[str, Floats] = {}
         self._staying: dict[str, Floats] = {}
@@ -47,7 +47,7 @@ class Fullness:
         for resource, use_name in scored_resources(context, members, view).items():
             capacity = view.columns.capacity[index_of[resource]]
             used = view.used[index_of[use_name]] if use_name in index_of else 0
-            (used_by_lower_priorities,) = slots.up_to(priority - 1, [resource]).sums
+            (used_by_lower_priorities,) = arrays.up_to(priority - 1, [resource]).sums
             staying = np.maximum(used - used_by_lower_priorities, 0.0)
             self._capacity[resource] = np.maximum(capacity, 0.0)
             self._staying[resource] = np.where(capacity > 0, staying, 0.0)

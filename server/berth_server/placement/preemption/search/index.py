@@ -2,7 +2,7 @@
 
 Reading all items of 5,000 Nodes for each preemption would be too slow. So the first preemption in a pool builds the
 index, and later ones read only the rows (candidates) that have changed. This module finds those rows, and writes each
-of their items to a *slot*: a position in the `SlotArrays`, with the item's priority and requests.
+of their items to a position in the `ItemArrays`, with the item's priority and requests.
 
 `refresh` first marks rows as *stale*, and then reads them. A row is stale if:
 
@@ -11,7 +11,7 @@ of their items to a *slot*: a position in the `SlotArrays`, with the item's prio
 - a PodGroup with members there has changed its priority, or what is evicted with them;
 - the search needs a resource that the index lacks so far.
 
-Each slot also says whether its item is *protected*: covered by a budget that allows no further eviction. That changes
+The arrays also say whether each item is *protected*: covered by a budget that allows no further eviction. That changes
 with budgets and readiness, so it is marked and read separately, without rewriting the row.
 
 The index ignores the size of groups, and the budgets that still allow an eviction, so it gives only bounds. The search
@@ -24,7 +24,7 @@ from typing import Final, NamedTuple, Self
 
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
-from berth_server.placement.preemption.search.slots import SlotArrays
+from berth_server.placement.preemption.search.item_arrays import ItemArrays
 from berth_server.placement.preemption.search.spent_budgets import SpentBudgets
 from berth_server.placement.preemption.search.units import Units, highest_group_evicted_whole, items_on, level_of
 from berth_server.placement.preemption.search.victim_unit import ITEM_LEVEL
@@ -39,7 +39,7 @@ _ROWS_PER_PAUSE: Final = 16
 
 
 class _GroupRank(NamedTuple):
-    """The properties of a PodGroup that the slots of its members depend on."""
+    """The properties of a PodGroup that the entries of its members depend on."""
 
     priority: int
     eviction_level: int
@@ -50,7 +50,7 @@ class _IndexedGroup(NamedTuple):
     """A PodGroup that has members in the pool."""
 
     rank: _GroupRank | None
-    """The rank with which its members' slots were written. None means that the PodGroup was missing."""
+    """The rank with which its members' entries were written. None means that the PodGroup was missing."""
     rows: set[int]
 
 
@@ -70,15 +70,15 @@ async def current_index(units: Units, pool: Pool, resources: Iterable[str], paus
 
 
 class OccupantIndex:
-    """The index of a pool, for one numbering of its rows. An item that is leaving anyway has no slot."""
+    """The index of a pool, for one numbering of its rows. An item that is leaving anyway has no position."""
 
     def __init__(self, columns: Columns) -> None:
         self.columns = columns
-        self.slots = SlotArrays(len(columns))
+        self.arrays = ItemArrays(len(columns))
         self.terminating: dict[int, list[Item]] = {}
         """The terminating items by row."""
 
-        # What the slots were written from. `refresh` compares these with the state.
+        # What the arrays were written from. `refresh` compares these with the state.
         self._items_by_row: list[list[Item]] = [[] for _ in columns.uids]
         self._evicting_uids: AbstractSet[str] = frozenset()
         """The UIDs of earlier victims that do not terminate yet."""
@@ -136,8 +136,8 @@ class OccupantIndex:
 
     def _add_resources(self, resources: Iterable[str]) -> None:
         for resource in resources:
-            if not self.slots.has_resource(resource):
-                self.slots.add_resource(resource)
+            if not self.arrays.has_resource(resource):
+                self.arrays.add_resource(resource)
                 self._force_rewrite(range(len(self.columns)))
 
     def _mark_rows_of_changed_groups(self, state: ClusterState) -> None:
@@ -166,7 +166,7 @@ class OccupantIndex:
             self._stale_rows.add(row)
 
     def _read_row(self, state: ClusterState, row: int) -> None:
-        """Fill the slots of a row from the state, unless its items are unchanged."""
+        """Fill the positions of a row from the state, unless its items are unchanged."""
         items = items_on(state, self.columns.uids[row])
         remembered_items = self._items_by_row[row]
         is_remembered = remembered_items != []  # an empty list may stem from `_force_rewrite`, and so proves nothing
@@ -182,7 +182,7 @@ class OccupantIndex:
         eviction_levels = self._index_groups(state, row, items)
         staying = [item for item in items if not item.terminating and item.uid not in self._evicting_uids]
         entries = [(state.groups.priority_of(item), item) for item in staying]
-        self.slots.write_row(row, entries, eviction_levels)
+        self.arrays.write_row(row, entries, eviction_levels)
         self._read_protection(state, row)
 
     def _index_groups(self, state: ClusterState, row: int, items: list[Item]) -> dict[_GroupKey, int]:
@@ -199,10 +199,10 @@ class OccupantIndex:
         return levels
 
     def _read_protection(self, state: ClusterState, row: int) -> None:
-        """Update which slots of a row are protected by a budget that allows no further eviction."""
+        """Update which items of a row are protected by a budget that allows no further eviction."""
         self._stale_protection.discard(row)
-        is_protected = [self._spent_budgets.protects(state.items.get(uid)) for uid in self.slots.uids[row]]
-        self.slots.write_protected(row, is_protected)
+        is_protected = [self._spent_budgets.protects(state.items.get(uid)) for uid in self.arrays.uids[row]]
+        self.arrays.write_protected(row, is_protected)
 
     def _forget_missing_groups(self) -> None:
         """Drop each missing PodGroup whose members have gone. Its rank never changes, so nothing else would drop it."""
@@ -222,7 +222,7 @@ class OccupantIndex:
         row_of = self.columns.row_of_uid
         new_row_of = {old_row: row_of[uid] for old_row, uid in enumerate(old.columns.uids) if uid in row_of}
 
-        self.slots.copy_from(old.slots, new_row_of)
+        self.arrays.copy_from(old.arrays, new_row_of)
         for old_row, new_row in new_row_of.items():
             self._items_by_row[new_row] = old._items_by_row[old_row]
         for old_row, items in old.terminating.items():

@@ -16,9 +16,9 @@ import numpy as np
 
 from berth_server.placement.preemption.search.capacity import FreeCapacity
 from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost
+from berth_server.placement.preemption.search.item_arrays import Floats
 from berth_server.placement.preemption.search.problem import Problem
 from berth_server.placement.preemption.search.shapes import FILTER_PASSED, Mask, MemberShape
-from berth_server.placement.preemption.search.slots import Floats
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 

@@ -76,11 +76,11 @@ class Problem:
 
         items = [member.item for member in self.members]
         resources = resources_of(context, items, view)
-        self.capacity = FreeCapacity(context.profile_of(items[0]), view, occupants.slots, resources)
+        self.capacity = FreeCapacity(context.profile_of(items[0]), view, occupants.arrays, resources)
         """What is free on each row. A search changes it as it places members and evicts victims."""
 
         items_in_domains = [member.item for member in self.members if member.scope.group is not None]
-        fullness = Fullness(context, items_in_domains, view, occupants.slots, preemptor_priority)
+        fullness = Fullness(context, items_in_domains, view, occupants.arrays, preemptor_priority)
         self.ranking = NeedRanking(context, steps, shapes, view, self.capacity, fullness)
         """Says which rows and domains to try first."""
         self.constraints = ConstraintChecker(scenario, items, shapes)
@@ -92,7 +92,7 @@ class Problem:
 
 def _priorities_to_try(occupants: OccupantIndex, preemptor_priority: int) -> list[int]:
     """Return the limits on a victim's priority that a search can try, ascending. The first allows no victim at all."""
-    lower = [priority for priority in occupants.slots.count_by_priority if priority < preemptor_priority]
+    lower = [priority for priority in occupants.arrays.count_by_priority if priority < preemptor_priority]
     return [NO_PRIORITY, *sorted(lower)]
 
 

@@ -21,8 +21,8 @@ from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Region
 from berth_server.placement.preemption.search.capacity import FreeCapacity, UnitLevels, round_up_items
 from berth_server.placement.preemption.search.fullness import ONE_DOMAIN, Fullness
+from berth_server.placement.preemption.search.item_arrays import Floats
 from berth_server.placement.preemption.search.shapes import MemberShape
-from berth_server.placement.preemption.search.slots import Floats
 from berth_server.placement.preemption.search.steps import MemberStep, SearchScope, SearchStep
 from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.state.view import Rows, View

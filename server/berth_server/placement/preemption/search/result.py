@@ -44,7 +44,7 @@ class Preemption(Frozen):
     budgets: tuple[BudgetUse, ...]
     """Every budget that covers a victim."""
     departed: Departed = None
-    """The UIDs of ended items, if the placement needs devices or attach slots that they have not released yet."""
+    """The UIDs of ended items, if the placement needs devices or attachments that they have not released yet."""
 
     @property
     def items(self) -> list[Item]:

@@ -14,8 +14,8 @@ import numpy as np
 
 from berth_server.placement.preemption.search.cost import Cost
 from berth_server.placement.preemption.search.covers import Cover
+from berth_server.placement.preemption.search.item_arrays import Floats
 from berth_server.placement.preemption.search.search_round import SearchRound
-from berth_server.placement.preemption.search.slots import Floats
 from berth_server.placement.preemption.search.steps import MemberStep
 from berth_server.placement.preemption.search.work import ROWS_PER_BATCH
 from berth_server.state.view import Rows

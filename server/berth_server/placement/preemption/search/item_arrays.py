@@ -1,14 +1,14 @@
 """Arrays that say what each candidate could free by priority, so that a search can rank thousands of them at once.
 
-The items of a row (candidate) are kept in *slots*, in ascending priority, with running totals of their requests:
+The items of a row (candidate) are kept in ascending priority, with running totals of their requests:
 
-    slot            0    1    2
+    position        0    1    2
     priority        0    0  100
     cpu             2    1    4
     running sum     2    3    7
     running largest 2    2    4
 
-Evicting up to priority 0 frees at most 3 cpu on this row, and no single victim frees more than 2. `SlotArrays.up_to`
+Evicting up to priority 0 frees at most 3 cpu on this row, and no single victim frees more than 2. `ItemArrays.up_to`
 reads that for all rows at once.
 """
 
@@ -27,11 +27,11 @@ from berth_server.state.view import Rows
 
 Floats = NDArray[np.float64]
 _UNUSED: Final = np.iinfo(np.int64).max
-"""The priority of an unused slot. It is above every real one, so `up_to` never counts it."""
+"""The priority of an unused position. It is above every real one, so `up_to` never counts it."""
 
 
-class SlotTable(NamedTuple):
-    """The items on some rows, as arrays indexed by [slot, row]. An unused slot has a priority above all others."""
+class ItemTable(NamedTuple):
+    """The items on some rows, as arrays indexed by [position, row]. Unused positions have the highest priority."""
 
     priorities: Int64s
     protected: NDArray[np.bool_]
@@ -47,30 +47,30 @@ class RequestTotals(NamedTuple):
     largest: Floats
 
 
-class SlotArrays:
-    """The slots of all rows of a pool. Every row has the same number of slots, so some are unused."""
+class ItemArrays:
+    """The items of all rows of a pool. Every row has the same number of positions, so some are unused."""
 
     def __init__(self, row_count: int) -> None:
         self._row_count = row_count
         self.count_by_priority: Counter[int] = Counter()
-        """The number of items of each priority, in all slots."""
+        """The number of items of each priority, in all positions."""
         self.uids: list[list[str]] = [[] for _ in range(row_count)]
-        """The items in the slots of each row."""
+        """The items in the positions of each row."""
 
-        # These arrays are indexed by [slot, row].
+        # These arrays are indexed by [position, row].
         self._priorities = np.full((0, row_count), _UNUSED, np.int64)
         self._unit_levels = np.zeros((0, row_count), np.int8)
         self._protected = np.zeros((0, row_count), np.bool_)
 
-        # For each resource, the entry [k, row] is the total of the first k slots. So line 0 is all zeros.
+        # For each resource, the entry [k, row] is the total of the first k positions. So line 0 is all zeros.
         self._running_sums: dict[str, Floats] = {}
         self._running_largest: dict[str, Floats] = {}
 
     def up_to(self, max_priority: int | Int64s, resources: Sequence[str]) -> RequestTotals:
         """Return the totals of the items up to a priority, which is one for all rows or one for each."""
         row_count = self._row_count
-        slots_by_row = (self._priorities <= max_priority).sum(axis=0, dtype=np.int32)
-        cells = slots_by_row * row_count + np.arange(row_count)  # the flat index of each [number of slots, row]
+        positions_by_row = (self._priorities <= max_priority).sum(axis=0, dtype=np.int32)
+        cells = positions_by_row * row_count + np.arange(row_count)  # the flat index of each [number of positions, row]
         sums = np.array([self._running_sums[resource].take(cells) for resource in resources])
         largest = np.array([self._running_largest[resource].take(cells) for resource in resources])
         return RequestTotals(sums.reshape(-1, row_count), largest.reshape(-1, row_count))
@@ -81,11 +81,11 @@ class SlotArrays:
         For ITEM_LEVEL, that is the capacity that only the eviction of whole groups frees.
         """
         is_selected = (self._unit_levels > level) & (self._priorities <= max_priority)
-        slots, rows = np.nonzero(is_selected)
+        positions, rows = np.nonzero(is_selected)
         totals = np.zeros((len(resources), self._row_count))
         for line, resource in enumerate(resources):
             running_sums = self._running_sums[resource]
-            requests = running_sums[slots + 1, rows] - running_sums[slots, rows]
+            requests = running_sums[positions + 1, rows] - running_sums[positions, rows]
             totals[line] = np.bincount(rows, weights=requests, minlength=self._row_count)
         return totals
 
@@ -93,13 +93,13 @@ class SlotArrays:
         """Return the highest `Unit.level` of any item. It is ITEM_LEVEL if all items can be evicted one by one."""
         return int(self._unit_levels.max(initial=ITEM_LEVEL))
 
-    def select(self, rows: Rows, resources: Sequence[str]) -> SlotTable:
-        """Return the slots of some rows."""
+    def select(self, rows: Rows, resources: Sequence[str]) -> ItemTable:
+        """Return the items of some rows."""
         amounts = []
         for resource in resources:
             running_sums = self._running_sums[resource].take(rows, axis=1)
             amounts.append(np.diff(running_sums, axis=0))  # the difference of two sums is the request of one item
-        return SlotTable(self._priorities.take(rows, axis=1), self._protected.take(rows, axis=1), amounts)
+        return ItemTable(self._priorities.take(rows, axis=1), self._protected.take(rows, axis=1), amounts)
 
     def has_resource(self, resource: str) -> bool:
         """Whether the requests of a resource are recorded."""
@@ -112,7 +112,7 @@ class SlotArrays:
         self._running_largest[resource] = np.zeros(shape)
 
     def write_row(self, row: int, entries: list[tuple[int, Item]], group_levels: Mapping[Any, int]) -> None:
-        """Fill the slots of a row from (priority, item) pairs. Call `write_protected` afterwards.
+        """Fill the positions of a row from (priority, item) pairs. Call `write_protected` afterwards.
 
         `group_levels` has the `Unit.level` of each PodGroup whose members are evicted together, by (namespace, name).
         """
@@ -125,15 +125,15 @@ class SlotArrays:
         self._write_requests(row, items)
 
     def write_protected(self, row: int, is_protected: list[bool]) -> None:
-        """Record for each used slot of a row whether a budget that allows no further eviction covers its item."""
+        """Record for each used position of a row whether a budget that allows no further eviction covers its item."""
         self._protected[: len(is_protected), row] = is_protected
 
-    def _grow_to(self, slot_count: int) -> None:
-        """Add slots to every array, if a row has more items than any row before."""
-        missing = slot_count - len(self._priorities)
+    def _grow_to(self, position_count: int) -> None:
+        """Add positions to every array, if a row has more items than any row before."""
+        missing = position_count - len(self._priorities)
         if missing <= 0:
             return
-        padding = ((0, missing), (0, 0))  # further slots at the end, and no further rows
+        padding = ((0, missing), (0, 0))  # further positions at the end, and no further rows
         self._priorities = np.pad(self._priorities, padding, constant_values=_UNUSED)
         self._unit_levels = np.pad(self._unit_levels, padding)
         self._protected = np.pad(self._protected, padding)
@@ -142,14 +142,14 @@ class SlotArrays:
             self._running_largest[resource] = np.pad(self._running_largest[resource], padding)
 
     def _write_priorities(self, row: int, priorities: list[int]) -> None:
-        slots = self._priorities[:, row]  # a view, so writing to it changes the array
+        positions = self._priorities[:, row]  # a view, so writing to it changes the array
         self.count_by_priority.update(priorities)
-        for old_priority in slots[slots != _UNUSED].tolist():
+        for old_priority in positions[positions != _UNUSED].tolist():
             self.count_by_priority[old_priority] -= 1
             if not self.count_by_priority[old_priority]:
                 del self.count_by_priority[old_priority]
-        slots[:] = _UNUSED
-        slots[: len(priorities)] = priorities
+        positions[:] = _UNUSED
+        positions[: len(priorities)] = priorities
 
     def _write_unit_levels(self, row: int, items: list[Item], group_levels: Mapping[Any, int]) -> None:
         self._unit_levels[:, row] = ITEM_LEVEL
@@ -158,15 +158,15 @@ class SlotArrays:
             self._unit_levels[: len(items), row] = levels
 
     def _write_requests(self, row: int, items: list[Item]) -> None:
-        requests_by_slot = [dict(item.requests) for item in items]
+        requests_by_position = [dict(item.requests) for item in items]
         lines = slice(1, len(items) + 1)
         for resource, running_sums in self._running_sums.items():
-            amounts = np.array([requests.get(resource, 0) for requests in requests_by_slot], np.float64)
+            amounts = np.array([requests.get(resource, 0) for requests in requests_by_position], np.float64)
             running_sums[lines, row] = amounts.cumsum()
             self._running_largest[resource][lines, row] = np.maximum.accumulate(amounts)
 
     def copy_from(self, old: Self, new_row_of: Mapping[int, int]) -> None:
-        """Take over the slots of a pool whose rows were numbered differently. Rows not in `new_row_of` are dropped."""
+        """Take over the arrays of a pool whose rows were numbered differently. Rows not in `new_row_of` are dropped."""
         old_rows = np.array(list(new_row_of.keys()), np.intp)
         new_rows = np.array(list(new_row_of.values()), np.intp)
 

@@ -19,10 +19,10 @@ import numpy as np
 
 from berth_server.kinds.pod.model.disks import InlineDisk
 from berth_server.kinds.pod.model.spec import ClaimUse, NewClaim
+from berth_server.kinds.pod.volumes.csi_volumes import CsiVolume, attached_csi_volumes, csi_volumes_of
 from berth_server.kinds.pod.volumes.facts import CLAIM, VOLUME, claim_of
 from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import StorageClass, VolumeAttachment
-from berth_server.kinds.pod.volumes.slots import Slot, attached_slots, slots_of
 from berth_server.objects.related import Related
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
@@ -42,7 +42,7 @@ class _NodeCount(NamedTuple):
     lookup_keys: tuple[Hashable, ...]
     """What the Node can be looked up by. There are three types of key.
 
-    - The Slot of each volume that a Pod on the Node uses.
+    - The CsiVolume of each volume that a Pod on the Node uses.
     - The (kind, namespace, name) of each claim and volume that the count depends on.
     - _HAS_UNUSED_VOLUME, if a volume is attached to the Node but no Pod uses it.
     """
@@ -92,7 +92,7 @@ class _PoolChanges:
         return [node_names[row] for row in changed_rows]
 
 
-class TakenSlots:
+class VolumeCounts:
     """Counts the volumes on each Node that a Pod uses or that are attached. A volume that is both counts once.
 
     The counts are those of the state. They do not include the changes of a trial.
@@ -121,11 +121,11 @@ class TakenSlots:
         """
         return self._array_by_driver.get(driver, 0)
 
-    def nodes_using(self, slots: Iterable[Slot]) -> list[str]:
+    def nodes_using(self, csi_volumes: Iterable[CsiVolume]) -> list[str]:
         """Return the Nodes on which a Pod uses one of these volumes."""
         nodes = []
-        for slot in slots:
-            nodes += self._counts.nodes_with(slot)
+        for csi_volume in csi_volumes:
+            nodes += self._counts.nodes_with(csi_volume)
         return nodes
 
     def nodes_with_unused_volume(self) -> list[str]:
@@ -205,12 +205,12 @@ class TakenSlots:
 
 
 def _count_volumes(view: View, node: str, terms: list[Hashable]) -> _NodeCount:
-    used_slots = slots_of(view, terms).keys()
-    taken_slots = used_slots | set(attached_slots(view, node))
-    by_driver = Counter(slot.driver for slot in taken_slots)
+    used_csi_volumes = csi_volumes_of(view, terms).keys()
+    taken_csi_volumes = used_csi_volumes | set(attached_csi_volumes(view, node))
+    by_driver = Counter(csi_volume.driver for csi_volume in taken_csi_volumes)
 
-    lookup_keys: list[Hashable] = [*used_slots, *set(_dependencies(view, node, terms))]
-    if len(taken_slots) > len(used_slots):
+    lookup_keys: list[Hashable] = [*used_csi_volumes, *set(_dependencies(view, node, terms))]
+    if len(taken_csi_volumes) > len(used_csi_volumes):
         lookup_keys.append(_HAS_UNUSED_VOLUME)
     return _NodeCount(terms, by_driver, tuple(lookup_keys))
 
@@ -235,5 +235,5 @@ def index_volumes(current_view: Callable[[], View]) -> Iterator[None]:
     """Index the storage objects, and count the volumes of each Node. The cluster may change at each yield."""
     view = current_view()
     yield from view.build_index(StorageIndex)
-    yield from view.build_index(TakenSlots)
-    yield from view.index(TakenSlots).refresh_in_steps(current_view)
+    yield from view.build_index(VolumeCounts)
+    yield from view.index(VolumeCounts).refresh_in_steps(current_view)
