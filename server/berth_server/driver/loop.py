@@ -129,16 +129,16 @@ class Driver:
             await self._done(popped)
 
     async def _place_item(self, popped: PoppedItem) -> None:
-        """Plan the item during its turn in `_plan_order`, and then bind it.
+        """Plan the item under the lock of `_plan_order`, and then bind it.
 
-        After an exclusive turn, the bind is sent before the next item is planned, because this task is not suspended
-        between the end of the turn and the call of Bind. Otherwise the next plan could invalidate this reservation: for
-        example, only the first Pod that matches its own affinity term may go anywhere.
+        With an exclusive lock, the bind is sent before the next item is planned, because this task is not suspended
+        between the release of the lock and the call of Bind. Otherwise the next plan could invalidate this reservation:
+        for example, only the first Pod that matches its own affinity term may go anywhere.
         """
         # An item is independent if its placement stays valid wherever later items are placed.
         may_overlap = self._pipelined and popped.is_independent
-        turn = self._plan_order.overlapping_turn() if may_overlap else self._plan_order.exclusive_turn()
-        async with turn:
+        lock = self._plan_order.shared_lock() if may_overlap else self._plan_order.exclusive_lock()
+        async with lock:
             await self._yield_if_batch_is_slow()
             reservation_id = await self._plan(popped)
         if reservation_id is not None:
@@ -148,7 +148,7 @@ class Driver:
         """Reserve a group tree, all or nothing, and then bind it."""
         group = GroupRef(popped.item.kind, popped.item.namespace, popped.item.name, popped.item.uid)
         try:
-            async with self._plan_order.exclusive_turn():
+            async with self._plan_order.exclusive_lock():
                 await self._yield_if_batch_is_slow()
                 request = ReserveGroupRequest(group, self._owner, attempt_id=popped.attempt_id)
                 result = await self._service.reserve_group(request)
@@ -165,7 +165,7 @@ class Driver:
     async def _yield_if_batch_is_slow(self) -> None:
         """Yield to the event loop once the batch has used up TIME_SLICE_SECONDS.
 
-        The queue order is kept, because this plan has its turn in `_plan_order`, and later plans wait for it to end.
+        The queue order is kept, because this plan has the lock of `_plan_order`, and later plans wait for it to end.
         """
         if not self._pipelined and self._monotonic() >= self._time_slice_end:
             await asyncio.sleep(0)

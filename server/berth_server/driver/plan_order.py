@@ -1,7 +1,7 @@
 """Makes the driver's plans start in queue order, while the plans of independent items may overlap.
 
-Each attempt is a task of its own, and plans during a *turn*. Usually the turn is exclusive, so that a plan sees the
-reservations of all earlier plans. Over gRPC, independent items take overlapping turns to share one round trip.
+Each attempt is a task of its own, and plans under a lock. Usually the lock is exclusive, so that a plan sees the
+reservations of all earlier plans. Over gRPC, independent items share the lock, and so one round trip.
 """
 
 import asyncio
@@ -10,32 +10,32 @@ from contextlib import asynccontextmanager
 
 
 class PlanOrder:
-    """A fair readers-writer lock: turns start in the order in which they were requested."""
+    """A fair readers-writer lock: plans start in the order in which they were requested."""
 
     def __init__(self) -> None:
         self._line = asyncio.Lock()
-        """Every turn waits here first. An asyncio lock serves its waiters in the order of their arrival."""
-        self._overlapping_turns = 0
-        self._no_overlapping_turns = asyncio.Event()
-        """Set exactly while `_overlapping_turns` is 0."""
-        self._no_overlapping_turns.set()
+        """Every plan waits here first. An asyncio lock serves its waiters in the order of their arrival."""
+        self._overlapping_plans = 0
+        self._no_overlapping_plans = asyncio.Event()
+        """Set exactly while `_overlapping_plans` is 0."""
+        self._no_overlapping_plans.set()
 
     @asynccontextmanager
-    async def exclusive_turn(self) -> AsyncIterator[None]:
-        """Wait until all earlier turns have ended, and keep later turns waiting until this one ends."""
+    async def exclusive_lock(self) -> AsyncIterator[None]:
+        """Wait until all earlier plans have ended, and keep later plans waiting until this one ends."""
         async with self._line:
-            await self._no_overlapping_turns.wait()
+            await self._no_overlapping_plans.wait()
             yield
 
     @asynccontextmanager
-    async def overlapping_turn(self) -> AsyncIterator[None]:
-        """Wait until all earlier exclusive turns have ended. Other overlapping turns may run at the same time."""
+    async def shared_lock(self) -> AsyncIterator[None]:
+        """Wait until all earlier exclusive plans have ended. Other overlapping plans may run at the same time."""
         async with self._line:
-            self._overlapping_turns += 1
-            self._no_overlapping_turns.clear()
+            self._overlapping_plans += 1
+            self._no_overlapping_plans.clear()
         try:
             yield
         finally:
-            self._overlapping_turns -= 1
-            if self._overlapping_turns == 0:
-                self._no_overlapping_turns.set()
+            self._overlapping_plans -= 1
+            if self._overlapping_plans == 0:
+                self._no_overlapping_plans.set()

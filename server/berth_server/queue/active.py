@@ -23,12 +23,12 @@ class _Level:
 
     def __init__(self) -> None:
         self.pools: dict[PoolKey, LazyHeap[str, int]] = {}
-        """For each pool, the UIDs of its keys, ordered by `QueueKey.turn`."""
+        """For each pool, the UIDs of its keys, ordered by `QueueKey.seniority`."""
         self.rest_of_round: deque[PoolKey] = deque()
-        """The pools that have not had their turn in this round. A pool may have become empty since."""
+        """The pools that have not been served in this round. A pool may have become empty since."""
 
     def push(self, key: QueueKey) -> None:
-        self.pools.setdefault(key.pool, LazyHeap()).push(key.uid, key.turn)
+        self.pools.setdefault(key.pool, LazyHeap()).push(key.uid, key.seniority)
 
     def discard(self, key: QueueKey) -> None:
         heap = self.pools[key.pool]
@@ -47,7 +47,7 @@ class _Level:
         return uid
 
     def _take_next_pool(self) -> PoolKey:
-        """Return the pool whose turn it is. If every pool has had its turn, start a new round."""
+        """Return the pool to serve next. If every pool has been served, start a new round."""
         while True:
             if not self.rest_of_round:
                 self.rest_of_round.extend(sorted(self.pools, key=self._order_in_round))
@@ -62,11 +62,11 @@ class _Level:
         return copied
 
     def _order_in_round(self, pool: PoolKey) -> tuple[int, PoolKey]:
-        """Return the sort key of a pool within a round: the turn of its first key."""
+        """Return the sort key of a pool within a round: the seniority of its first key."""
         head = self.pools[pool].head()
         assert head is not None
-        first_turn, _ = head
-        return first_turn, pool
+        seniority, _ = head
+        return seniority, pool
 
 
 class ActiveQueue:

@@ -5,18 +5,18 @@ equal Pods wait, and a Node for three is added. Three Pods are tried and reserve
 996 are not tried at all.
 
 A class is *blocked* when the filters reject a member, and *cleared* by an event that matches its queueing hints. The
-members of a cleared class take *turns*, in queue order. A turn ends when the member is reserved, finishes its attempt,
-is removed, changes, or times out.
+members of a cleared class probe for a place one by one, in queue order. A probe ends when the member is reserved,
+finishes its attempt, is removed, changes, or times out.
 
-The member that has the turn leaves the unschedulable pool, and passes through the other sub-queues like any key:
+The member that probes leaves the unschedulable pool, and passes through the other sub-queues like any key:
 
-1. `clear_class` gives it the turn, and activates it.
+1. `clear_class` starts its probe, and activates it.
 2. When it is popped, `try_to_join_class` returns it to the pool if its class has been blocked again meanwhile.
-3. If it is reserved, `record_success` gives the turn to the next member. If it is rejected, `pass_turn_on` ends the
-   turn, and `block_class` blocks the class.
+3. If it is reserved, `record_success` starts the probe of the next member. If it is rejected, `pass_probe_on` ends the
+   probe, and `block_class` blocks the class.
 
-A popped key that has no turn, such as a new Pod, joins its class in the pool without an attempt, if that class waits.
-A key that was activated by itself, for example because its item has changed, is always tried.
+A popped key that does not probe, such as a new Pod, joins its class in the pool without an attempt, if that class
+waits. A key that was activated by itself, for example because its item has changed, is always tried.
 
 A key whose wait says nothing about equal keys, such as one that is not eligible, waits in *a class of its own*.
 
@@ -37,7 +37,7 @@ from berth_server.queue.key import KeyState
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NOBODY, KeyClass, Signature
 
-TURN_SECONDS: Final = 1.0
+PROBE_SECONDS: Final = 1.0
 """How long a class waits for the decision on its in-flight member before it tries the next one."""
 
 
@@ -49,7 +49,7 @@ def no_signature(_uid: str) -> Signature:
 class ClassProbe:
     """Moves keys between the unschedulable pool and the other sub-queues. Only `PendingQueue` calls it."""
 
-    __slots__ = ("_queues", "_schedule_wakeup", "_signature", "_turn_deadlines", "_unreported")
+    __slots__ = ("_probe_deadlines", "_queues", "_schedule_wakeup", "_signature", "_unreported")
 
     def __init__(
         self, queues: SubQueues, signature: Callable[[str], Signature], schedule_wakeup: ScheduleWakeup
@@ -57,15 +57,15 @@ class ClassProbe:
         self._queues = queues
         self._signature = signature
         self._schedule_wakeup = schedule_wakeup
-        self._turn_deadlines: LazyHeap[str, float] = LazyHeap()
-        """The deadline of each in-flight turn, by UID."""
+        self._probe_deadlines: LazyHeap[str, float] = LazyHeap()
+        """The deadline of each in-flight probe, by UID."""
         self._unreported: OrderedDict[str, None] = OrderedDict()
         """The UIDs of the keys whose status does not show the latest rejection of their class, oldest first."""
 
     # --- class membership -----------------------------------------------------------------------------------------
 
     def refresh_signature(self, entry: Entry, now: float) -> None:
-        """Recompute the signature of a key that is not waiting as unschedulable. If it changed, end the key's turn.
+        """Recompute the signature of a key that is not waiting as unschedulable. If it changed, end the key's probe.
 
         Signatures are expensive to compute. If no class waits that the key could join, the signature is left unset
         until `ensure_signature` needs it. For example, a Pod cannot join a class of gangs.
@@ -76,7 +76,7 @@ class ClassProbe:
 
         leaves_its_class = signature != entry.signature or entry.in_own_class  # a class of its own lasts for one wait
         if leaves_its_class:
-            self.pass_turn_on(entry, now)
+            self.pass_probe_on(entry, now)
             entry.signature = signature
             entry.in_own_class = False
 
@@ -89,11 +89,11 @@ class ClassProbe:
         if entry.must_be_tried:
             return False  # the key was activated by itself
 
-        has_turn = key_class.turn_holder == entry.key.uid
-        if has_turn and key_class.is_clear:
+        is_probing = key_class.probing_uid == entry.key.uid
+        if is_probing and key_class.is_clear:
             return False
-        if has_turn:
-            self._end_turn(key_class)  # the class was blocked again before the key was popped
+        if is_probing:
+            self._end_probe(key_class)  # the class was blocked again before the key was popped
         self._join_class(entry, key_class, now)
         return True
 
@@ -103,7 +103,7 @@ class ClassProbe:
         if key_class.is_clear:
             # The key may be placed in a moment, so its status is updated only if the class is blocked again.
             key_class.newcomers.append(entry.key.uid)
-            self._start_next_turn(key_class, now)
+            self._start_next_probe(key_class, now)
         else:
             self._unreported[entry.key.uid] = None
 
@@ -138,31 +138,31 @@ class ClassProbe:
         key_class.newcomers.clear()
 
     def forget(self, entry: Entry, now: float) -> None:
-        """Drop a key that was removed from the queue, and end its turn."""
+        """Drop a key that was removed from the queue, and end its probe."""
         self._unreported.pop(entry.key.uid, None)
-        self.pass_turn_on(entry, now)
+        self.pass_probe_on(entry, now)
 
-    # --- turns ----------------------------------------------------------------------------------------------------
+    # --- probes ---------------------------------------------------------------------------------------------------
 
     def clear_class(self, key_class: KeyClass, now: float) -> bool:
         """Clear a class and activate its next member, unless one is being tried. Return whether a key was activated."""
         key_class.is_clear = True
-        return self._start_next_turn(key_class, now)
+        return self._start_next_probe(key_class, now)
 
-    def _start_next_turn(self, key_class: KeyClass, now: float) -> bool:
-        """Give the turn to the first member of a cleared class, unless one has it. Return whether a turn began."""
-        if key_class.turn_holder != NOBODY:
+    def _start_next_probe(self, key_class: KeyClass, now: float) -> bool:
+        """Start the probe of the first member of a cleared class, unless one runs. Return whether it began."""
+        if key_class.probing_uid != NOBODY:
             return False
         first_in_line = key_class.line.head()
         if first_in_line is None:
             return False
         _order, uid = first_in_line
-        self._give_turn(key_class, self._queues.entries[uid], now)
+        self._start_probe(key_class, self._queues.entries[uid], now)
         return True
 
-    def _give_turn(self, key_class: KeyClass, entry: Entry, now: float) -> None:
+    def _start_probe(self, key_class: KeyClass, entry: Entry, now: float) -> None:
         """Move a member out of the unschedulable pool, so that it is tried once its backoff has ended."""
-        key_class.turn_holder = entry.key.uid
+        key_class.probing_uid = entry.key.uid
         entry.wait = key_class.wait  # the member may never have been tried itself
         if entry.backoff_until > now:
             self._swap_for_earliest_backoff(key_class, entry)
@@ -183,12 +183,12 @@ class ClassProbe:
             first.backoff_until, donor.backoff_until = donor.backoff_until, first.backoff_until
             key_class.backoffs.push(donor.key.uid, donor.backoff_until)
 
-    def start_turn_timeout(self, entry: Entry, now: float) -> None:
-        """Start the timeout of a popped key's turn, so that its class moves on even if the caller never responds."""
+    def start_probe_timeout(self, entry: Entry, now: float) -> None:
+        """Start the timeout of a popped key's probe, so that its class moves on even if the caller never responds."""
         key_class = self._waiting_class(entry)
-        if key_class is not None and key_class.turn_holder == entry.key.uid:
-            self._turn_deadlines.push(entry.key.uid, now + TURN_SECONDS)
-            self._schedule_wakeup(now + TURN_SECONDS)
+        if key_class is not None and key_class.probing_uid == entry.key.uid:
+            self._probe_deadlines.push(entry.key.uid, now + PROBE_SECONDS)
+            self._schedule_wakeup(now + PROBE_SECONDS)
 
     def has_successor(self, entry: Entry) -> bool:
         """Whether another key of the same class is activated as soon as this one is reserved."""
@@ -200,39 +200,39 @@ class ClassProbe:
         key_class = self._waiting_class(entry)
         if key_class is None:
             return
-        if key_class.turn_holder == entry.key.uid:
-            self._end_turn(key_class)
+        if key_class.probing_uid == entry.key.uid:
+            self._end_probe(key_class)
         self.clear_class(key_class, now)
 
-    def pass_turn_on(self, entry: Entry, now: float, *, rejects_whole_class: bool = False) -> None:
-        """End the key's turn, if it has one, and activate the next member of a cleared class.
+    def pass_probe_on(self, entry: Entry, now: float, *, rejects_whole_class: bool = False) -> None:
+        """End the key's probe, if it has one, and activate the next member of a cleared class.
 
         With `rejects_whole_class` no member is activated, because the key's rejection applies to them all.
         """
-        self._turn_deadlines.discard(entry.key.uid)
+        self._probe_deadlines.discard(entry.key.uid)
         key_class = self._waiting_class(entry)
-        if key_class is None or key_class.turn_holder != entry.key.uid:
+        if key_class is None or key_class.probing_uid != entry.key.uid:
             return
-        self._end_turn(key_class)
+        self._end_probe(key_class)
         if key_class.is_clear and not rejects_whole_class:
-            self._start_next_turn(key_class, now)
+            self._start_next_probe(key_class, now)
 
-    def _end_turn(self, key_class: KeyClass) -> None:
-        self._turn_deadlines.discard(key_class.turn_holder)
-        key_class.turn_holder = NOBODY
+    def _end_probe(self, key_class: KeyClass) -> None:
+        self._probe_deadlines.discard(key_class.probing_uid)
+        key_class.probing_uid = NOBODY
 
     # --- time -----------------------------------------------------------------------------------------------------
 
     def next_due(self) -> float:
-        """Return when the next turn or the next wait of a class ends, in monotonic seconds, or infinity."""
-        return min(self._next_turn_end(), self._next_wait_end())
+        """Return when the next probe or the next wait of a class ends, in monotonic seconds, or infinity."""
+        return min(self._next_probe_end(), self._next_wait_end())
 
-    def _next_turn_end(self) -> float:
-        head = self._turn_deadlines.head()
+    def _next_probe_end(self) -> float:
+        head = self._probe_deadlines.head()
         if head is None:
             return inf
-        turn_ends, _uid = head
-        return turn_ends
+        probe_ends, _uid = head
+        return probe_ends
 
     def _next_wait_end(self) -> float:
         head = self._queues.waiting.deadlines.head()
@@ -242,18 +242,18 @@ class ClassProbe:
         return wait_ends
 
     def pass_time(self, now: float) -> None:
-        """End the waits and the turns that have timed out."""
+        """End the waits and the probes that have timed out."""
         while self._next_wait_end() <= now:
             key_class = self._queues.waiting.deadlines.pop()
             assert key_class is not None
             self.clear_class(key_class, now)
 
-        while self._next_turn_end() <= now:
-            uid = self._turn_deadlines.pop()
+        while self._next_probe_end() <= now:
+            uid = self._probe_deadlines.pop()
             assert uid is not None
             entry = self._queues.entries.get(uid)
             if entry is not None:
-                self.pass_turn_on(entry, now)
+                self.pass_probe_on(entry, now)
 
     # --- pending status updates -----------------------------------------------------------------------------------
 

@@ -1,7 +1,7 @@
 """Queue keys, and the values that the queue returns about them.
 
 A key identifies what is scheduled in one attempt: an item or a whole tree of groups. Keys are ordered by *level* (the
-priority, with a boost for some groups), then by *turn* (a custom plugin's sort key, then the creation time).
+priority, with a boost for some groups), then by seniority (a custom plugin's sort key, then the creation time).
 """
 
 from dataclasses import replace
@@ -69,7 +69,7 @@ class QueueKey(Frozen):
         return self.pool, *self.others
 
     @property
-    def turn(self) -> int:
+    def seniority(self) -> int:
         """The position within a level: the sort key, then the arrival. Smaller goes first."""
         # The shift puts the sort key above every time of arrival. `arrival` has whole seconds, so the ordinal takes the
         # place of its microseconds.
@@ -89,8 +89,8 @@ class QueueKey(Frozen):
 
     @property
     def order(self) -> tuple[int, int, str]:
-        """The sort key for queue order: level, then turn, then UID. A requeued key keeps its position."""
-        return -self.level, self.turn, self.uid
+        """The sort key for queue order: level, then seniority, then UID. A requeued key keeps its position."""
+        return -self.level, self.seniority, self.uid
 
     def last_of_level(self) -> "QueueKey":
         """Return a copy that sorts after the other keys of its level."""

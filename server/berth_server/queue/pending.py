@@ -16,9 +16,9 @@ retry every key at full speed. But a later key could take the freed capacity dur
 listed in `precedence` until it is planned or waits again, and its backoff is *cut* short when a later key is due.
 
 Keys with the same signature (all the fields that filters read) wait together as a class. A matching event *clears* the
-class, and its members then take turns: one is activated, and the next follows as soon as that one is reserved, until
-the filters reject a member. A member that cannot be tried now is skipped. A key whose wait says nothing about equal
-keys, such as a gated Pod, is `in_own_class`.
+class, and its members then probe one by one: one is activated, and the next follows as soon as that one is reserved,
+until the filters reject a member. A member that cannot be tried now is skipped. A key whose wait says nothing about
+equal keys, such as a gated Pod, is `in_own_class`.
 
 `now` is always monotonic seconds from the caller, so a jump of the wall clock neither delays nor releases a key.
 """
@@ -115,7 +115,7 @@ class PendingQueue:
             self.add(key, now)
             return
         else:
-            self._classes.pass_turn_on(entry, now)
+            self._classes.pass_probe_on(entry, now)
             self._queues.leave(entry)
 
         entry.key = key
@@ -205,7 +205,7 @@ class PendingQueue:
 
     def _rekey(self, entry: Entry, key: QueueKey, now: float) -> None:
         """Replace an entry's key. A waiting entry is filed again, because its position depends on the key."""
-        self._classes.pass_turn_on(entry, now)
+        self._classes.pass_probe_on(entry, now)
         if entry.state is KeyState.IN_FLIGHT:
             entry.key = key
             self._queues.precedence.discard(key.uid)
@@ -253,7 +253,7 @@ class PendingQueue:
         wait = brake(entry.key) if brake else None
         if wait is None:
             return False
-        self._classes.pass_turn_on(entry, now)
+        self._classes.pass_probe_on(entry, now)
         self._queues.precedence.discard(entry.key.uid)
         entry.wait = wait
         self._queues.enter(entry, KeyState.RETRY_DELAY)
@@ -264,7 +264,7 @@ class PendingQueue:
         entry.started_at = now
         entry.work = 0
         self._queues.enter(entry, KeyState.IN_FLIGHT)
-        self._classes.start_turn_timeout(entry, now)
+        self._classes.start_probe_timeout(entry, now)
         return Popped(entry.attempt, entry.key)
 
     def _must_end_batch_after(self, entry: Entry, must_pause: Callable[[], bool]) -> bool:
@@ -371,16 +371,16 @@ class PendingQueue:
         """Requeue a key whose rejection holds for all equal keys, so that none of them is tried."""
         state = entry.begin_wait(wait, now, self._jitter)
         if state is not KeyState.ACTIVE:
-            self._classes.pass_turn_on(entry, now, rejects_whole_class=True)
+            self._classes.pass_probe_on(entry, now, rejects_whole_class=True)
         self._classes.ensure_signature(entry)
         entry.in_own_class = False
         self._queues.enter(entry, state)
 
     def _requeue_alone(self, entry: Entry, wait: Wait, now: float) -> None:
-        """Requeue a key whose result says nothing about equal keys. If it must wait, the next of them gets its turn."""
+        """Requeue a key whose result says nothing about equal keys. If it must wait, the next of them is tried."""
         state = entry.begin_wait(wait, now, self._jitter)
         if state is not KeyState.ACTIVE:
-            self._classes.pass_turn_on(entry, now)
+            self._classes.pass_probe_on(entry, now)
         entry.in_own_class = state is KeyState.UNSCHEDULABLE
         self._queues.enter(entry, state)
 
@@ -415,12 +415,12 @@ class PendingQueue:
         return self._queues.has_next(now)
 
     def pass_time(self, now: float) -> None:
-        """End the turns, backoffs and retry delays that are due."""
+        """End the probes, backoffs and retry delays that are due."""
         self._classes.pass_time(now)
         self._queues.end_timers(now)
 
     def next_due(self) -> float:
-        """When the next backoff, wait or turn ends, in monotonic seconds; infinity if there is none."""
+        """When the next backoff, wait or probe ends, in monotonic seconds; infinity if there is none."""
         return min(self._queues.next_due(), self._classes.next_due())
 
     def counts(self) -> dict[KeyState, int]:

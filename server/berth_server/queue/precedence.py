@@ -6,7 +6,7 @@ same pool were tried meanwhile, it could take that Node. Two things prevent that
 
 - `ahead_of`: when a key is about to be popped, a woken key that is earlier in queue order ends its backoff early.
 - `above`: an attempt that was already popped is postponed, but only for a woken key of a higher *level*. The level is
-  the priority, with a boost for groups that are below their minimum. Queue order is by level, and then by turn.
+  the priority, with a boost for groups that are below their minimum. Queue order is by level, and then by seniority.
 
 Early attempts that fail, and postponed attempts, are wasted work. `queue.allowance` limits that work.
 """

@@ -260,5 +260,5 @@ def _first_timer_end(timers: _Timers) -> float:
     head = timers.head()
     if head is None:
         return inf
-    (timer_ends, _level, _turn, _tie_breaker), _uid = head
+    (timer_ends, _level, _seniority, _tie_breaker), _uid = head
     return timer_ends

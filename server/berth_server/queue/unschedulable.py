@@ -29,7 +29,7 @@ from berth_server.queue.wait import NOT_TRIED, Wait
 
 NO_HINTS: Final[frozenset[QueueingHint]] = frozenset()
 NOBODY: Final = ""
-"""The `KeyClass.turn_holder` of a class of which no member is being tried."""
+"""The `KeyClass.probing_uid` of a class of which no member is being tried."""
 Signature = tuple[Hashable, ...] | None
 """All the fields of an item that filters read, or None if its result cannot be shared with other items."""
 ClassId = tuple[PoolKey, str | tuple[Hashable, ...]]
@@ -55,7 +55,7 @@ class KeyClass(Mutable, eq=False):
     """Whether a matching event happened since the last rejection. If so, members are tried one by one."""
     newcomers: list[str] = msgspec.field(default_factory=list)
     """The members that joined while the class was clear, and have not had a status update yet."""
-    turn_holder: str = NOBODY
+    probing_uid: str = NOBODY
     """The UID of the member that is being tried, or NOBODY. It is out of the unschedulable pool meanwhile."""
     line: LazyHeap[str, tuple[int, int, str]] = msgspec.field(default_factory=LazyHeap)
     """The members, in queue order."""

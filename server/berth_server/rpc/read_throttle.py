@@ -66,10 +66,10 @@ class ReadThrottle:
         if self._is_overloaded():
             raise self._busy_error()
 
-        turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiting.append(turn)
-        # If this read is cancelled just as its turn comes, `_start_next_read` is already scheduled for the next one.
-        await turn
+        may_start: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiting.append(may_start)
+        # If this read is cancelled just as it may start, `_start_next_read` is already scheduled for the next one.
+        await may_start
 
     async def wait(self) -> None:
         """Wait until a read that is never rejected may start. It starts in turn with the steps of the running reads."""
@@ -91,10 +91,10 @@ class ReadThrottle:
         """Wake the read that has waited longest, if any read waits."""
         self._last_iteration_seconds = self._now() - last_read_started_at
         while self._waiting:
-            turn = self._waiting.popleft()
-            if turn.cancelled():
+            may_start = self._waiting.popleft()
+            if may_start.cancelled():
                 continue
-            turn.set_result(None)
+            may_start.set_result(None)
             self._claim_this_iteration()
             return
         self._has_started_a_read = False

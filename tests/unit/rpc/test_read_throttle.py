@@ -86,7 +86,7 @@ async def test_reads_are_sent_away_while_turns_are_long() -> None:
 async def test_a_stream_rejects_only_what_a_unary_call_would(verb, rejected):
     turns, call = ReadThrottle(FakeClock(), most=2), Call(DriveCall(**{verb: {}}), 0.0, 1.0)
     call.request = PlanRequest(HypotheticalItem("Pod", b"{}"), "caller", dry_run=True)
-    results = await asyncio.gather(*(call.wait_for_turn(turns) for _ in range(5)), return_exceptions=True)
+    results = await asyncio.gather(*(call.wait_for_throttle(turns) for _ in range(5)), return_exceptions=True)
     assert [error.reason for error in results if error] == [Reason.OVER_LIMIT] * rejected
 
 

@@ -8,7 +8,7 @@ from berth_server.api.ports import GoneError, WatchEvent
 from berth_server.kube.memory.history import History, StoredChange
 from berth_server.objects.decode import DecodeError, Decoder
 
-_EVENTS_PER_TURN: Final = 64
+_EVENTS_PER_BATCH: Final = 64
 """After this many events, a watch yields to the other tasks of the event loop."""
 
 
@@ -33,7 +33,7 @@ class Watch(AsyncIterator[WatchEvent]):
         return self
 
     async def __anext__(self) -> WatchEvent:
-        if self._position is not None and self._position % _EVENTS_PER_TURN == 0:
+        if self._position is not None and self._position % _EVENTS_PER_BATCH == 0:
             await asyncio.sleep(0)
         while not self._closed:
             change = self._take_next_change()

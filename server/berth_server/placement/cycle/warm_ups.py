@@ -121,13 +121,13 @@ class WarmUps:
             first_in_line = list(islice(steps_by_uid.items(), _SIDE_BY_SIDE))
             for uid, steps in first_in_line:
                 await asyncio.sleep(0)
-                is_done = self._run_one_turn(uid, steps)
+                is_done = self._run_for_a_while(uid, steps)
                 if is_done:
                     del steps_by_uid[uid]
                     self._activate(uid)
         del self._deferred[namespace]
 
-    def _run_one_turn(self, uid: str, steps: Iterator[None]) -> bool:
+    def _run_for_a_while(self, uid: str, steps: Iterator[None]) -> bool:
         """Continue a key's warm-up for a moment. Return whether it has ended, or is no longer needed."""
         try:
             if uid not in self._queue:

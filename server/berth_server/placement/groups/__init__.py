@@ -16,7 +16,7 @@ The steps of the cycle:
 - `inline_group`: builds a tree from manifests that are not in the cluster. `inline_objects` decodes the manifests,
   and `inline_merge` joins them with the rest of their tree.
 - `ownership`: refuses a tree that a caller or another scheduler must place.
-- `turns`: tries each of the gang runs that overlap in one PodGroup.
+- `overlapping_runs`: tries each of the gang runs that overlap in one PodGroup.
 - `reserver`: renews a hold, or makes one for the sender of the request or for a caller in line.
 - `commit`: reserves all placed members, or none.
 - `rejections`: collects the filters' reasons, which decide what wakes a rejected tree.

@@ -37,6 +37,7 @@ from berth_server.placement.cycle.post_filter import PostFilter, PostFilterReque
 from berth_server.placement.groups.blocked_member import with_blocked_member
 from berth_server.placement.groups.commit import GroupCommitter, GroupDecision
 from berth_server.placement.groups.holds import GroupHolds
+from berth_server.placement.groups.overlapping_runs import try_each_run
 from berth_server.placement.groups.ownership import TreeOwnership
 from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.rejections import MEMBER_BLOCKED, Rejections
@@ -49,7 +50,6 @@ from berth_server.placement.groups.results import (
     list_pending,
 )
 from berth_server.placement.groups.trees import ANY_RUN, Trees
-from berth_server.placement.groups.turns import try_each_run
 from berth_server.placement.groups.verdict import find_not_judged_verdict, find_not_judged_verdict_of_items
 from berth_server.queue.wait import Wait, WaitReason
 

@@ -5,7 +5,7 @@ in the queue, but two of them can deadlock. For example, there are 4 slots, and 
 each.
 
 So after a timeout, the members of the group with the lowest priority are unassigned. The remaining groups are then
-retried, and get TURN_SECONDS to use the freed capacity before the next group is unassigned. Only Runs can be
+retried, and get PAUSE_SECONDS to use the freed capacity before the next group is unassigned. Only Runs can be
 unassigned: the bind of a Pod is final.
 """
 
@@ -25,7 +25,7 @@ from berth_server.placement.writes.dispatcher import AT_ONCE, Dispatcher, Lane
 from berth_server.placement.writes.requests import change_item, ref_of
 from berth_server.queue.key import Rank
 
-TURN_SECONDS: Final = 10.0
+PAUSE_SECONDS: Final = 10.0
 """After one group is unassigned, the other partly bound groups get this long to use the freed capacity."""
 REASON: Final = "GroupBelowMinCount"
 
@@ -42,7 +42,7 @@ class PartialGroups:
         self._telemetry = telemetry
         self._groups = groups
         self._timeout = timeout
-        self._next_turn_at = 0.0
+        self._pause_ends_at = 0.0
         """When the next group may be unassigned, in monotonic seconds.
 
         It is infinite while a group is being unassigned.
@@ -68,11 +68,11 @@ class PartialGroups:
         self._update_partial_trees(now)
 
         may_unassign = self._reader.replica.leader and self._timeout > 0
-        if not may_unassign or now < self._next_turn_at:
+        if not may_unassign or now < self._pause_ends_at:
             return
         group = self._choose_group_to_unassign(now)
         if group is not None:
-            self._next_turn_at = inf
+            self._pause_ends_at = inf
             self._dispatcher.tasks.start(self._unassign_group(group), f"unassign {group.title}")
 
     def _update_partial_trees(self, now: float) -> None:
@@ -107,17 +107,17 @@ class PartialGroups:
         return Rank.FRESH if group is None else rank_of(self._reader.state, self._reader.kinds, group)
 
     async def _unassign_group(self, group: Group) -> None:
-        """Unassign a group, and then give the other partly bound groups their turn."""
+        """Unassign a group, and then give the other partly bound groups time to complete."""
         try:
             unassigned = await self._unassign_members(group)
             if unassigned:
                 self._report_unassigned(group, unassigned)
-                # Retry the others now, because a large group's backoff can be longer than TURN_SECONDS.
+                # Retry the others now, because a large group's backoff can be longer than PAUSE_SECONDS.
                 other_uids = self._unstarted_since.keys() - {group.uid}
                 for uid in sorted(other_uids):
                     self._groups.retry_now(uid)
         finally:
-            self._next_turn_at = self._reader.clock.monotonic() + TURN_SECONDS
+            self._pause_ends_at = self._reader.clock.monotonic() + PAUSE_SECONDS
 
     async def _unassign_members(self, group: Group) -> int:
         """Unassign the unstarted members in batches, for as long as the group is partly bound. Return how many."""

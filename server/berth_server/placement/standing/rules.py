@@ -93,7 +93,7 @@ class StandingRules:
     def key_in_line(self, key: QueueKey, *, is_soft: bool) -> QueueKey:
         """Return the key as if it had arrived when its last reservation was given up, if one was.
 
-        Otherwise an old owner that never fits would take every turn on its candidates, and starve those that could fit.
+        Otherwise an old owner that never fits would get its candidates every time, and starve those that could fit.
         """
         given_up_at = self._given_up_at.get((key.uid, is_soft))
         return key if given_up_at is None else replace(key, arrival=given_up_at)

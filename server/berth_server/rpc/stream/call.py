@@ -56,7 +56,7 @@ class Call:
         except Exception as error:  # noqa: BLE001 - see fail
             self.fail(error)
 
-    async def wait_for_turn(self, read_throttle: ReadThrottle) -> None:
+    async def wait_for_throttle(self, read_throttle: ReadThrottle) -> None:
         """Throttle a decoded read as its unary RPC is. A Plan may have to wait, but is never rejected."""
         if self.verb in ("filter", "score"):
             await read_throttle.wait_or_reject()

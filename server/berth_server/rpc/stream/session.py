@@ -199,7 +199,7 @@ class StreamSession:
             return  # the call could not be decoded
         try:
             with self._rules.admission:
-                await call.wait_for_turn(self._rules.read_throttle)
+                await call.wait_for_throttle(self._rules.read_throttle)
                 call.result = await run_while_allowed(self._verbs[call.verb].execute(call.request), self._clock)
         except Exception as error:  # noqa: BLE001 - see Call.fail
             call.fail(error)

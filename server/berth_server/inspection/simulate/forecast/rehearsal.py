@@ -164,18 +164,18 @@ class Rehearsal:
             if not pod.is_gone:
                 await self._pods.remove(pod)
 
-    # --- the turns of the actors ----------------------------------------------------------------------------------
+    # --- the actors -----------------------------------------------------------------------------------------------
 
     async def settle(self) -> None:
         """Let the actors work until nothing changes any more."""
-        await self._take_turns()
+        await self._run_actors()
         if self.dead_nodes:
             # Kubernetes deletes most Pods of a dead Node after some minutes, so here that happens after all else.
             await self._delete_pods_of_dead_nodes()
-            await self._take_turns()
+            await self._run_actors()
 
-    async def _take_turns(self) -> None:
-        """Run turns until all to-do lists are empty. Unless the timing varies, the first busy actor below goes next."""
+    async def _run_actors(self) -> None:
+        """Run actors until all to-do lists are empty. Unless the timing varies, the first busy one below goes next."""
         agenda = self._agenda
         actors = {
             "evict": _Actor(agenda.to_evict, self._evict),
@@ -189,16 +189,16 @@ class Rehearsal:
             busy_names = [name for name, actor in actors.items() if actor.to_do]
             if not busy_names:
                 return
-            await self._take_turn(actors[self.chance.fastest(busy_names)])
+            await self._run_actor(actors[self.chance.fastest(busy_names)])
 
-    async def _take_turn(self, actor: _Actor) -> None:
+    async def _run_actor(self, actor: _Actor) -> None:
         """Let an actor do its list in order. If the timing varies, it does only a part, and maybe in another order."""
         entries = self.chance.raced(actor.to_do)
         if actor.to_do is self._agenda.to_schedule:
             # A scheduler's queue has the highest priority first.
             entries.sort(key=lambda pod: -pod.item.priority)
-        count_in_turn = self.chance.portion(len(entries))
-        for entry in entries[:count_in_turn]:
+        portion = self.chance.portion(len(entries))
+        for entry in entries[:portion]:
             await self.survey.limits.check()
             del actor.to_do[entry]
             await actor.handle(entry)
