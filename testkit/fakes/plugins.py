@@ -75,9 +75,9 @@ class FakeScore:
         self._fail_in("score")
         return np.array([self.scores.get(view.columns.names[row], 0) for row in rows.tolist()], np.int64)
 
-    def normalize(self, keys: Any) -> Any:
+    def normalize(self, raw_scores: Any) -> Any:
         self._fail_in("normalize")
-        return keys if self.normalized is None else self.normalized(len(keys))
+        return raw_scores if self.normalized is None else self.normalized(len(raw_scores))
 
     def raw(self, prepared: object, view: View, row: int) -> int:
         self._fail_in("raw")

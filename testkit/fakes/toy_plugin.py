@@ -43,8 +43,8 @@ class Seats:
     def score(self, prepared: object, view: View, rows: Rows) -> Int64s:
         return _free(view)[rows]
 
-    def normalize(self, keys: Int64s) -> Int64s:
-        return np.minimum(keys, 100)
+    def normalize(self, raw_scores: Int64s) -> Int64s:
+        return np.minimum(raw_scores, 100)
 
     def raw(self, prepared: object, view: View, row: int) -> int:
         return int(_free(view)[row])

@@ -27,7 +27,7 @@ The class cache, which lets equal items share results:
 - `classes`: finds an item's cached results, and bounds their number.
 - `cached_class`: the results of one class, and how they are brought up to date.
 - `class_decision`: picks the best row from these results.
-- `scored`: the cached total scores of one class. `score_keys` keeps the unnormalized scores behind them.
+- `scored`: the cached total scores of one class. `raw_scores` keeps the scores behind them.
 - `merged_codes`: combines the results of filters that run at different times.
 - `by_row`: evaluates a few changed rows without numpy.
 

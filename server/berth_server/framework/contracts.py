@@ -189,11 +189,11 @@ class Score(Plugin, Protocol):
     DEFAULT_WEIGHT: ClassVar[int]
 
     def score(self, prepared: Prepared, view: View, rows: Rows) -> Int64s:
-        """Return a key (an unnormalized score) for each of `rows`. Keys are comparable only within one call."""
+        """Return a raw score for each of `rows`. They are comparable only within one call."""
         ...
 
-    def normalize(self, keys: Int64s) -> Int64s:
-        """Convert keys to scores from 0 to 100, where higher is better (NormalizeScore)."""
+    def normalize(self, raw_scores: Int64s) -> Int64s:
+        """Convert raw scores to scores from 0 to 100, where higher is better (NormalizeScore)."""
         ...
 
     def raw(self, prepared: Prepared, view: View, row: int) -> int:

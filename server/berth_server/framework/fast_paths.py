@@ -1,8 +1,7 @@
 """Optional protocols that make a plugin faster. They never change a plugin's results.
 
-A *row* is one candidate. A row's *key* is its unnormalized score, as `Score.score` returns it. A plugin is *row-local*
-if its result for a row depends only on the item's `Plugin.class_key` value and on that row's own data. The protocols
-serve three users:
+A *row* is one candidate. A plugin is *row-local* if its result for a row depends only on the item's `Plugin.class_key`
+value and on that row's own data. The protocols serve three users:
 
 - The class cache, which keeps results for items with equal scheduling inputs and updates only the changed rows:
   `IncrementalScore`, `RowFilter`, `RowScore`, `Fixed`, `Skippable`, `ArgmaxScore` and `RowArgmaxScore`.
@@ -26,17 +25,17 @@ from berth_server.state.view import Rows, View
 class IncrementalScore(Score, Protocol):
     """A row-local Score whose cached results can be updated one row at a time.
 
-    Normalizing must need only the smallest and the largest key. Unchanged rows then keep their scores until one of
-    these two bounds changes.
+    Normalizing must need only the smallest and the largest raw score. Unchanged rows then keep their scores until one
+    of these two bounds changes.
     """
 
     FIXED: ClassVar[bool]
-    """True if the keys depend on the candidates' labels and status, but not on their resource usage."""
+    """True if the raw scores depend on the candidates' labels and status, but not on their resource usage."""
     SCALED: ClassVar[bool]
-    """True if `scale` uses the bounds. False if the keys are already final scores."""
+    """True if `scale` uses the bounds. False if the raw scores are already final scores."""
 
-    def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        """Normalize a subset of the keys. `low` and `high` are the smallest and the largest of all keys."""
+    def scale(self, raw_scores: Int64s, low: int, high: int) -> Int64s:
+        """Normalize a subset of the raw scores. `low` and `high` are the smallest and the largest of all raw scores."""
         ...
 
 
@@ -54,7 +53,7 @@ class RowScore(IncrementalScore, Protocol):
     """An IncrementalScore that can evaluate a single row with Python integers."""
 
     def score_row(self, prepared: Prepared, view: View, row: int) -> int:
-        """Return the key that `score` would return for the row."""
+        """Return the raw score that `score` would return for the row."""
         ...
 
 

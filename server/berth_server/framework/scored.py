@@ -6,9 +6,9 @@ builds a `CachedTotals` once, and calls `patch` with the changed rows before eac
 - *Moving* filters and scores depend on resource usage, as NodeResourcesFit does. They run again on the changed rows.
 - *Fixed* filters and scores depend only on labels and status, as NodeAffinity does. They run once.
 
-Some scores are normalized by their *bounds*: the smallest and the largest key (unnormalized score) among the feasible
-rows. If the only Node with the largest key becomes full, every other Node's score changes. So the totals of all rows
-are computed again when a bound may have moved, and only then.
+Some scores are normalized by their *bounds*: the smallest and the largest raw score among the feasible rows. If the
+only Node with the largest raw score becomes full, every other Node's score changes. So the totals of all rows are
+computed again when a bound may have moved, and only then.
 """
 
 from collections.abc import Container, Sequence
@@ -25,7 +25,7 @@ from berth_server.framework.cycle_state import (
 )
 from berth_server.framework.merged_codes import merge_codes
 from berth_server.framework.profile import Profile
-from berth_server.framework.score_keys import ActiveScore, Bounds, ScoreKeys, score_all_rows
+from berth_server.framework.raw_scores import ActiveScore, Bounds, RawScores, score_all_rows
 from berth_server.objects.frozen import Mutable
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
@@ -57,8 +57,8 @@ class CachedTotals(Mutable):
     fixed_codes: Codes
     """The codes of the fixed filters alone. A patch starts from them, so that a row can become feasible again."""
     moving_filters: list[ActiveFilter]
-    fixed_scores: ScoreKeys
-    moving_scores: ScoreKeys
+    fixed_scores: RawScores
+    moving_scores: RawScores
     totals: _Totals
     row_filters: RowChain | None
     """The moving filters, if all of them can evaluate a single row without numpy."""
@@ -83,7 +83,7 @@ class CachedTotals(Mutable):
     def totals_among(self, codes: Codes) -> Int64s:
         """Return the totals for the feasible rows of `codes`, which reject more rows than the class's filters do."""
         # Scores are normalized over the feasible rows, so fewer rows can change the order of those that remain. That
-        # cannot happen if each scaled score has the same key on all rows.
+        # cannot happen if each scaled score is the same on all rows.
         all_bounds = self.totals.fixed_bounds + self.totals.moving_bounds
         if all(low == high for low, high in all_bounds):
             return self.totals.total
@@ -110,7 +110,7 @@ class CachedTotals(Mutable):
         self.moving_scores.update(view, rows, new_codes, self.custom)
         is_feasible = new_codes == FEASIBLE
 
-        # A bound can move if a scaled score has new keys, or if a row joins or leaves the feasible ones.
+        # A bound can move if a scaled score has changed, or if a row joins or leaves the feasible ones.
         if self.moving_scores.has_scaled_score:
             return True
         if self.fixed_scores.has_scaled_score and (was_feasible != is_feasible).any():
@@ -129,12 +129,12 @@ class CachedTotals(Mutable):
         is_feasible = code == FEASIBLE
 
         moving_sum = 0
-        for (score, weight, prepared), keys in zip(scores, self.moving_scores.keys, strict=True):
+        for (score, weight, prepared), raw_scores in zip(scores, self.moving_scores.raw_scores, strict=True):
             if not is_feasible and score.NAME in self.custom:
                 continue  # a custom plugin is promised only feasible rows
-            key = guarded(score.NAME, score.score_row, prepared, view, row)
-            keys[row] = key
-            moving_sum += key * weight
+            raw_score = guarded(score.NAME, score.score_row, prepared, view, row)
+            raw_scores[row] = raw_score
+            moving_sum += raw_score * weight
 
         # These moving scores are not scaled. So only a fixed score's bound can move, if the row joins or leaves.
         totals = self.totals
@@ -153,15 +153,15 @@ def _as_numpy_indexes(rows: Sequence[int]) -> list[Rows | slice]:
     return [slice(row, row + 1) for row in rows]
 
 
-def _compute_totals(fixed: ScoreKeys, moving: ScoreKeys, codes: Codes, previous: _Totals | None) -> _Totals:
-    """Find the bounds among the feasible rows, normalize every row's keys by them, and add up the scores."""
+def _compute_totals(fixed: RawScores, moving: RawScores, codes: Codes, previous: _Totals | None) -> _Totals:
+    """Find the bounds among the feasible rows, normalize every row's raw scores by them, and add up the scores."""
     is_feasible = codes == FEASIBLE
     feasible_count = int(np.count_nonzero(is_feasible))
     fixed_bounds = fixed.find_bounds(is_feasible, feasible_count)
     moving_bounds = moving.find_bounds(is_feasible, feasible_count)
 
     if previous is not None and previous.fixed_bounds == fixed_bounds:
-        fixed_sum = previous.fixed_sum  # fixed keys never change, so their sum changes only with their bounds
+        fixed_sum = previous.fixed_sum  # fixed raw scores never change, so their sum changes only with their bounds
     elif fixed.scores:
         fixed_sum = fixed.weighted_sum(fixed_bounds, _ALL)
     else:
@@ -194,7 +194,7 @@ def filter_and_score_all_rows(
     moving = [(score, weight, prepared) for score, weight, prepared in scores if not score.FIXED]
     fixed_scores = score_all_rows(fixed, view, codes, custom=())
     moving_scores = score_all_rows(moving, view, codes, profile.custom)
-    moving_scores.keys = [keys.copy() for keys in moving_scores.keys]  # patches write into these too
+    moving_scores.raw_scores = [raw.copy() for raw in moving_scores.raw_scores]  # patches write into these too
 
     result = CachedTotals(
         fixed_codes=fixed_codes,

@@ -126,14 +126,14 @@ class ScoreAdapter(Adapter):
         """Return the plugin's score for each of `rows`."""
         return self._scores.of_rows(prepared, view, rows).astype(np.int64)
 
-    def normalize(self, keys: Int64s) -> Int64s:
-        """Return the keys, which are already scores."""
-        return keys
+    def normalize(self, raw_scores: Int64s) -> Int64s:
+        """Return the raw scores, which need no normalization."""
+        return raw_scores
 
-    def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        """Return the keys, which are already scores."""
+    def scale(self, raw_scores: Int64s, low: int, high: int) -> Int64s:
+        """Return the raw scores, which need no normalization."""
         del low, high
-        return keys
+        return raw_scores
 
     def _ask_score(self, item: plugins.Item, candidate: plugins.Candidate) -> int:
         return score_of(self._plugin.score(item, candidate))

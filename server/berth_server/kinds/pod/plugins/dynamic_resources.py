@@ -123,10 +123,10 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
         return prepared.score(rows)
 
     @override
-    def normalize(self, keys: Int64s) -> Int64s:
-        """Scale the keys so that the best Node scores 100."""
-        highest = int(keys.max(initial=0))
-        return keys * MAX_NODE_SCORE // max(highest, 1)
+    def normalize(self, raw_scores: Int64s) -> Int64s:
+        """Scale the raw scores so that the best Node scores 100."""
+        highest = int(raw_scores.max(initial=0))
+        return raw_scores * MAX_NODE_SCORE // max(highest, 1)
 
     @override
     def raw(self, prepared: Demand, view: View, row: int) -> int:

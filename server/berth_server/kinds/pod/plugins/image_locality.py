@@ -52,14 +52,14 @@ class ImageLocality(IncrementalScore):
         return prepared[rows]
 
     @override
-    def normalize(self, keys: Int64s) -> Int64s:
-        """Return `keys` unchanged, because `score` already returns values from 0 to 100."""
-        return keys
+    def normalize(self, raw_scores: Int64s) -> Int64s:
+        """Return `raw_scores` unchanged, because `score` already returns values from 0 to 100."""
+        return raw_scores
 
     @override
-    def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        """Like `normalize`, for some of the keys. The bounds of all keys, `low` and `high`, are not needed."""
-        return keys
+    def scale(self, raw_scores: Int64s, low: int, high: int) -> Int64s:
+        """Like `normalize`, for some of the raw scores. The bounds `low` and `high` are not needed."""
+        return raw_scores
 
     @override
     def raw(self, prepared: Int64s, view: View, row: int) -> int:

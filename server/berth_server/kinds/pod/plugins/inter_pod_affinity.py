@@ -201,13 +201,13 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, PreferenceScor
         return self._sum_weights(needs_of(item).affinities, [], view)[rows]
 
     @override
-    def normalize(self, keys: Int64s) -> Int64s:
+    def normalize(self, raw_scores: Int64s) -> Int64s:
         """Scale the sums linearly from 0 for the smallest to 100 for the largest, in float64, and truncate."""
-        low = keys.item(keys.argmin())
-        high = keys.item(keys.argmax())
+        low = raw_scores.item(raw_scores.argmin())
+        high = raw_scores.item(raw_scores.argmax())
         if low == high:
-            return np.zeros(len(keys), np.int64)
-        return (MAX_NODE_SCORE * ((keys - low) / (high - low))).astype(np.int64)
+            return np.zeros(len(raw_scores), np.int64)
+        return (MAX_NODE_SCORE * ((raw_scores - low) / (high - low))).astype(np.int64)
 
     @override
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:

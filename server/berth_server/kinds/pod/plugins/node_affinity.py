@@ -156,13 +156,13 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore, PreferenceScore
         return _sum_weights(needs_of(item).preferred_nodes, view)[rows]
 
     @override
-    def normalize(self, keys: Int64s) -> Int64s:
+    def normalize(self, raw_scores: Int64s) -> Int64s:
         """Scale the sums so that the largest is 100, rounding down."""
-        return self.scale(keys, 0, int(keys.max()))
+        return self.scale(raw_scores, 0, int(raw_scores.max()))
 
     @override
-    def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        return keys * MAX_NODE_SCORE // high if high else keys
+    def scale(self, raw_scores: Int64s, low: int, high: int) -> Int64s:
+        return raw_scores * MAX_NODE_SCORE // high if high else raw_scores
 
     @override
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:

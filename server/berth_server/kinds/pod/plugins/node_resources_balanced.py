@@ -88,13 +88,13 @@ class NodeResourcesBalancedAllocation(RowScore):
         return _score_single_node(prepared, view, row)
 
     @override
-    def normalize(self, keys: Int64s) -> Int64s:
-        """Return `keys` unchanged, because `score` already returns values from 0 to 100."""
-        return keys
+    def normalize(self, raw_scores: Int64s) -> Int64s:
+        """Return `raw_scores` unchanged, because `score` already returns values from 0 to 100."""
+        return raw_scores
 
     @override
-    def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        return keys
+    def scale(self, raw_scores: Int64s, low: int, high: int) -> Int64s:
+        return raw_scores
 
     @override
     def raw(self, prepared: Int64s | ScoredResources, view: View, row: int) -> int:

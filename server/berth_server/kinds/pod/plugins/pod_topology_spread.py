@@ -135,8 +135,8 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score, PreferenceScore):
         return self.normalize(self.score(prepared, view, rows))
 
     @override
-    def normalize(self, keys: Int64s) -> Int64s:
-        return scores_from_penalties(keys)
+    def normalize(self, raw_scores: Int64s) -> Int64s:
+        return scores_from_penalties(raw_scores)
 
     @override
     def raw(self, prepared: _Spreading, view: View, row: int) -> int:

@@ -91,16 +91,16 @@ class TaintToleration(Flat, Filter, IncrementalScore):
         return prepared.penalties[rows]
 
     @override
-    def normalize(self, keys: Int64s) -> Int64s:
+    def normalize(self, raw_scores: Int64s) -> Int64s:
         """Scale the counts linearly: a count of 0 scores 100 and the highest scores 0. If all are 0, all score 100."""
-        return self.scale(keys, low=0, high=int(keys.max()))
+        return self.scale(raw_scores, low=0, high=int(raw_scores.max()))
 
     @override
-    def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
+    def scale(self, raw_scores: Int64s, low: int, high: int) -> Int64s:
         """Like `normalize`, for some of the rows. `high` is the highest count of all rows."""
         if not high:
-            return np.full(len(keys), MAX_NODE_SCORE, np.int64)
-        return MAX_NODE_SCORE - keys * MAX_NODE_SCORE // high
+            return np.full(len(raw_scores), MAX_NODE_SCORE, np.int64)
+        return MAX_NODE_SCORE - raw_scores * MAX_NODE_SCORE // high
 
     @override
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:

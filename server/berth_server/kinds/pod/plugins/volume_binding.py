@@ -91,9 +91,9 @@ class VolumeBinding(Flat, Reserve, Score):
         return prepared.scores(rows, self._score_by_utilization)
 
     @override
-    def normalize(self, keys: Int64s) -> Int64s:
-        """Return `keys` unchanged, because `score` already returns values from 0 to 100."""
-        return keys
+    def normalize(self, raw_scores: Int64s) -> Int64s:
+        """Return `raw_scores` unchanged, because `score` already returns values from 0 to 100."""
+        return raw_scores
 
     @override
     def raw(self, prepared: VolumePlan, view: View, row: int) -> int:

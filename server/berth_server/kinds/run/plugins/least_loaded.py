@@ -70,15 +70,15 @@ class LeastLoaded(Comparable, RowArgmaxScore):
         return prepared.ranks(rows)
 
     @override
-    def normalize(self, keys: Int64s) -> Int64s:
+    def normalize(self, raw_scores: Int64s) -> Int64s:
         """Convert ranks to scores. A row scores the percentage of the other rows whose load is no smaller.
 
         For example, three rows with different loads score 100, 50 and 0. A single row scores 100.
         """
-        other_row_count = len(keys) - 1
+        other_row_count = len(raw_scores) - 1
         if other_row_count == 0:
             return np.array([MAX_NODE_SCORE], np.int64)
-        rows_ahead = np.searchsorted(np.sort(keys), keys, side="left")
+        rows_ahead = np.searchsorted(np.sort(raw_scores), raw_scores, side="left")
         rows_behind = other_row_count - rows_ahead
         return (rows_behind * MAX_NODE_SCORE // other_row_count).astype(np.int64)
 

@@ -64,12 +64,12 @@ class PreferredRunAffinity(Score, PreferenceScore):
         return prepared[rows]
 
     @override
-    def normalize(self, keys: Int64s) -> Int64s:
+    def normalize(self, raw_scores: Int64s) -> Int64s:
         """Scale the sums so that the largest is 100, rounding down. All scores are 0 if no term is satisfied."""
-        largest = keys.item(keys.argmax())  # half the cost of max()
+        largest = raw_scores.item(raw_scores.argmax())  # half the cost of max()
         if not largest:
-            return keys
-        scores = keys * MAX_NODE_SCORE
+            return raw_scores
+        scores = raw_scores * MAX_NODE_SCORE
         scores //= largest
         return scores
 
