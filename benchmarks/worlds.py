@@ -59,7 +59,7 @@ def item(
         spec,
         phase=phase,
         assigned_uid=assigned_uid,
-        terms=spec.required_anti,
+        effects=spec.required_anti,
     )
 
 

@@ -267,7 +267,7 @@ def item(
         assigned_name=on,
         assigned_uid=assigned_uid,
         group=group,
-        terms=parsed.required_anti,
+        effects=parsed.required_anti,
         message=message,
     )
 

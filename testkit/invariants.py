@@ -139,7 +139,7 @@ def canonical(state: ClusterState) -> dict[str, Any]:
         "holds": state.reserved,
         "use": {uid: dict(ledger.use(uid)) for uid in ledger.candidates()},
         "pools": pools,
-        "targets": {name: (each._by_label_set, each._by_term) for name, each in state.occupancy.targets.items()},
+        "targets": {name: (each._by_label_set, each._by_effect) for name, each in state.occupancy.targets.items()},
     }
 
 

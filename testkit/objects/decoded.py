@@ -56,7 +56,7 @@ def pod(name: str = "asked", *, on: str = "", cpu: str = "1", **spec: Any) -> It
         spec=needs,
         status=Routing("berth"),
         assigned_name=on,
-        terms=needs.terms,
+        effects=needs.effects,
     )
 
 

@@ -37,10 +37,10 @@ def random_object(random):
 
 
 def counted_from_scratch(view, wanted):
-    for row, terms in view.placed_terms().on(range(len(view.columns))).items():
+    for row, terms in view.placed_effects().on(range(len(view.columns))).items():
         node = view.columns.names[row]
-        held = [term for at, other in view.holds if at == row for term in other.terms]
-        released = [term for gone in view.removed.values() if gone.assigned_name == node for term in gone.terms]
+        held = [term for at, other in view.holds if at == row for term in other.effects]
+        released = [term for gone in view.removed.values() if gone.assigned_name == node for term in gone.effects]
         used = set(csi_volumes_of(view, [*terms, *held]))
         attached = set(attached_csi_volumes(view, node) if view.departed is None else ()) - set(
             csi_volumes_of(view, released)
@@ -83,7 +83,7 @@ async def test_kept_counts_equal_new_ones(seed) -> None:
         if step > 60 and random.random() < 0.5:
             for item in state.items.values():
                 view = random_trial(random, state).view(item)
-                wanted = csi_volumes_of(view, item.terms)
+                wanted = csi_volumes_of(view, item.effects)
                 want = list(counted_from_scratch(view, wanted))
                 assert limits.rows_over_attach_limit(view, wanted).tolist() == want
                 verdicts.update(want)

@@ -85,7 +85,7 @@ async def test_counting_equals_one_by_one(chunk, monkeypatch):
             want = await evaluate(pods_context(state), tree, explain, search=False)
         assert first_refusals(got) == first_refusals(want), f"world {number}"
         members = next(iter(leaves(tree))).pending
-        counted += bool(members[0].terms) and all(map(Shapes(pods_context(state), members[0]).add, members))
+        counted += bool(members[0].effects) and all(map(Shapes(pods_context(state), members[0]).add, members))
     assert counted >= WORLDS // 5
 
 

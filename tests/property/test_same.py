@@ -136,7 +136,7 @@ def snapshot(state: ClusterState, engine: Engine, step: int) -> dict[str, Any]:
             for number, asked in enumerate(SELECTORS)
         },
         "repellers": {
-            (space, number): targets.bearing(partial(_selects, labels), {})
+            (space, number): targets.with_effect(partial(_selects, labels), {})
             for space, targets in occupancy.targets.items()
             for number, labels in enumerate(LABELS)
         },

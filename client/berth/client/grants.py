@@ -43,13 +43,13 @@ from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
 
-_DEFAULT_TERM_SECONDS: Final = 30.0
+_DEFAULT_TTL_SECONDS: Final = 30.0
 _POLL_SECONDS: Final = 1.0
 """How often a waiting caller asks again if the server has no line."""
 _REPEAT_SECONDS: Final = 2.0
 """The time limit of the one extra call that `repeat_after_deadline` makes after a deadline has passed."""
 _TRANSFER_SHARE: Final = 0.6
-"""The server answers a transfer within half a term. An answer that is missing after this share of the term is lost."""
+"""The server answers a transfer within half a TTL. An answer that is missing after this share of the TTL is lost."""
 _RECOVERABLE_CAUSES: Final = ("Transferred", NEW_LEADER)
 """The causes of a reservation's end after which the hold may still have its place, under another ID."""
 Bound = TypeVar("Bound")
@@ -100,7 +100,7 @@ class Grant(ABC, Generic[Bound]):
 
     client: GrantingCalls
     hold: DurationLike | None
-    """The *term*, as the caller has given it: how long the server keeps a reservation without a renewal."""
+    """The TTL, as the caller has given it: how long the server keeps a reservation without a renewal."""
     owner_token: str
     profile: str
     reservations: Sequence[pb.Reservation] = field(default=(), init=False)
@@ -118,10 +118,10 @@ class Grant(ABC, Generic[Bound]):
     """The reason for the wait that was reported last."""
 
     @property
-    def term_seconds(self) -> float:
-        """The length of a term: the argument `hold` in seconds, or the default."""
+    def ttl_seconds(self) -> float:
+        """The TTL: the argument `hold` in seconds, or the default."""
         given_seconds = to_seconds(self.hold, "hold") if self.hold else 0.0
-        return given_seconds or _DEFAULT_TERM_SECONDS
+        return given_seconds or _DEFAULT_TTL_SECONDS
 
     # --- reserving ------------------------------------------------------------------------------------------------
 
@@ -302,13 +302,13 @@ class Grant(ABC, Generic[Bound]):
         await repeat_until_seen(lambda: self._call_renewing_if_not_found(send))
 
     async def _transfer_in_time(self, successor: pb.Item) -> None:
-        """Transfer, and send the call again if its response takes longer than a share of the term.
+        """Transfer, and send the call again if its response takes longer than a share of the TTL.
 
         Nobody can renew the new reservation before its ID arrives, so it would expire during a longer wait.
         """
         send = partial(self._send_transfer, successor)
         with suppress(TimeoutError):
-            async with asyncio.timeout(self.term_seconds * _TRANSFER_SHARE):
+            async with asyncio.timeout(self.ttl_seconds * _TRANSFER_SHARE):
                 return await repeat_after_deadline(send)
         return await repeat_after_deadline(send)
 

@@ -7,15 +7,15 @@
 If the reservation is lost meanwhile, for example to a preemptor, the block is cancelled and raises BerthError.
 
 This module decides when a hold makes its calls, and when the hold is over. `grants` makes the calls, and `renewing`
-sends the routine renewals of all holds. A *term* is the time for which the server keeps a reservation without a
-renewal; the argument `hold` sets it.
+sends the routine renewals of all holds. A TTL is the time for which the server keeps a reservation without a renewal;
+the argument `hold` sets it.
 
 Three tasks work on one hold: the caller's block, a task that watches the renewals, and at the end a task that releases.
 A lock lets only one of them make a call at a time. The renewals end in one of these ways:
 
 - Everything is bound. The block goes on.
 - The block ends. What is not bound is released.
-- The reservation is *lost*: the server reports its end, no renewal has succeeded for a term plus FAILOVER_SECONDS, or
+- The reservation is *lost*: the server reports its end, no renewal has succeeded for a TTL plus FAILOVER_SECONDS, or
   the client is closed. `_lose` then stores the error in `Held.lost`, and cancels the block.
 """
 
@@ -43,7 +43,7 @@ from berth.v1 import resources_pb2 as pb
 RENEW_SECONDS: Final = 1.0
 """The longest pause between renewals. Each renewal also checks the reservation, so a loss is noticed this soon."""
 FAILOVER_SECONDS: Final = 30.0
-"""How long after the end of its term a hold that cannot renew gives up. A new leader starts the term again."""
+"""How long after the end of its TTL a hold that cannot renew gives up. A new leader starts the TTL again."""
 _LAST_RELEASE_SECONDS: Final = 2.0
 """The time limit of a release after a failure or at a close, when the server may be unreachable."""
 _INTERRUPTED_RELEASE_SECONDS: Final = 5.0
@@ -189,7 +189,7 @@ class Held(Generic[Bound]):
         """Reserve, and start renewing. If that fails or is cancelled, leave nothing on the server."""
         with self._errors_with_reasons():
             wait = to_seconds(self._wait or 0, "wait")
-            term_seconds = self._grant.term_seconds
+            ttl_seconds = self._grant.ttl_seconds
         if self._client._is_closing:  # noqa: SLF001 - the two classes work as one
             raise _client_closed_error(cause="")
         self._client._holds.add(self)  # noqa: SLF001
@@ -203,11 +203,11 @@ class Held(Generic[Bound]):
         except BaseException:
             await self.release()
             raise
-        self._start_renewing(term_seconds)
+        self._start_renewing(ttl_seconds)
 
-    def _start_renewing(self, term_seconds: float) -> None:
-        period = min(RENEW_SECONDS, term_seconds / 3)  # even a short term has time for a second try
-        self._renewal = RenewalState(lambda: self.reservation.id, term_seconds, self._grant.owner_token, period)
+    def _start_renewing(self, ttl_seconds: float) -> None:
+        period = min(RENEW_SECONDS, ttl_seconds / 3)  # even a short TTL has time for a second try
+        self._renewal = RenewalState(lambda: self.reservation.id, ttl_seconds, self._grant.owner_token, period)
         self._client.renewer.add(self._renewal)
         self._watch_task = asyncio.create_task(self._watch_renewals(self._renewal), name="watch a reservation")
 
@@ -287,8 +287,8 @@ class Held(Generic[Bound]):
     async def _watch_renewals(self, renewal: RenewalState) -> None:
         """Step in when the renewer's batches do not renew this reservation. Runs until the renewals stop.
 
-        If the renewer sets `must_renew_alone`, renew with a call of this hold's own, which can recover from a
-        failover. If no renewal has succeeded for the term plus FAILOVER_SECONDS, report the loss.
+        If the renewer sets `must_renew_alone`, renew with a call of this hold's own, which can recover from a failover.
+        If no renewal has succeeded for the TTL plus FAILOVER_SECONDS, report the loss.
         """
         while self._renewal is renewal:
             with suppress(TimeoutError):

@@ -1,10 +1,9 @@
 """Renews all holds of one client in batches, so that 1,000 holds cost one call a second and not 1,000.
 
-A *term* is the time for which the server keeps a reservation without a renewal. Each hold (`holding.Held`) adds a
-`RenewalState` to the client's `Renewer`. In each *round*, the renewer sends RenewReservations for all holds, and
-records the result in each state:
+Each hold (`holding.Held`) adds a `RenewalState` to the client's `Renewer`. In each *round*, the renewer sends
+RenewReservations for all holds, and records the result in each state:
 
-- Renewed: the term starts again.
+- Renewed: the TTL starts again.
 - The call has failed, or the ID was refused with a transient error: the next round tries again.
 - The ID was refused for good, or the server is too old for batches: the renewer sets `must_renew_alone`. The hold waits
   for that event, and then finds out with calls of its own what has happened.
@@ -37,7 +36,7 @@ class RenewalState:
     reservation_id: Callable[[], str]
     """Returns the current ID, which changes after a transfer or when a new leader reserves the place again."""
     seconds: float
-    """The length of the term: how long each renewal keeps the reservation."""
+    """The TTL: how long each renewal keeps the reservation."""
     owner_token: str
     period: float
     """The longest pause between two renewals."""
@@ -50,7 +49,7 @@ class RenewalState:
     """By reservation ID, the first error with which the server has reported the end of that reservation."""
 
     def record_success(self) -> None:
-        """Record a successful renewal, which starts the term again."""
+        """Record a successful renewal, which starts the TTL again."""
         self.renewed_at = time.monotonic()
         self.error = None
 
@@ -88,8 +87,8 @@ class Renewer:
         """Start a round, which renews all holds, in each period.
 
         No round starts while the previous one is in progress, so that a slow server gets no more calls. But that wait
-        lasts at most a third of the shortest term: a lost call stays open until its deadline, and the reservations
-        would expire meanwhile.
+        lasts at most a third of the shortest TTL: a lost call stays open until its deadline, and the reservations would
+        expire meanwhile.
         """
         last_round: asyncio.Task[None] | None = None
         round_began_at = 0.0
@@ -110,10 +109,10 @@ class Renewer:
         self._hurry.clear()
 
     def _is_round_overdue(self, round_began_at: float) -> bool:
-        """Return True if, after one more pause, the running round would be older than a third of the shortest term."""
-        shortest_term = min(state.seconds for state in self._states)
+        """Return True if, after one more pause, the running round would be older than a third of the shortest TTL."""
+        shortest_ttl = min(state.seconds for state in self._states)
         end_of_next_pause = time.monotonic() + self._period
-        return end_of_next_pause > round_began_at + shortest_term / 3
+        return end_of_next_pause > round_began_at + shortest_ttl / 3
 
     async def _renew_all(self) -> None:
         states = list(self._states)
@@ -161,7 +160,7 @@ def _record_refusal(state: RenewalState, reservation_id: str, error: BerthError)
 
 
 def _build_renewals(ids: dict[RenewalState, str]) -> list[placement_pb.Renewal]:
-    """Build one Renewal for all reservations that have the same length of term and the same owner."""
+    """Build one Renewal for all reservations that have the same TTL and the same owner."""
     ids_by_settings: defaultdict[tuple[float, str], list[str]] = defaultdict(list)
     for state, reservation_id in ids.items():
         ids_by_settings[state.seconds, state.owner_token].append(reservation_id)

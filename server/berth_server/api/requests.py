@@ -3,7 +3,7 @@
 An inline group is given as manifests, and need not exist in the cluster. These fields recur:
 
 - `owner`: the caller to whom a reservation belongs.
-- `hold`: the seconds for which a reservation lasts unless it is bound or renewed. That time is also called its term.
+- `hold`: the seconds for which a reservation lasts unless it is bound or renewed. That time is its TTL.
 - `attempt_id`: set by a driver to the attempt that Pop gave it; empty for other callers.
 """
 
@@ -24,7 +24,7 @@ MAX_VALUES: Final = 5000
 A manifest is decoded, admitted and evaluated without a pause, so this bounds a step of the event loop.
 """
 MAX_HOLD: Final = 120
-"""The longest term of a reservation, in seconds."""
+"""The longest TTL of a reservation, in seconds."""
 MAX_CREATED_BYTES: Final = 64 * 2**20
 """The limit on the objects that one request creates from its templates."""
 
@@ -217,7 +217,7 @@ class RenewRequest(Frozen):
 
 
 class Renewal(Frozen):
-    """Reservations that have the same owner and term."""
+    """Reservations that have the same owner and TTL."""
 
     reservation_ids: Sequence[str]
     owner: str

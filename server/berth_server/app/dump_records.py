@@ -83,7 +83,7 @@ RECORDS: Final = Registry(
     Record("ReservationsConfig", ReservationsConfig),
     # Objects of every kind
     # Many items have an equal spec, so a dump stores each distinct spec only once.
-    Record("Item", Item, shared="spec"),
+    Record("Item", Item, renamed={"effects": "terms"}, shared="spec"),
     Record("ItemStage", Stage),
     Record("Candidate", Candidate),
     Record("CandidateRef", CandidateRef),
@@ -147,7 +147,7 @@ RECORDS: Final = Registry(
     Record("NodeSelectorRequirement", NodeRequirement),
     Record("NodeSelectorOperator", NodeOperator),
     # Scheduler state
-    Record("Reservation", Reservation, renamed={"checked_generation": "judged"}),
+    Record("Reservation", Reservation, renamed={"checked_generation": "judged", "ttl": "term"}),
     Record("ReservationState", State),
     Record("ReservedDevice", ReservedDevice),
     Record("Assumption", Assumption),

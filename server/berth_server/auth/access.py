@@ -23,8 +23,8 @@ RIGHT_SECONDS: Final = 10.0
 STALE_SECONDS: Final = 600.0
 """The maximum age of a cached review that still allows reads and renewals while the API server is unavailable.
 
-This lets users diagnose problems during an outage. It also keeps an outage of 40 s from ending every reservation with
-a term of 30 s. A renewal only keeps what a fresh review has granted.
+This lets users diagnose problems during an outage. It also keeps an outage of 40 s from ending every reservation with a
+TTL of 30 s. A renewal only keeps what a fresh review has granted.
 """
 _REFUSAL: Final = (
     "The call needs a valid token for the audience berth; a Pod's ordinary token needs the setting ordinaryTokens."

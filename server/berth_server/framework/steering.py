@@ -121,8 +121,8 @@ class Steering:
         The cycle runs only the filters that can see a conflict other than by capacity.
         """
         cycle = self._cycle
-        # A conflict needs a term, such as a host port, on either side, or a filter that looks beyond one row.
-        may_conflict = self._wanted.has_terms or cycle.item.terms or not cycle.cycle_state.row_local
+        # A conflict needs an effect, such as a host port, on either side, or a filter that looks beyond one row.
+        may_conflict = self._wanted.has_effects or cycle.item.effects or not cycle.cycle_state.row_local
         if not may_conflict:
             return None
 

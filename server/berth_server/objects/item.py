@@ -75,7 +75,7 @@ class Item:
     """The name of the item's PodGroup, or None."""
     declaration: Declaration | None = None
     """The gang that a Pod names outside the Workload API. It has joined that gang only if `group` is set."""
-    terms: tuple[Hashable, ...] = ()
+    effects: tuple[Hashable, ...] = ()
     """What affects where other items go once this item is placed: its affinity terms, host ports and volumes."""
     tally: Requests = ()
     """Amounts that are summed for each candidate, as requests are, but are never checked against a capacity.

@@ -106,7 +106,7 @@ class Selector(Frozen):
 
 
 class SelectingTerm:
-    """The base of an affinity term in `Item.terms` that affects only the items which it selects.
+    """The base of an affinity term in `Item.effects` that affects only the items which it selects.
 
     An example is a placed Pod's anti-affinity to `app=web`. The state indexes such terms by selector and namespace.
     """

@@ -34,10 +34,10 @@ What is kept for items that are not assigned yet:
 
 Indexes for affinity, topology spread and related objects:
 
-- `targets`: the placed items of one namespace, by label and by term.
-- `catalog`: which namespaces have which labels and terms.
+- `targets`: the placed items of one namespace, by label and by effect.
+- `catalog`: which namespaces have which labels and effects.
 - `row_counts`: the number of matching items on each candidate, cached.
-- `placed_terms`: the terms on each candidate, for limits on attached volumes.
+- `placed_effects`: the effects on each candidate, for limits on attached volumes.
 - `domains`: the topology domain of each candidate.
 - `selecting`, `referring`: find objects by their label selector, or by a name that they refer to.
 - `indexes`: the indexes that plugins define.

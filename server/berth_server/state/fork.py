@@ -8,7 +8,7 @@ A fork is used like this:
 
 1. `copy_from` captures the original at one instant, and returns the steps that fill the fork. Run them all.
 2. Change the fork. There are three ways to put an item on a candidate: `place` reserves it, `move` assigns it as if it
-   had been bound, and `place_copy` adds only its requests, labels and terms.
+   had been bound, and `place_copy` adds only its requests, labels and effects.
 3. To try several alternatives, call `checkpoint` first. Each change then records how to undo itself, and the function
    that `checkpoint` has returned goes back to that point, as often as needed.
 4. `close` frees the memory.
@@ -43,7 +43,7 @@ class _CapturedState:
     """Each candidate with its availability."""
     items: list[Item]
     presences_by_item: dict[str, dict[str, Presence]]
-    """Item UID -> candidate UID -> what the item adds to that candidate: its requests, labels and terms."""
+    """Item UID -> candidate UID -> what the item adds to that candidate: its requests, labels and effects."""
     related: list[Related]
     groups: list[Group]
 

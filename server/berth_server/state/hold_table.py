@@ -284,4 +284,4 @@ def _find_by_member(standings: Iterable[Standing], member_uid: str) -> Standing 
 
 def _effect_on_others(item: Item) -> object:
     """Return the fields through which a nominated item affects other items."""
-    return item.priority, item.requests, item.labels, item.terms
+    return item.priority, item.requests, item.labels, item.effects

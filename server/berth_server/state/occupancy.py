@@ -2,7 +2,7 @@
 
 An item occupies the candidate that it is assigned to and the one that it is reserved on. If they are the same
 candidate, the item counts once, so usage does not change when the watch shows a reserved Pod as bound. A *target* is
-the labels and terms of a placed item, which the affinity of other items can match.
+the labels and effects of a placed item, which the affinity of other items can match.
 
 `place` and `vacate` work out an item's *presences*, one for each candidate that it occupies. `occupy` stores them, and
 applies each difference to the ledger, the targets and the priorities, before it reports the difference to `on_change`.
@@ -192,7 +192,7 @@ class Occupancy:
 def presence_of(item: Item) -> Presence:
     """Return what an item contributes to any candidate that it occupies."""
     labels = _label_set(tuple(item.labels.items()))
-    target = Target(labels, item.terms, leaving=item.terminating)
+    target = Target(labels, item.effects, leaving=item.terminating)
     return Presence((item.kind, item.namespace), item.requests + item.tally, target, item.priority)
 
 

@@ -6,7 +6,7 @@ is the request that binds the item. `state.reservations` moves reservations betw
 A reservation has one of three sorts of owner:
 
 - A *driver* reserves within an attempt of the queue, and binds at once.
-- A *caller* reserves through the API, and renews the reservation for a *term* of some seconds at a time.
+- A *caller* reserves through the API, and renews the reservation for a TTL of some seconds at a time.
 - EXTENDER reserves for another scheduler's item, which the HTTP extender binds.
 
 *PreBind* is the step before the write, which writes the item's claims and waits until they are ready.
@@ -116,7 +116,7 @@ class Reservation:
     """The chosen volumes and devices for which PreBind has been started."""
     waiting_for: str = ""
     """PRE_BINDING: what the item waits for."""
-    term: float = 0.0
+    ttl: float = 0.0
     """The seconds for which the caller last asked. 0 if the reservation was made for one bind, as a driver's is."""
     # OMITTED makes a redacted dump leave the field out.
     fingerprint: int = field(default=0, metadata=OMITTED)
@@ -136,7 +136,7 @@ class Reservation:
     @property
     def outlasts_bind(self) -> bool:
         """Whether the reservation stays after a failed write that can be tried again."""
-        return self.is_callers and self.term > 0  # without a term, it was made for a single bind
+        return self.is_callers and self.ttl > 0  # without a TTL, it was made for a single bind
 
     @property
     def is_callers(self) -> bool:
@@ -163,4 +163,4 @@ class TreeFields(Frozen):
     wall: int
     """Becomes `Reservation.created_at`."""
     profile: str = ""
-    term: float = 0.0
+    ttl: float = 0.0

@@ -9,8 +9,7 @@ reservation may end at any time. From BINDING on, it ends only when the write's 
 watch a timeout would free the capacity too early. The diagram leaves out the other ends; `End` lists them.
 
 A *driver's* reservation belongs to an attempt of the queue, and is bound at once. A *caller's* was made through the
-API, and its owner renews it for a *term* of some seconds. It returns to HELD when its write fails for a temporary
-reason.
+API, and its owner renews it for a TTL of some seconds. It returns to HELD when its write fails for a temporary reason.
 
 The write's response (`succeeded` or `unknown`) and the watch's update of the item (`item_seen`) race, and either may
 come first. Each is stored on the reservation, as `version` and as `newest`, and the reservation ends only when the
@@ -59,9 +58,9 @@ class Reservations:
         self.began: Callable[[Reservation], None] = lambda _: None
         """Called with each new reservation."""
         self.held_again: Callable[[Reservation], None] = lambda _: None
-        """Called with a reservation that is back in HELD after a failed write. The callee must start its term again."""
-        self.term_changed: Callable[[Reservation], None] = lambda _: None
-        """Called with a caller's reservation whose `term` has changed."""
+        """Called with a reservation that is back in HELD after a failed write. The callee must start its TTL again."""
+        self.ttl_changed: Callable[[Reservation], None] = lambda _: None
+        """Called with a caller's reservation whose `ttl` has changed."""
         self.id_prefix = new_prefix()
         """Tells the IDs of this process from those of an earlier leader."""
         self._flush_events = flush_events
@@ -71,7 +70,7 @@ class Reservations:
         self._expiries: LazyHeap[str, float] = LazyHeap()
         """The IDs of the HELD reservations, ordered by expiry.
 
-        An entry may be earlier than `held_until`: `start_term` leaves it, and `pass_time` moves it when it is due.
+        An entry may be earlier than `held_until`: `restart_ttl` leaves it, and `pass_time` moves it when it is due.
         """
         self._by_id: dict[str, Reservation] = {}
         self._by_item: dict[str, Reservation] = {}
@@ -146,13 +145,13 @@ class Reservations:
         wall: int,
         profile: str = "",
         assumed: Assumptions = (),
-        term: float = 0.0,
+        ttl: float = 0.0,
     ) -> Reservation:
         """Reserve capacity for an item that has no reservation. The bind checks it again with the same `profile`."""
         assert item.uid not in self._by_item, f"{item.uid} is reserved already"
         reservation_id = new_id(self.id_prefix, item.uid, candidate.name, owner)
         reservation = Reservation(
-            reservation_id, item, candidate, owner, attempt_id, held_until, created_at=wall, profile=profile, term=term
+            reservation_id, item, candidate, owner, attempt_id, held_until, created_at=wall, profile=profile, ttl=ttl
         )
         self._begin(reservation, assumed)
         self._flush_events()
@@ -226,7 +225,7 @@ class Reservations:
             created_at=tree.wall,
             profile=tree.profile,
             group=tree.group,
-            term=tree.term,
+            ttl=tree.ttl,
         )
 
     def _begin(self, reservation: Reservation, assumed: Assumptions) -> None:
@@ -264,26 +263,26 @@ class Reservations:
     def renew(self, reservation: Reservation, held_until: float) -> None:
         """Extend a HELD reservation on Berth's own behalf, such as while its bind waits to be sent.
 
-        This never shortens it, and leaves its `term` alone. One in PRE_BINDING keeps its time-out.
+        This never shortens it, and leaves its `ttl` alone. One in PRE_BINDING keeps its time-out.
         """
         assert reservation.state.is_unsent
         if reservation.state is State.HELD:
             self._hold_until(reservation, max(reservation.held_until, held_until))
 
-    def start_term(self, reservation: Reservation, term: float, now: float) -> None:
-        """Renew a reservation for its owner, who asks for `term` seconds."""
+    def restart_ttl(self, reservation: Reservation, ttl: float, now: float) -> None:
+        """Renew a reservation for its owner, who asks for `ttl` seconds."""
         if reservation.state is State.HELD:
-            term_ends = now + term
+            ttl_ends = now + ttl
             if reservation.is_inherited:
-                self._hold_until(reservation, term_ends)  # may shorten it, as this leader had only guessed its end
-            elif reservation.held_until < term_ends:
+                self._hold_until(reservation, ttl_ends)  # may shorten it, as this leader had only guessed its end
+            elif reservation.held_until < ttl_ends:
                 # Thousands are renewed each second, so the heap of expiries is left for `pass_time` to update.
-                reservation.held_until = term_ends
+                reservation.held_until = ttl_ends
         reservation.is_inherited = False
 
-        if reservation.term != term and reservation.is_callers:
-            reservation.term = term
-            self.term_changed(reservation)
+        if reservation.ttl != ttl and reservation.is_callers:
+            reservation.ttl = ttl
+            self.ttl_changed(reservation)
 
     def adopt(self, reservation: Reservation, attempt_id: str) -> None:
         """Transfer a reservation to an attempt, which is then notified of its end and of the result of its write."""
@@ -323,7 +322,7 @@ class Reservations:
                 break
             reservation = self._by_id[reservation_id]
             if reservation.held_until > now:
-                # `start_term` has renewed the reservation without moving it in the heap.
+                # `restart_ttl` has renewed the reservation without moving it in the heap.
                 self._hold_until(reservation, reservation.held_until)
             else:
                 self.drop(reservation, End.EXPIRED)
@@ -387,7 +386,7 @@ class Reservations:
     def not_written(self, reservation: Reservation, end: End) -> None:
         """Record that the write has failed, and could succeed later.
 
-        A caller's reservation with a term outlasts the bind: it returns to HELD, if its item and candidate still allow
+        A caller's reservation with a TTL outlasts the bind: it returns to HELD, if its item and candidate still allow
         that. Any other was made for a single bind, and ends with `end`.
         """
         if self._has_ended(reservation):
@@ -405,7 +404,7 @@ class Reservations:
     def _return_to_held(self, reservation: Reservation) -> None:
         reservation.state = State.HELD
         reservation.newest = None
-        reservation.held_until = 0.0  # `held_again` starts a new term
+        reservation.held_until = 0.0  # `held_again` starts a new TTL
         reservation.checked_generation = UNCHECKED
         # The unbound members of a tree end together again, until a repeated BindGroup binds them.
         self._tie_to_tree(reservation)

@@ -44,31 +44,31 @@ class Selected(Struct, frozen=True):
 
 
 class Having(Struct, frozen=True):
-    """A query for the items that have a given term, such as an anti-affinity term or a host port."""
+    """A query for the items that have a given effect, such as an anti-affinity term or a host port."""
 
-    term: Hashable
+    effect: Hashable
 
     def weight(self, target: Target) -> int:
-        """Return what one item adds to the count: the number of times it has the term."""
-        return target.terms.count(self.term)
+        """Return what one item adds to the count: the number of times it has the effect."""
+        return target.effects.count(self.effect)
 
     def by_candidate(self, targets: Targets) -> Iterable[Mapping[str, int]]:
         """Return the counts of the matches by candidate UID, as mappings to add up."""
-        return [targets.having(self.term)]
+        return [targets.having(self.effect)]
 
 
 class OfTypes(Struct, frozen=True):
-    """A query for the terms that have one of several types."""
+    """A query for the effects that have one of several types."""
 
     types: tuple[type, ...]
 
     def weight(self, target: Target) -> int:
-        """Return what one item adds to the count: the number of such terms that it has."""
-        return sum(isinstance(term, self.types) for term in target.terms)
+        """Return what one item adds to the count: the number of such effects that it has."""
+        return sum(isinstance(effect, self.types) for effect in target.effects)
 
     def by_candidate(self, targets: Targets) -> Iterable[Mapping[str, int]]:
         """Return the counts of the matches by candidate UID, as mappings to add up."""
-        return (targets.having(term) for term in targets.terms() if isinstance(term, self.types))
+        return (targets.having(effect) for effect in targets.effects() if isinstance(effect, self.types))
 
 
 Query = Selected | Having | OfTypes

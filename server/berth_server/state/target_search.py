@@ -1,10 +1,10 @@
 """Finds and counts the placed items that a view sees, for affinity, topology spread, host ports and claims.
 
-A *target* is a placed item, as far as its labels and terms go. Every result has the same parts: the targets of the live
-state, plus those that a trial has placed, minus those that the trial has removed. The item that is being placed is left
-out, so that a reserved Pod with anti-affinity to its own labels does not reject its own Node.
+A *target* is a placed item, as far as its labels and effects go. Every result has the same parts: the targets of the
+live state, plus those that a trial has placed, minus those that the trial has removed. The item that is being placed is
+left out, so that a reserved Pod with anti-affinity to its own labels does not reject its own Node.
 
-A `Query` says which targets count, such as those that match a selector (`Selected`) or have a term (`Having`). Its
+A `Query` says which targets count, such as those that match a selector (`Selected`) or have an effect (`Having`). Its
 `weight` is what one target adds to a count.
 
 Plugins reach these queries through the methods of `View`.
@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.selectors import Selector
-from berth_server.state.catalog import OwnedTerm
+from berth_server.state.catalog import NamespacedEffect
 from berth_server.state.occupancy import Scope
 from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.row_counts import Having, Query, Selected, row_counts
@@ -75,18 +75,18 @@ class TargetSearch(Frozen):
                 candidate_uids |= added.matching(selector, overlay.own_targets)
         return self._as_found_targets(candidate_uids)
 
-    def find_by_term(self, is_relevant: Callable[[Any], bool]) -> FoundTargets:
-        """Find the targets that have a term for which `is_relevant` returns true."""
-        candidate_uids = self.targets_in_scope.bearing(is_relevant, self.own_targets)
+    def find_by_effect(self, is_relevant: Callable[[Any], bool]) -> FoundTargets:
+        """Find the targets that have an effect for which `is_relevant` returns true."""
+        candidate_uids = self.targets_in_scope.with_effect(is_relevant, self.own_targets)
         overlay = self.overlay
         if overlay is not None:
             removed = overlay.removed.get(self.scope)
             if removed is not None:
-                queries = [Having(term) for term in self.targets_in_scope.terms() if is_relevant(term)]
+                queries = [Having(effect) for effect in self.targets_in_scope.effects() if is_relevant(effect)]
                 candidate_uids -= self._candidates_emptied_by(removed, queries)
             added = overlay.added_in_namespace
             if added is not None:
-                candidate_uids |= added.bearing(is_relevant, overlay.own_targets)
+                candidate_uids |= added.with_effect(is_relevant, overlay.own_targets)
         return self._as_found_targets(candidate_uids)
 
     def _candidates_emptied_by(self, removed: Targets, queries: Sequence[Query]) -> set[str]:
@@ -169,29 +169,31 @@ class TargetSearch(Frozen):
             if row is not None:
                 counts[row] -= query.weight(target)
 
-    def count_terms(
-        self, terms_in_state: Iterable[OwnedTerm], term_type: type, is_relevant: Callable[[Any], bool]
+    def count_effects(
+        self, effects_in_state: Iterable[NamespacedEffect], effect_type: type, is_relevant: Callable[[Any], bool]
     ) -> list[tuple[Any, Int64s]]:
-        """Return each relevant term that occurs in the pool, with its count on each row.
+        """Return each relevant effect that occurs in the pool, with its count on each row.
 
-        The terms to consider are `terms_in_state`, and those of type `term_type` that a trial has placed.
+        The effects to consider are `effects_in_state`, and those of type `effect_type` that a trial has placed.
         """
-        relevant = [(namespace, term) for namespace, term in terms_in_state if is_relevant(term)]
+        relevant = [(namespace, effect) for namespace, effect in effects_in_state if is_relevant(effect)]
         if self.overlay is not None:
-            relevant += self._terms_added_by(self.overlay, term_type, is_relevant)
-            relevant = list(dict.fromkeys(relevant))  # the state and the trial may have the same term
+            relevant += self._effects_added_by(self.overlay, effect_type, is_relevant)
+            relevant = list(dict.fromkeys(relevant))  # the state and the trial may have the same effect
 
         counted = []
-        for namespace, term in relevant:
-            counts = self.count(Having(term), (namespace,))
+        for namespace, effect in relevant:
+            counts = self.count(Having(effect), (namespace,))
             if np.count_nonzero(counts):
-                counted.append((term, counts))
+                counted.append((effect, counts))
         return counted
 
-    def _terms_added_by(self, overlay: Overlay, term_type: type, is_relevant: Callable[[Any], bool]) -> list[OwnedTerm]:
-        added: list[OwnedTerm] = []
+    def _effects_added_by(
+        self, overlay: Overlay, effect_type: type, is_relevant: Callable[[Any], bool]
+    ) -> list[NamespacedEffect]:
+        added: list[NamespacedEffect] = []
         for (kind, namespace), targets in overlay.added.items():
             if kind == self.pool.key.kind:
-                terms_of_type = (term for term in targets.terms() if isinstance(term, term_type))
-                added += [(namespace, term) for term in terms_of_type if is_relevant(term)]
+                effects_of_type = (effect for effect in targets.effects() if isinstance(effect, effect_type))
+                added += [(namespace, effect) for effect in effects_of_type if is_relevant(effect)]
         return added

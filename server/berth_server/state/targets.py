@@ -1,16 +1,15 @@
-"""Indexes the placed items of one namespace by label and by term, for affinity, anti-affinity and topology spread.
+"""Indexes the placed items of one namespace by label and by effect, for affinity, anti-affinity and topology spread.
 
 It answers questions such as "which Nodes have a Pod with `app=web`?". A *target* is a placed item, as far as its labels
-and terms go. A *term* is anything in `Item.terms` through which the item affects others, such as an anti-affinity term
-or a host port.
+and effects go.
 
 Items with equal labels on one candidate share an entry with a count, and a selector is evaluated once for each distinct
 label set. The cost of a query thus depends on the variety of labels, not on the number of items. Results may include
 unknown candidates, which the caller must filter out. Only `ClusterState` changes the state's targets.
 
-The queries come in two forms. `matching` and `bearing` find the candidates that have a match. `selected`, `leaving` and
-`having` give the number of matches on each candidate. `state.row_counts` caches sums of those numbers, and keeps them
-current with `changes_since`.
+The queries come in two forms. `matching` and `with_effect` find the candidates that have a match. `selected`, `leaving`
+and `having` give the number of matches on each candidate. `state.row_counts` caches sums of those numbers, and keeps
+them current with `changes_since`.
 """
 
 from collections import deque
@@ -29,13 +28,13 @@ LOG_LENGTH: Final = 64
 
 
 class Target(Struct, frozen=True):
-    """The parts of a placed item that affect other items: its labels and its affinity terms (`Item.terms`).
+    """The parts of a placed item that affect other items: its labels and its effects (`Item.effects`).
 
     `leaving` is true for a terminating item, which some rules ignore.
     """
 
     labels: LabelSet
-    terms: tuple[Hashable, ...]
+    effects: tuple[Hashable, ...]
     leaving: bool = False
 
 
@@ -59,8 +58,8 @@ class Targets:
     """The targets of one namespace."""
 
     __slots__ = (
+        "_by_effect",
         "_by_label_set",
-        "_by_term",
         "_catalog",
         "_label_sets_with",
         "_leaving",
@@ -70,15 +69,15 @@ class Targets:
     )
 
     def __init__(self, catalog: TargetCatalog | None = None, namespace: str = "") -> None:
-        """The distinct labels and terms are also reported to `catalog`, the index over all namespaces, if given."""
+        """The distinct labels and effects are also reported to `catalog`, the index over all namespaces, if given."""
         self._catalog = catalog
         self._namespace = namespace
         self._by_label_set: dict[LabelSet, TargetCounts] = {}
         """For each distinct label set, the number of items with it on each candidate."""
         self._label_sets_with: dict[tuple[str, str], set[LabelSet]] = {}
         """For each label, as (key, value), the label sets that contain it."""
-        self._by_term: dict[Hashable, TargetCounts] = {}
-        """For each distinct term, how often it occurs on each candidate."""
+        self._by_effect: dict[Hashable, TargetCounts] = {}
+        """For each distinct effect, how often it occurs on each candidate."""
         self._leaving: dict[LabelSet, TargetCounts] = {}
         """Like `_by_label_set`, for the terminating items only."""
         self._log: deque[Change] = deque(maxlen=LOG_LENGTH)
@@ -96,8 +95,8 @@ class Targets:
         counts.add(candidate, 1)
         if target.leaving:
             self._leaving.setdefault(target.labels, TargetCounts()).add(candidate, 1)
-        for term in target.terms:
-            self._add_term(term, candidate)
+        for effect in target.effects:
+            self._add_effect(effect, candidate)
 
     def _add_label_set(self, labels: LabelSet) -> TargetCounts:
         """Index a label set that no other item has, and return its empty counts."""
@@ -109,11 +108,11 @@ class Targets:
             self._label_sets_with.setdefault(pair, set()).add(labels)
         return counts
 
-    def _add_term(self, term: Hashable, candidate: str) -> None:
-        counts = self._by_term.setdefault(term, TargetCounts())
-        is_new_term = not counts
-        if is_new_term and self._catalog is not None:
-            self._catalog.add_term(self._namespace, term)
+    def _add_effect(self, effect: Hashable, candidate: str) -> None:
+        counts = self._by_effect.setdefault(effect, TargetCounts())
+        is_new_effect = not counts
+        if is_new_effect and self._catalog is not None:
+            self._catalog.add_effect(self._namespace, effect)
         counts.add(candidate, 1)
 
     def remove(self, target: Target, candidate: str) -> None:
@@ -127,8 +126,8 @@ class Targets:
             self._remove_leaving(target.labels, candidate)
         if not counts:
             self._remove_label_set(target.labels)
-        for term in target.terms:
-            self._remove_term(term, candidate)
+        for effect in target.effects:
+            self._remove_effect(effect, candidate)
 
     def _remove_leaving(self, labels: LabelSet, candidate: str) -> None:
         counts = self._leaving[labels]
@@ -148,14 +147,14 @@ class Targets:
             if self._catalog is not None:
                 self._catalog.remove_label(self._namespace, pair)
 
-    def _remove_term(self, term: Hashable, candidate: str) -> None:
-        counts = self._by_term[term]
+    def _remove_effect(self, effect: Hashable, candidate: str) -> None:
+        counts = self._by_effect[effect]
         counts.add(candidate, -1)
         if counts:
             return
-        del self._by_term[term]
+        del self._by_effect[effect]
         if self._catalog is not None:
-            self._catalog.remove_term(self._namespace, term)
+            self._catalog.remove_effect(self._namespace, effect)
 
     def matching(self, selector: Selector, own_targets: Mapping[str, Target]) -> set[str]:
         """Return the UIDs of the candidates with a target that matches `selector`.
@@ -173,14 +172,14 @@ class Targets:
                     uids.add(candidate)
         return uids
 
-    def bearing(self, is_relevant: Callable[[Any], bool], own_targets: Mapping[str, Target]) -> set[str]:
-        """Return the UIDs of the candidates with a term for which `is_relevant` is true, not counting `own_targets`."""
+    def with_effect(self, is_relevant: Callable[[Any], bool], own_targets: Mapping[str, Target]) -> set[str]:
+        """Return the UIDs of the candidates with an effect that `is_relevant` accepts, not counting `own_targets`."""
         uids: set[str] = set()
-        for term, counts in self._by_term.items():
-            if not is_relevant(term):
+        for effect, counts in self._by_effect.items():
+            if not is_relevant(effect):
                 continue
             for candidate, count in counts.items():
-                own_count = own_targets[candidate].terms.count(term) if candidate in own_targets else 0
+                own_count = own_targets[candidate].effects.count(effect) if candidate in own_targets else 0
                 if count > own_count:
                     uids.add(candidate)
         return uids
@@ -204,18 +203,18 @@ class Targets:
             return None
         return islice(reversed(self._log), missed)
 
-    def terms(self) -> Iterator[Any]:
-        """Yield every distinct term."""
-        return iter(self._by_term)
+    def effects(self) -> Iterator[Any]:
+        """Yield every distinct effect."""
+        return iter(self._by_effect)
 
-    def having(self, term: Hashable) -> Mapping[str, int]:
-        """Return how often a term occurs on each candidate, by UID."""
-        return self._by_term.get(term, {})
+    def having(self, effect: Hashable) -> Mapping[str, int]:
+        """Return how often an effect occurs on each candidate, by UID."""
+        return self._by_effect.get(effect, {})
 
     @property
-    def has_terms(self) -> bool:
-        """Whether any item of the namespace has a term."""
-        return bool(self._by_term)
+    def has_effects(self) -> bool:
+        """Whether any item of the namespace has an effect."""
+        return bool(self._by_effect)
 
     def __bool__(self) -> bool:
         return bool(self._by_label_set)

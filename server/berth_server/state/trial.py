@@ -48,7 +48,7 @@ class _Layer:
         self.items: dict[Hashable, Presences] = {}
         """By the item's UID, or by a unique object for an item without one."""
         self.targets: dict[Scope, Targets] = {}
-        """The labels and terms of these items, indexed for affinity, by the items' (kind, namespace)."""
+        """The labels and effects of these items, indexed for affinity, by the items' (kind, namespace)."""
 
     def add(self, key: Hashable, presences: Presences) -> None:
         """Add an item that is not in the layer."""

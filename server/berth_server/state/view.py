@@ -4,8 +4,7 @@ A view is what plugins get to read. It is made for one item, and has a row for e
 leaves out the item itself, so that a reserved Pod that is checked again does not compete with itself. The view of a
 `Trial` also has an *overlay*, with the trial's what-if placements and removals.
 
-A *term* is anything in `Item.terms` through which a placed item affects others: an affinity term, a host port or a
-claim. A *target* is a placed item, as far as its labels and terms go. An item *bears* the terms that it has.
+A *target* is a placed item, as far as its labels and effects go.
 
 A *hold* keeps a place for another item that still waits: see `state.holds`. A view has two sorts, and `holds` has both:
 
@@ -41,7 +40,7 @@ from berth_server.state.held_amounts import sum_kept_capacity
 from berth_server.state.holds import HeldRow, Standing
 from berth_server.state.indexes import RelatedIndex
 from berth_server.state.occupancy import Occupancy, Presence
-from berth_server.state.placed_terms import PlacedTerms
+from berth_server.state.placed_effects import PlacedEffects
 from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.row_counts import Having, Selected
 from berth_server.state.target_search import FoundTargets, TargetSearch
@@ -196,9 +195,9 @@ class View:
         """Find the assigned or reserved items in the item's namespace that match `selector`."""
         return self._search().find_by_selector(selector)
 
-    def bearing(self, matters: Callable[[Any], bool]) -> FoundTargets:
-        """Find the placed items in this item's namespace that have a term for which `matters` returns true."""
-        return self._search().find_by_term(matters)
+    def with_effect(self, matters: Callable[[Any], bool]) -> FoundTargets:
+        """Find the placed items in this item's namespace that have an effect for which `matters` returns true."""
+        return self._search().find_by_effect(matters)
 
     def counts(self, selector: Selector, *namespaces: str, leaving: bool = True) -> Int64s:
         """Count, for each row, the assigned or reserved items of these namespaces that match `selector`.
@@ -219,50 +218,50 @@ class View:
             namespaces.update(namespace for target_kind, namespace in self._overlay.added if target_kind == kind)
         return sorted(namespaces)
 
-    def having(self, term: Hashable, namespace: str) -> Int64s:
-        """Count, for each row, how often the assigned or reserved items of a namespace have a term."""
-        return self._search().count(Having(term), (namespace,))
+    def having(self, effect: Hashable, namespace: str) -> Int64s:
+        """Count, for each row, how often the assigned or reserved items of a namespace have an effect."""
+        return self._search().count(Having(effect), (namespace,))
 
-    def terms(self, term_type: type[T], matters: Callable[[T], bool]) -> list[tuple[T, Int64s]]:
-        """Return each term of a type for which `matters` is true, with its count on each row. Any namespace counts.
+    def effects(self, effect_type: type[T], matters: Callable[[T], bool]) -> list[tuple[T, Int64s]]:
+        """Return each effect of a type for which `matters` is true, with its count on each row. Any namespace counts.
 
         For a SelectingTerm, which selects items by label as an affinity term does, use `terms_selecting`.
         """
         catalog = self._state.occupancy.catalogs[self.pool.key.kind]
-        return self._search().count_terms(catalog.of_type(term_type), term_type, matters)
+        return self._search().count_effects(catalog.of_type(effect_type), effect_type, matters)
 
     def terms_selecting(self, item: Item, matters: Callable[[Any], bool]) -> list[tuple[Any, Int64s]]:
-        """Like `terms`, for the SelectingTerms that may select an item. `matters` must check whether they do."""
+        """Like `effects`, for the SelectingTerms that may select an item. `matters` must check whether they do."""
         catalog = self._state.occupancy.catalogs[self.pool.key.kind]
-        return self._search().count_terms(catalog.selecting(item.namespace, item.labels), SelectingTerm, matters)
+        return self._search().count_effects(catalog.selecting(item.namespace, item.labels), SelectingTerm, matters)
 
-    def placed_terms(self) -> PlacedTerms:
-        """Return the terms of the other assigned or reserved items, row by row."""
+    def placed_effects(self) -> PlacedEffects:
+        """Return the effects of the other assigned or reserved items, row by row."""
         overlay = self._overlay
         occupancy = self._state.occupancy
         if overlay is None:
-            return PlacedTerms(self.pool, occupancy, added={}, removed={}, own=[self._own_targets])
+            return PlacedEffects(self.pool, occupancy, added={}, removed={}, own=[self._own_targets])
         own = [self._own_targets, overlay.own_targets]
-        return PlacedTerms(self.pool, occupancy, overlay.added, overlay.removed, own)
+        return PlacedEffects(self.pool, occupancy, overlay.added, overlay.removed, own)
 
     @property
-    def bears(self) -> bool:
-        """Whether any placed item in the item's namespace has a term."""
-        if self._targets.has_terms:
+    def has_effects(self) -> bool:
+        """Whether any placed item in the item's namespace has an effect."""
+        if self._targets.has_effects:
             return True
         added = None if self._overlay is None else self._overlay.added_in_namespace
-        return added is not None and added.has_terms
+        return added is not None and added.has_effects
 
     @property
-    def bears_anywhere(self) -> bool:
-        """Whether any placed item of this kind, in any namespace, has a term."""
+    def has_effects_anywhere(self) -> bool:
+        """Whether any placed item of this kind, in any namespace, has an effect."""
         kind = self.pool.key.kind
         overlay = self._overlay
-        if self._state.occupancy.catalogs[kind].has_terms:
+        if self._state.occupancy.catalogs[kind].has_effects:
             return True
         if overlay is None:
             return False
-        return any(targets.has_terms for (target_kind, _), targets in overlay.added.items() if target_kind == kind)
+        return any(targets.has_effects for (target_kind, _), targets in overlay.added.items() if target_kind == kind)
 
     def _search(self) -> TargetSearch:
         return TargetSearch(
@@ -404,7 +403,7 @@ class View:
     def removed(self) -> Mapping[str, Item | Group]:
         """The items and groups that a trial or a simulation treats as gone, by UID.
 
-        `used`, `counts` and `terms` already omit them. Related objects, such as claims and VolumeAttachments, still
+        `used`, `counts` and `effects` already omit them. Related objects, such as claims and VolumeAttachments, still
         name them, so a plugin that reads those must release what these held.
         """
         in_fork = self._state.removed

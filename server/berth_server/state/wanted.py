@@ -81,8 +81,8 @@ class Wanted(Mutable):
     """The highest priority among those members."""
     standings: tuple[Standing, ...]
     """The owners, with all three sorts of places among their `assignments`."""
-    has_terms: bool
-    """Whether a member has terms, such as anti-affinity, which can affect an item that has none."""
+    has_effects: bool
+    """Whether a member has effects, such as anti-affinity, which can affect an item that has none."""
     _last_limits: tuple[bytes, Limits] | None = None
 
     def is_valid_for(self, pool: Pool) -> bool:
@@ -155,7 +155,7 @@ def compute_wanted(
         members_for_new=members_for_new,
         priority_for_new=priority_for_new,
         standings=with_all_places,
-        has_terms=any(item.terms for _row, item in members),
+        has_effects=any(item.effects for _row, item in members),
     )
 
 
@@ -168,7 +168,7 @@ def _with_new_places(new_rows: Sequence[NewRows], columns: Columns) -> list[Stan
     gangs = []
     assigned_rows: defaultdict[Hashable, set[int]] = defaultdict(set)
     for new in new_rows:
-        assigned = assigned_rows[new.example.requests, new.example.terms]
+        assigned = assigned_rows[new.example.requests, new.example.effects]
         rows = sorted(set(new.rows.tolist()) - assigned)
         assigned.update(rows)
         if rows:

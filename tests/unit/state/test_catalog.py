@@ -36,7 +36,7 @@ def test_nothing_is_missed_and_nothing_stays(seed):
     while placed:
         assert set(catalog.of_type(str)) == {(namespace, "port") for namespace, _ in placed}
         for (home, owner), (namespace, other) in product(placed, placed[:8]):
-            term, labels = owner.terms[0], dict(other.labels)
+            term, labels = owner.effects[0], dict(other.labels)
             if term.term.matches(namespace, {}, labels):
                 assert list(catalog.selecting(namespace, labels)).count((home, term)) == 1
                 assert catalog.namespaces(term.selector) is None or namespace in catalog.namespaces(term.selector)

@@ -98,7 +98,7 @@ def test_changed_labels_and_terms_are_those_last_observed() -> None:
     targets = places.occupancy.targets["Run", "ns"]
     assert targets.matching(WEB, {}) == set()
     assert targets.matching(selector(app="db"), {}) == {"ns/p1"}
-    assert not targets.has_terms
+    assert not targets.has_effects
 
 
 def test_an_observation_that_changes_no_presence_tells_nobody() -> None:

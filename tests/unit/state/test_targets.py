@@ -19,7 +19,7 @@ def target(*repels: Selector, **labels: str) -> Target:
 
 def repelling(targets: Targets, labels: Mapping[str, str], besides: Mapping[str, Target]) -> set[str]:
     """Find the candidates with a term that selects these labels."""
-    return targets.bearing(lambda term: term.matches(labels), besides)
+    return targets.with_effect(lambda term: term.matches(labels), besides)
 
 
 def expression(key: str, operator: str, *values: str) -> Selector:
@@ -86,7 +86,7 @@ def test_leaving_out_looks_at_the_labels_it_was_added_with() -> None:
 def test_each_anti_affinity_term_repels_alone() -> None:
     """One matching term is enough to repel a Run. A Run that matches no term is not repelled."""
     targets = targets_of(p=target(WEB, DB, role="old"), q=target(role="old"))
-    assert targets.has_terms
+    assert targets.has_effects
     assert repelling(targets, {"app": "web"}, {}) == {"p"}
     assert repelling(targets, {"app": "db"}, {}) == {"p"}
     assert repelling(targets, {"app": "x"}, {}) == set()
@@ -113,8 +113,8 @@ def test_nothing_stays_behind() -> None:
         targets.remove(one, "p")
         targets.remove(one, "q")
     assert not targets
-    assert not targets.has_terms
-    assert (targets._by_label_set, targets._label_sets_with, targets._by_term) == ({}, {}, {})
+    assert not targets.has_effects
+    assert (targets._by_label_set, targets._label_sets_with, targets._by_effect) == ({}, {}, {})
     assert targets.generation > before
 
 
@@ -148,4 +148,4 @@ _LABELS = {"app": ("web", "db"), "tier": ("a", "b")}
 
 
 def _repels(one: Target, labels: Mapping[str, str]) -> bool:
-    return any(term.matches(labels) for term in one.terms if isinstance(term, Selector))
+    return any(term.matches(labels) for term in one.effects if isinstance(term, Selector))

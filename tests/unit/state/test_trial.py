@@ -35,8 +35,8 @@ def test_what_is_placed_is_seen_by_others_and_not_by_itself() -> None:
     assert used(trial, item("b")) == {"p1": 1, "p2": 0}
     view = trial.view(item("b"))
     assert view.targets(selector(app="web")).rows.tolist() == [0]
-    assert view.bears
-    assert view.bearing(lambda each: each.matches({"app": "db"})).rows.tolist() == [0]
+    assert view.has_effects
+    assert view.with_effect(lambda each: each.matches({"app": "db"})).rows.tolist() == [0]
     assert used(trial, placed) == {"p1": 0, "p2": 0}
     assert not trial.view(placed).targets(selector(app="web")).anywhere
     assert canonical(state) == before
@@ -142,12 +142,12 @@ def test_it_decides_as_the_state_would(seed: int) -> None:
 def _seen(view: View) -> Any:
     """Return everything that a plugin can read of the placed items."""
     queries = [selector(app="web"), selector(app="db")]
-    found = [view.targets(each) for each in queries] + [view.bearing(lambda each: each.matches(WEB))]
+    found = [view.targets(each) for each in queries] + [view.with_effect(lambda each: each.matches(WEB))]
     return (
         view.used.tolist(),
         [(each.rows.tolist(), each.anywhere) for each in found],
         [view.counts(each, "ns").tolist() for each in queries],
-        {each: counts.tolist() for each, counts in view.terms(Selector, lambda _: True)},
+        {each: counts.tolist() for each, counts in view.effects(Selector, lambda _: True)},
     )
 
 

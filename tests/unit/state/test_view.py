@@ -30,7 +30,7 @@ def rows(view: View, found: np.ndarray) -> list[str]:
 
 def repellers(view: View, labels: dict[str, str]) -> FoundTargets:
     """Find the candidates that have an item whose term selects these labels."""
-    return view.bearing(lambda term: term.matches(labels))
+    return view.with_effect(lambda term: term.matches(labels))
 
 
 def workspace_in(view: View, name: str, namespace: str = "ns") -> object:
@@ -115,11 +115,11 @@ def test_a_reserved_item_is_a_target_and_repels() -> None:
     """A reserved item counts like an assigned one, for both affinity and anti-affinity."""
     judged = item("a", labels=WEB, affinity=avoids(term(app="db")))
     state = state_of(candidate("p1"), judged)
-    assert not state.view(item("b")).bears
+    assert not state.view(item("b")).has_effects
     state.reserve(judged, "ns/p1")
     view = state.view(item("b"))
     assert view.targets(selector(app="web")).rows.tolist() == [0]
-    assert view.bears
+    assert view.has_effects
     assert repellers(view, {"app": "db"}).rows.tolist() == [0]
     state.unreserve("ns/a")
     assert not state.view(item("b")).targets(selector(app="web")).anywhere

@@ -67,7 +67,7 @@ class Service(Protocol):
         ...
 
     async def renew(self, request: "requests.RenewRequest") -> "results.ReservationInfo":
-        """Check a reservation again and extend its term. If it has ended, raise UNKNOWN_RESERVATION with the cause."""
+        """Check a reservation again and extend its TTL. If it has ended, raise UNKNOWN_RESERVATION with the cause."""
         ...
 
     async def renew_batch(self, request: "requests.RenewBatchRequest") -> "Mapping[str, results.Failure]":

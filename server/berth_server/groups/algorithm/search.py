@@ -67,16 +67,16 @@ async def search(context: PlacementContext, root: Tree, places: Sequence[Region]
 
 
 def _may_be_selected_by_labels(context: PlacementContext, members: Sequence[Item]) -> bool:
-    """Whether a member or a placed item has a term, such as an affinity, that could select members by their labels.
+    """Whether a member or a placed item has an effect, such as an affinity, that could select members by their labels.
 
     Labels often differ in each Pod, as an index does. Comparing them without need would give every member its own
     class, and the search would try all their orders.
     """
-    if any(item.terms for item in members):
+    if any(item.effects for item in members):
         return True
     member_by_pool = {member.pool: member for member in members}
     views = (context.trial.view(member) for member in member_by_pool.values())
-    return any(view.bears_anywhere for view in views)  # whether a placed item has a term
+    return any(view.has_effects_anywhere for view in views)  # whether a placed item has an effect
 
 
 def _split_into_classes(leaf: Leaf, *, by_labels: bool) -> list[list[Item]]:
@@ -90,8 +90,8 @@ def _is_one_simple_class(root: Tree, classes_by_leaf: Mapping[str, list[list[Ite
     """Whether the tree is one PodGroup of equal members. If they are independent too, the greedy pass was exact."""
     if not isinstance(root, Leaf) or len(classes_by_leaf[root.name]) != 1:
         return False
-    # Several terms need a search: with two anti-affinity keys, one choice can block more candidates than another.
-    return len(root.pending[0].terms) <= 1
+    # Several effects need a search: with two anti-affinity keys, one choice can block more candidates than another.
+    return len(root.pending[0].effects) <= 1
 
 
 async def _places_of_root(context: PlacementContext, root: Tree, known: Sequence[Region] | None) -> Sequence[Region]:

@@ -86,8 +86,9 @@ class Shape:
 
     def _changes_only_own_row(self) -> bool:
         """Whether placing a member leaves the filter results of all other rows as they are."""
-        # A member's terms, such as an affinity, can reach other rows. A predictable filter has checked that they don't.
-        if self.cycle.item.terms and not self._predictable_plugins:
+        # A member's effects, such as an affinity, can reach other rows. A predictable filter has checked that they
+        # don't.
+        if self.cycle.item.effects and not self._predictable_plugins:
             return False
         for plugin, _offset, _prepared in self.cycle.cycle_state.filters:
             if not plugin.ROW_LOCAL and plugin.NAME not in self._predictable_plugins:
@@ -105,7 +106,7 @@ class Shape:
     def includes(self, item: Item) -> bool:
         """Whether the item has this shape. The caller has already checked its pool and requests."""
         first = self.cycle.item
-        if item.terms != first.terms:
+        if item.effects != first.effects:
             return False
         if item.labels == first.labels and (item.spec is first.spec or item.spec == first.spec):
             return True
@@ -231,7 +232,7 @@ class Shapes:
             if self.distinct[index].includes(item):
                 return index
 
-        if self.distinct and (item.terms or self.distinct[0].cycle.item.terms):
+        if self.distinct and (item.effects or self.distinct[0].cycle.item.effects):
             return None  # a shape does not know how its affinity terms affect other shapes
         shape = Shape(Cycle(self._profile, item, self.view))
         if len(self.distinct) == MAX_SHAPES or not shape.can_be_counted:

@@ -3,8 +3,8 @@
 From the objects to an evaluation:
 
 - `objects`: decodes the PodGroups and CompositePodGroups of the Workload API (scheduling.k8s.io).
-- `declared`: derives a group for a gang that Pods declare with a label, or with another project's PodGroup.
-  It reads the terms with `member_terms` and `foreign_groups`. `run_names` gives such a group its name and UID.
+- `declared`: derives a group for a gang that Pods declare with a label, or with another project's PodGroup. It reads
+  the settings with `member_settings` and `foreign_groups`. `run_names` gives such a group its name and UID.
 - `tree`, `outcome`: the input and the result of an evaluation.
 - `seats`: where a member is assigned or reserved. `roster` sorts the members of a tree by their state.
 - `assembly`: builds the tree. `faults` checks that it is valid, and `readiness` that it has enough members.

@@ -5,8 +5,8 @@ coscheduling). Which of these they use is the gang's *source*. For example, four
 `min-count: "4"` become a Group with the minimum 4, although no PodGroup exists. The rest of the scheduler treats that
 Group as a PodGroup without a parent.
 
-The *terms* (minimum, topology key and disruption mode) come from the members and from the PodGroup, if there is one. If
-Berth cannot honour them, the Group gets a *refusal*: a message that names the fix. The gang then waits, and is not
+The settings (minimum, topology key and disruption mode) come from the members and from the PodGroup, if there is one.
+If Berth cannot honour them, the Group gets a *refusal*: a message that names the fix. The gang then waits, and is not
 placed in parts. The refusal is dropped if no member waits, or if all waiting members accept to be placed without their
 gang. That consent does not count while a PodGroup or a Job that the members name may still come.
 """
@@ -14,11 +14,11 @@ gang. That consent does not count while a PodGroup or a Job that the members nam
 from collections.abc import Collection
 
 from berth.manifests.gangs import LABEL, MIN_COUNT
-from berth_server.groups.model.foreign_groups import RelatedObjects, is_listing_failing, pod_group_terms, sources_of
+from berth_server.groups.model.foreign_groups import RelatedObjects, is_listing_failing, pod_group_settings, sources_of
 from berth_server.groups.model.gang_run import GangRun, Membership
-from berth_server.groups.model.member_terms import (
+from berth_server.groups.model.member_settings import (
     JOB_NOT_SEEN,
-    newest_terms,
+    newest_settings,
     refusal_of_members,
     resolve_min_count_all,
     with_current_templates,
@@ -52,9 +52,9 @@ def declared_group(
     if from_manifest and from_manifest.source == source:
         pod_group = from_manifest
     else:
-        pod_group = pod_group_terms(related, source, namespace, gang)
+        pod_group = pod_group_settings(related, source, namespace, gang)
 
-    annotated = newest_terms(members)
+    annotated = newest_settings(members)
     whole_jobs = resolve_min_count_all(related, run, members)
     minimum = max(pod_group.minimum, annotated.minimum, whole_jobs.minimum)  # 0 if nothing states a minimum
 
@@ -88,7 +88,7 @@ def declared_group(
 
 
 def _deciding_members(run: GangRun) -> list[Membership]:
-    """Return the members whose terms count. Ended members describe an earlier wave, unless no others are left."""
+    """Return the members whose settings count. Ended members describe an earlier wave, unless no others are left."""
     live = [member for member in run.members if member.is_live]
     return live or run.members
 
@@ -103,7 +103,7 @@ def _is_pod_group_awaited(
     related: RelatedObjects, pod_group: Declaration, from_manifest: Declaration | None, source: str
 ) -> bool:
     """Return True if the members name a PodGroup that Berth has not seen yet, or cannot read at the moment."""
-    is_unseen = not pod_group.minimum and not pod_group.refusal  # a missing PodGroup has empty terms
+    is_unseen = not pod_group.minimum and not pod_group.refusal  # a missing PodGroup has empty settings
     if is_unseen and source != LABEL:
         return True
     is_from_cluster = pod_group is not from_manifest  # a PodGroup from a manifest needs no listing
@@ -165,7 +165,7 @@ def _why_members_may_never_come(run: GangRun, members: Collection[Membership], s
         return min(hints)  # any will do, but the choice must be stable
 
     if run.copy_of:  # the run's workload repeats an earlier one, as a second RayCluster does
-        field = field_of_minimum(source, minimum, annotated=newest_terms(members).minimum, is_custom=True)
+        field = field_of_minimum(source, minimum, annotated=newest_settings(members).minimum, is_custom=True)
         cause = f"{run.starts[0].workload} looks like a copy of {run.copy_of}, so it needs a minimum of its own"
         return f"{cause}: if it has all its Pods, lower {field} to their number"
 

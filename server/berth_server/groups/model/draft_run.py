@@ -45,23 +45,23 @@ def drafted_group(
         return None
 
     gang = next(iter(members)).declaration.name if members else name
-    terms = pod_group or _stored_terms(state, namespace, gang, members)
+    settings = pod_group or _stored_settings(state, namespace, gang, members)
     new_pods_by_owner = Counter(member.owner for member in added)
     runs = runs_of(
         state,
         namespace,
         gang,
         members,
-        terms.minimum,
+        settings.minimum,
         drafted_jobs=_drafted_jobs(added),
         live_pods=new_pods_by_owner + _count_live_pods(stored, except_names=new_names),
         placed=_placed_uids_by_owner(kept),
-        key=terms.key,
+        key=settings.key,
     )
 
     run = _merge_runs_of(new_pods_by_owner.keys(), runs)
     other_controllers = _controllers_outside(run, kept)
-    # The manifests' templates give the terms, even if a controller of the same name is stored with other terms.
+    # The manifests' templates give the settings, even if a controller of the same name is stored with other settings.
     run.members = [_hide_stored_template(each) if each.owner in new_pods_by_owner else each for each in run.members]
     group = declared_group(state.related, namespace, name, run, pod_group)
     return replace(group, past_runs=other_controllers)
@@ -87,7 +87,7 @@ def _memberships_of_manifests(new: Sequence[Item], stored: Sequence[Item]) -> li
     return memberships
 
 
-def _stored_terms(state: ClusterState, namespace: str, gang: str, members: Collection[Membership]) -> Declaration:
+def _stored_settings(state: ClusterState, namespace: str, gang: str, members: Collection[Membership]) -> Declaration:
     """Return the minimum and the topology key of the gang's PodGroup in the cluster."""
     return Declaration(
         minimum=stored_minimum(state.related, namespace, gang, members),

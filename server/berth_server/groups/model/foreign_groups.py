@@ -1,7 +1,7 @@
 """Looks up the PodGroups of other projects (Volcano and coscheduling) that the Pods of a declared gang name.
 
 A gang's *source* says how its Pods declare it: with Berth's label, or with the PodGroup of a certain project. Such a
-PodGroup is stored among the related objects, as a Declaration of the gang's minimum and other terms. If Berth cannot
+PodGroup is stored among the related objects, as a Declaration of the gang's minimum and other settings. If Berth cannot
 list a resource, the related objects have a marker for it: FORBIDDEN, or NOT_SERVED if the cluster lacks the CRD.
 """
 
@@ -30,18 +30,18 @@ def sources_of(members: Collection[Membership]) -> list[str]:
 
 def stored_minimum(related: RelatedObjects, namespace: str, gang: str, members: Collection[Membership]) -> int:
     """Return the minimum of the PodGroup that the members name, or 0."""
-    minimums = [pod_group_terms(related, source, namespace, gang).minimum for source in sources_of(members)]
+    minimums = [pod_group_settings(related, source, namespace, gang).minimum for source in sources_of(members)]
     return max(minimums, default=0)
 
 
 def stored_key(related: RelatedObjects, namespace: str, gang: str, members: Collection[Membership]) -> str:
     """Return the topology key of the PodGroup that the members name, or ""."""
-    keys = [pod_group_terms(related, source, namespace, gang).key for source in sources_of(members)]
+    keys = [pod_group_settings(related, source, namespace, gang).key for source in sources_of(members)]
     return max(keys, default="")
 
 
-def pod_group_terms(related: RelatedObjects, source: str, namespace: str, name: str) -> Declaration:
-    """Return the terms of the gang's PodGroup: empty if it has none, or a refusal if Berth cannot read PodGroups."""
+def pod_group_settings(related: RelatedObjects, source: str, namespace: str, name: str) -> Declaration:
+    """Return the settings of the gang's PodGroup: empty if it has none, or a refusal if Berth cannot read PodGroups."""
     pod_groups = FOREIGN_GROUPS.get(source)
     if pod_groups is None:
         return Declaration()  # the source is Berth's label
@@ -74,7 +74,7 @@ def is_unreadable(related: RelatedObjects, source: str) -> bool:
 
 
 def is_listing_failing(related: RelatedObjects, source: str) -> bool:
-    """Return True if listing this source's PodGroups fails, so that the terms of their gangs are unknown for now."""
+    """Return True if listing this source's PodGroups fails, so that the settings of their gangs are unknown for now."""
     marker = _forbidden_marker(related, source)
     return marker is not None and bool(marker.value)  # the value is true for a failure, and false for a denial
 

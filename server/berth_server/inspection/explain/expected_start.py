@@ -132,7 +132,7 @@ class _RivalTally:
             return  # it is too large for all these candidates
         self.total_seconds += other.max_run_time or float("inf")
         self._largest_requests = list(map(max, self._largest_requests, requests))
-        self._has_affinity_terms |= bool(other.terms)
+        self._has_affinity_terms |= bool(other.effects)
 
     def _always_starts_later(self, other: Item) -> bool:
         """Whether `other` is later in the queue, and the filters treat it like the item. Else it may fit first."""

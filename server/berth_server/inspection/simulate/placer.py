@@ -181,8 +181,8 @@ class Placer:
 
     def _move_subject(self, subject: Item, replacement: Placed) -> None:
         """Let a subject that was running run on its replacement's candidate, and not only be reserved there."""
-        # The terms include the claims, and the replacement has new ones for its ephemeral volumes.
-        moved = replace(subject, terms=replacement.item.terms)
+        # The effects include the claims, and the replacement has new ones for its ephemeral volumes.
+        moved = replace(subject, effects=replacement.item.effects)
         self._fork.move(moved, replacement.candidate, replacement.assumed)
 
     # --- DaemonSets -----------------------------------------------------------------------------------------------

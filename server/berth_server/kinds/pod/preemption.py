@@ -21,7 +21,7 @@ from berth_server.kinds.pod.plugins.inter_pod_affinity import InterPodAffinity
 from berth_server.kinds.pod.plugins.node_ports import NodePorts
 from berth_server.kinds.pod.plugins.pod_topology_spread import PodTopologySpread
 from berth_server.kinds.pod.related import NAMESPACE, TERMINATING
-from berth_server.kinds.pod.volumes.volume_counts import VOLUME_TERMS
+from berth_server.kinds.pod.volumes.volume_counts import VOLUME_EFFECTS
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
 from berth_server.state.domains import ONE_CANDIDATE, WHOLE_POOL
@@ -78,7 +78,7 @@ def released_soon(pending: Item, state: ClusterState) -> Departed:
         return None
     if _may_use_devices(pending):
         return _ended_users_of_devices(state)
-    has_volumes = any(isinstance(term, VOLUME_TERMS) for term in pending.terms)
+    has_volumes = any(isinstance(effect, VOLUME_EFFECTS) for effect in pending.effects)
     return frozenset() if has_volumes else None
 
 
@@ -105,7 +105,7 @@ def may_block(placed: Item, pending: Item) -> bool:
 
     if _may_use_devices(pending) and _may_use_devices(placed):
         return True
-    if placed.terms and pending.terms:  # these include host ports and volumes
+    if placed.effects and pending.effects:  # these include host ports and volumes
         return True
     return bool(blocking_keys(placed, pending))
 

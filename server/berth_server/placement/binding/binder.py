@@ -106,9 +106,9 @@ class Binder:
             item_ref, candidate, request.owner, hold=DEFAULT_HOLD_SECONDS, attempt_id=request.attempt_id
         )
         reservation = self._reserver.take(self._reader.new_cycle(item), reserve_request)
-        # The caller never learns the ID of this reservation, and so could not release it. Without a term, the
+        # The caller never learns the ID of this reservation, and so could not release it. Without a TTL, the
         # reservation ends by itself if the bind fails.
-        reservation.term = 0.0
+        reservation.ttl = 0.0
         return reservation
 
     # --- starting the bind ----------------------------------------------------------------------------------------

@@ -2,7 +2,7 @@
 
 A driver binds at once, and the queue retries for it. A caller relies on its reservation for seconds or hours. So the
 reservation must be renewable, must survive a change of leader, and must report truthfully why it has ended. Here a
-*hold* is the reservation of one item, or the reservations of one tree, and a *term* is the time until it expires.
+*hold* is the reservation of one item, or the reservations of one tree.
 
 Getting a reservation:
 

@@ -119,12 +119,12 @@ class Inheritance:
             candidate,
             owner=record.owner,
             attempt_id="",
-            # A record has no expiry. So grant a whole term, and at least the time that the caller needs to come back.
-            held_until=self._reader.clock.monotonic() + max(record.term, RETURN_SECONDS),
+            # A record has no expiry. So grant a whole TTL, and at least the time that the caller needs to come back.
+            held_until=self._reader.clock.monotonic() + max(record.ttl, RETURN_SECONDS),
             created_at=record.created_at,
             profile=record.profile,
             group=root_uid,
-            term=record.term,
+            ttl=record.ttl,
             # A checksum of the item as it was when it last fitted. A record may lack it.
             fingerprint=fingerprint_of(item) if record.fingerprint is None else record.fingerprint,
             is_inherited=True,

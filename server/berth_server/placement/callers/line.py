@@ -188,11 +188,11 @@ class Line:
         else:
             self._turns.interrupt(uid)
 
-    def _grant(self, reservations: Sequence[Reservation], term: float) -> WaitResult:
-        """Start the term of the reservations, and return them as the result of the call."""
+    def _grant(self, reservations: Sequence[Reservation], ttl: float) -> WaitResult:
+        """Start the TTL of the reservations, and return them as the result of the call."""
         for reservation in reservations:
             if reservation.state.is_unsent:
-                self._reservations.start_term(reservation, term, self._clock.monotonic())
+                self._reservations.restart_ttl(reservation, ttl, self._clock.monotonic())
         return WaitResult([reservation_info(self._clock, reservation) for reservation in reservations])
 
     # --- changes of the cluster -----------------------------------------------------------------------------------

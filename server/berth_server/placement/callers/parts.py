@@ -62,7 +62,7 @@ class CallerParts:
         context.ingest.subscribe(self.new_claims.updated)
         context.reservations.began = self._reservation_began
         context.reservations.held_again = self._reservation_held_again
-        context.reservations.term_changed = self.records.store_soon
+        context.reservations.ttl_changed = self.records.store_soon
         binding.hold_binder.store = self.records.store_now
 
     def take_over(self) -> None:
@@ -103,8 +103,8 @@ class CallerParts:
         reservation.evicted_priority = evicted_priority(state, item, reservation.candidate.uid, plan)
 
     def _reservation_held_again(self, reservation: Reservation) -> None:
-        """Start a new term for a reservation that stays after its bind has failed for a temporary reason."""
-        self._context.reservations.renew(reservation, self._context.reader.clock.monotonic() + reservation.term)
+        """Start a new TTL for a reservation that stays after its bind has failed for a temporary reason."""
+        self._context.reservations.renew(reservation, self._context.reader.clock.monotonic() + reservation.ttl)
         self._health.end_stall(reservation.item)
         self.records.store_soon(reservation)
 

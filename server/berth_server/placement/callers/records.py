@@ -132,7 +132,7 @@ def _record_as_message(reservation: Reservation, *, hold_size: int, placed_count
         group_uid=reservation.group,
         members=hold_size,
         placed=placed_count,
-        term=ceil(reservation.term) or MAX_HOLD,  # a reservation that was made for one bind has the term 0
+        ttl=ceil(reservation.ttl) or MAX_HOLD,  # a reservation that was made for one bind has the TTL 0
         fingerprint=reservation.fingerprint,
         devices=reservation.devices,
         evicted_priority=reservation.evicted_priority,

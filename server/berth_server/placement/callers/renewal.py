@@ -107,7 +107,7 @@ class Renewer:
 
                 if not reservation.group and reservation.state is State.HELD:
                     # The usual case is a single item, which needs none of the lookups of `_extend_hold`.
-                    self._reservations.start_term(reservation, renewal.hold, clock.monotonic())
+                    self._reservations.restart_ttl(reservation, renewal.hold, clock.monotonic())
                     extended.append(reservation)
                     continue
                 members = self._extend_hold(reservation, renewal.hold)
@@ -179,12 +179,12 @@ class Renewer:
             return ()
         return members
 
-    def _extend_hold(self, reservation: Reservation, term: float) -> Sequence[Reservation]:
-        """Start a new term for all members of the reservation's hold, and return them."""
+    def _extend_hold(self, reservation: Reservation, ttl: float) -> Sequence[Reservation]:
+        """Start a new TTL for all members of the reservation's hold, and return them."""
         members = self._members_of_hold(reservation)
         now = self._reader.clock.monotonic()
         for member in members:
-            self._reservations.start_term(member, term, now)
+            self._reservations.restart_ttl(member, ttl, now)
         return members
 
     async def _end_if_invalid(self, reservation: Reservation) -> None:

@@ -5,7 +5,7 @@
 
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field
 
 from berth_server.api.requests import MAX_HOLD
 from berth_server.groups.model.assembly import members_below
@@ -36,7 +36,7 @@ class StoredReservation(Struct, frozen=True, omit_defaults=True, rename="camel")
     """The number of reservations in its hold: 1, or those of its tree."""
     placed: Annotated[int, Meta(ge=0)] = 0
     """The `placed_members` of its tree. Binds do not change that number, so it shows whether records are missing."""
-    term: Annotated[int, Meta(ge=1, le=MAX_HOLD)] = MAX_HOLD
+    ttl: Annotated[int, Meta(ge=1, le=MAX_HOLD)] = field(default=MAX_HOLD, name="term")
     """The seconds that each renewal grants. The expiry is not stored, so that a renewal costs no write."""
     fingerprint: int | None = None
     """A checksum of the Pod as it was when it last fitted."""

@@ -96,7 +96,7 @@ class Transfers:
     async def _store_for_next_leader(self, reservations: list[Reservation], request: TransferRequest) -> None:
         """Start the writes that store the transfer, and wait briefly for them.
 
-        The caller cannot renew before it has the ID, so slow writes must use up neither its term nor its deadline.
+        The caller cannot renew before it has the ID, so slow writes must use up neither its TTL nor its deadline.
         """
         seconds = self._reader.patience(request.read, request.hold / 2)
         with suppress(TimeoutError):
@@ -128,7 +128,7 @@ class Transfers:
             raise old_has_ended
 
         if current.state is State.HELD:
-            self._reservations.start_term(current, request.hold, self._reader.clock.monotonic())
+            self._reservations.restart_ttl(current, request.hold, self._reader.clock.monotonic())
         return current
 
     # --- passing the place ----------------------------------------------------------------------------------------
@@ -153,7 +153,7 @@ class Transfers:
             wall=clock.wall(),
             profile=self._choose_profile(old, item),
             assumed=volumes_and_devices,
-            term=request.hold,
+            ttl=request.hold,
         )
         new.decision_id = old.decision_id
         # A further transfer is checked against what was evicted for this place too.

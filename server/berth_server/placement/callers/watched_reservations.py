@@ -85,4 +85,4 @@ def may_have_anti_affinity(item: Item) -> bool:
     """Whether a Pod has required anti-affinity, or a Run has any term."""
     if item.kind == POD:
         return bool(needs_of(item).affinities.repelled)
-    return bool(item.terms)
+    return bool(item.effects)

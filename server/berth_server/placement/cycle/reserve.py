@@ -120,7 +120,7 @@ class Reserver:
             wall=clock.wall(),
             profile=cycle.profile.name,
             assumed=volumes_and_devices,
-            term=0.0 if is_from_driver else request.hold,  # a driver binds at once, and never renews
+            ttl=0.0 if is_from_driver else request.hold,  # a driver binds at once, and never renews
         )
         reservation.decision_id = decision_id
         return CycleResult(Done.RESERVED, reservation)
@@ -152,7 +152,7 @@ class Reserver:
             self._reservations.drop(held, invalid.end)
             self._telemetry.metrics.reservation_conflicts["reserve"].inc()
             raise invalid.error
-        self._reservations.start_term(held, request.hold, self._reader.clock.monotonic())
+        self._reservations.restart_ttl(held, request.hold, self._reader.clock.monotonic())
         return held
 
 

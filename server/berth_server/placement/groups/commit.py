@@ -183,7 +183,7 @@ class GroupCommitter:
             held_until=self._reader.clock.monotonic() + request.hold,
             wall=self._reader.clock.wall(),
             profile=request.read.profile,
-            term=0.0 if request.attempt_id else request.hold,  # a driver reserves for one bind, and never renews
+            ttl=0.0 if request.attempt_id else request.hold,  # a driver reserves for one bind, and never renews
         )
 
     def _has_state_changed(self, decision: GroupDecision, reserved_so_far: Sequence[Reservation]) -> bool:

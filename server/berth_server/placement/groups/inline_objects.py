@@ -58,7 +58,7 @@ class _DraftSize:
         But a placed copy has an index entry for each affinity term, host port and claim, and all entries are removed in
         a single step of the event loop. So each entry counts as an object.
         """
-        self._bytes += copies * len(member.terms) * SMALLEST_OBJECT
+        self._bytes += copies * len(member.effects) * SMALLEST_OBJECT
         self.add_admitted([member.admitted], field)
 
 

@@ -70,7 +70,7 @@ class GroupReserver:
 
         await self._holds.confirm(root, held, "reserve")
         for reservation in held:
-            self._context.reservations.start_term(reservation, request.hold, reader.clock.monotonic())
+            self._context.reservations.restart_ttl(reservation, request.hold, reader.clock.monotonic())
 
         message = f"{root.title} is reserved"
         plan = PlanGroupResult(reader.snapshot_of_all(), GroupOutcome.FITS, message=message, verdict=PLACED)

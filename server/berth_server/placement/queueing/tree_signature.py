@@ -67,7 +67,7 @@ def _must_compare_all_labels(reader: Reader, members: Sequence[Item]) -> bool:
 
 
 def _may_select_labels(reader: Reader, item: Item) -> bool:
-    return bool(item.terms) or not reader.kind(item).eligibility.is_independent(item)
+    return bool(item.effects) or not reader.kind(item).eligibility.is_independent(item)
 
 
 def _subtree_signature(reader: Reader, group: Group, *, with_labels: bool) -> _SubtreeSignature:

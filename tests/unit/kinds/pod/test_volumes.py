@@ -189,7 +189,7 @@ async def test_the_records_of_a_dump_give_the_same_answer(volumes, things, want,
         state.put_related(decode(encoder.encode(each), RECORDS))
     for each in harness.service.state.items.values():
         spec = decode(encoder.encode(each.spec), RECORDS)
-        state.put_item(replace(each, spec=spec, terms=spec.terms))
+        state.put_item(replace(each, spec=spec, effects=spec.effects))
     assert reasons(state, state.items[subject(harness).uid])["n1"] == want
 
 

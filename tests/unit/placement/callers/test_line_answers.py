@@ -88,7 +88,7 @@ async def test_each_answer_starts_the_term_that_its_call_asks_for(caller):
         await h.drive()
         await h.rest()
         assert [held.id for held in call.result().reservations] == [held.id for held in h.reservations]
-        assert {(held.term, held.held_until - h.clock.monotonic()) for held in h.reservations} == {(term, term)}
+        assert {(held.ttl, held.held_until - h.clock.monotonic()) for held in h.reservations} == {(term, term)}
 
 
 @pytest.mark.parametrize("is_labelled", [True, False], ids=["left to its caller", "the driver may place it"])

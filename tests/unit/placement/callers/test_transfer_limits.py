@@ -47,7 +47,7 @@ async def test_the_new_reservation_has_the_new_term_and_the_history_of_the_old_o
     await transfer(h, caller.id, hold=12)
     [new] = h.reservations
     assert (new.owner, new.attempt_id, new.profile, new.decision_id) == (ME, "", old.profile, "decision")
-    assert (new.term, new.held_until, new.created_at) == (12, h.clock.monotonic() + 12, h.clock.wall())
+    assert (new.ttl, new.held_until, new.created_at) == (12, h.clock.monotonic() + 12, h.clock.wall())
 
 
 @pytest.mark.parametrize(

@@ -55,7 +55,7 @@ class TermRole(Enum):
 
 @read_only
 class PlacedTerm(SelectingTerm):
-    """A term of an already placed Pod, which affects Pods that are scheduled later. Stored in `Item.terms`."""
+    """A term of an already placed Pod, which affects Pods that are scheduled later. Stored in `Item.effects`."""
 
     role: TermRole
     term: Term

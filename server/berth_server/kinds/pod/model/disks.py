@@ -53,7 +53,7 @@ DRIVER_OF_PLUGIN: Final = {migration.plugin: migration.driver for migration in _
 
 @read_only
 class InlineDisk:
-    """A disk that a Pod names in its own spec. Stored in `Item.terms`."""
+    """A disk that a Pod names in its own spec. Stored in `Item.effects`."""
 
     source: str
     """The type of the disk: one of INLINE_DISKS."""

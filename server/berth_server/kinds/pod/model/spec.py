@@ -32,7 +32,7 @@ ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 -- the API's wildcard address; no s
 
 
 class HostPort(Frozen):
-    """A host port that a Pod uses. Stored in `Item.terms`."""
+    """A host port that a Pod uses. Stored in `Item.effects`."""
 
     address: str
     protocol: str
@@ -46,14 +46,14 @@ class HostPort(Frozen):
 
 
 class ClaimUse(Frozen):
-    """A PersistentVolumeClaim that a Pod uses. Stored in `Item.terms`, to count the volumes on each Node."""
+    """A PersistentVolumeClaim that a Pod uses. Stored in `Item.effects`, to count the volumes on each Node."""
 
     namespace: str
     name: str
 
 
 class NewClaim(Frozen):
-    """A claim that would be created for a hypothetical Pod. Stored in `Item.terms`; each occurrence is one volume."""
+    """A claim that would be created for a hypothetical Pod. Stored in `Item.effects`; each occurrence is one volume."""
 
     template: bytes = b""
     """The claim as JSON, unless `like` is set."""
@@ -123,8 +123,8 @@ class PodNeeds:
         return self.asked.tally
 
     @property
-    def terms(self) -> tuple[Hashable, ...]:
-        """The affinity terms, host ports and volumes through which the Pod affects other Pods. See `Item.terms`."""
+    def effects(self) -> tuple[Hashable, ...]:
+        """The affinity terms, host ports and volumes through which the Pod affects other Pods. See `Item.effects`."""
         affinity_terms = self.affinities.placed_terms
         terms = (*affinity_terms, *self.host_ports, *self.claims, *self.disks)
         if not self.claim_templates:

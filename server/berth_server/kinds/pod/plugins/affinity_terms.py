@@ -73,7 +73,7 @@ def holds_repelling(item: Item, view: View) -> dict[str, list[HeldRow]]:
     """Return the holds whose owner's required anti-affinity matches this Pod, by topology key."""
     by_key: dict[str, list[HeldRow]] = {}
     for row, owner in view.holds:
-        if not owner.terms:
+        if not owner.effects:
             continue
         for term in needs_of(owner).affinities.repelled:
             if term_matches_pod(term, item, view) and _has_topology_key(term, row, view):

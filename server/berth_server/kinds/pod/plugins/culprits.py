@@ -59,7 +59,7 @@ def _describe_constraint(needs: PodNeeds, view: View, row: int, reason: str) -> 
 
 def _ports_in_use(wanted: Sequence[HostPort], view: View, row: int) -> Iterator[str]:
     """Yield the host ports on the Node that conflict with a wanted one: `8080/TCP`."""
-    conflicting_ports = view.terms(HostPort, lambda port: any(map(port.conflicts, wanted)))
+    conflicting_ports = view.effects(HostPort, lambda port: any(map(port.conflicts, wanted)))
     for port, pods_per_node in conflicting_ports:
         if pods_per_node[row]:
             yield f"{port.port}/{port.protocol}"

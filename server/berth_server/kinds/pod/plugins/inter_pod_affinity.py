@@ -217,7 +217,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, PreferenceScor
 
 def _existing_terms(item: Item, view: View) -> CountedTerms:
     """Return the terms of existing Pods that match this Pod."""
-    if not view.bears_anywhere:
+    if not view.has_effects_anywhere:
         return []  # no placed Pod has any term, which saves the search
     return placed_terms_matching(item, view)
 

@@ -253,7 +253,7 @@ def _nodes_ruled_out_by(use: ClaimUse, view: View) -> Mask:
     another scheduler's Pod rules out only its own Node.
     """
     # A Pod's `terms` include the claims that it uses.
-    holds = [(row, owner) for row, owner in view.holds if use in owner.terms]
+    holds = [(row, owner) for row, owner in view.holds if use in owner.effects]
     users_per_node = view.having(use, use.namespace)
     is_used = users_per_node.any()
     if is_used or any(routing_of(owner).is_ours for _, owner in holds):

@@ -76,22 +76,22 @@ def nodes_selected_by(view: View, needs: PodNeeds) -> Mask:
         domains = view.domains(key)
         wanted_code = domains.values.get(value, _UNUSED_CODE)
         mask &= domains.codes == wanted_code
-    affinity_terms = needs.nodes
-    if affinity_terms is not None:
-        mask &= any_term(view, affinity_terms)
+    affinity_effects = needs.nodes
+    if affinity_effects is not None:
+        mask &= any_term(view, affinity_effects)
     return mask
 
 
-def nodes_with_conflict(view: View, term_type: type[T], conflicts: Callable[[T], bool]) -> Mask:
-    """Return the rows on which a placed Pod or the owner of a hold has a term for which `conflicts` is true.
+def nodes_with_conflict(view: View, effect_type: type[T], conflicts: Callable[[T], bool]) -> Mask:
+    """Return the rows on which a placed Pod or the owner of a hold has an effect for which `conflicts` is true.
 
-    Only the entries of `Item.terms` of the type `term_type` are checked, such as host ports or inline disks.
+    Only the entries of `Item.effects` of the type `effect_type` are checked, such as host ports or inline disks.
     """
     taken = np.zeros(len(view.columns), np.bool_)
-    for _, counts in view.terms(term_type, conflicts):
+    for _, counts in view.effects(effect_type, conflicts):
         taken |= counts > 0
     for row, other in view.holds:  # the waiting Pods for which a Node is kept
-        taken[row] |= any(isinstance(term, term_type) and conflicts(term) for term in other.terms)
+        taken[row] |= any(isinstance(effect, effect_type) and conflicts(effect) for effect in other.effects)
     return taken
 
 

@@ -35,11 +35,11 @@ _Entry = tuple[CsiVolume, bool]
 """A CSI volume, and whether it is in-tree."""
 
 
-def csi_volumes_of(view: View, terms: Iterable[Hashable]) -> dict[CsiVolume, bool]:
-    """Return the CSI volumes of the claims and inline disks among Pods' `terms`, each with whether it is in-tree."""
+def csi_volumes_of(view: View, effects: Iterable[Hashable]) -> dict[CsiVolume, bool]:
+    """Return the CSI volumes of the claims and inline disks among Pods' `effects`, each with whether it is in-tree."""
     is_in_tree_by_csi_volume = {}
-    for position, term in enumerate(terms):
-        entry = _csi_volume_of_term(view, term, position)
+    for position, effect in enumerate(effects):
+        entry = _csi_volume_of_effect(view, effect, position)
         if entry is not None:
             csi_volume, is_in_tree = entry
             is_in_tree_by_csi_volume[csi_volume] = is_in_tree
@@ -68,16 +68,16 @@ def attached_csi_volumes(view: View, node: str) -> Iterator[CsiVolume]:
             yield CsiVolume(attachment.driver, volume.handle)
 
 
-def _csi_volume_of_term(view: View, term: Hashable, position: int) -> _Entry | None:
-    if isinstance(term, NewClaim):
-        # This claim would be created for a simulated Pod. Two copies of a Pod have equal terms but need two volumes, so
-        # the made-up handle includes the term's position.
-        return _csi_volume_of_future_volume(view, new_claim(view, term), handle=f"new {position}")
-    if isinstance(term, InlineDisk):
-        return _csi_volume_of_inline_disk(term)
-    if isinstance(term, ClaimUse):
-        return _csi_volume_of_claim(view, term)
-    return None  # the term is no volume, but for example a host port
+def _csi_volume_of_effect(view: View, effect: Hashable, position: int) -> _Entry | None:
+    if isinstance(effect, NewClaim):
+        # This claim would be created for a simulated Pod. Two copies of a Pod have equal effects but need two volumes,
+        # so the made-up handle includes the effect's position.
+        return _csi_volume_of_future_volume(view, new_claim(view, effect), handle=f"new {position}")
+    if isinstance(effect, InlineDisk):
+        return _csi_volume_of_inline_disk(effect)
+    if isinstance(effect, ClaimUse):
+        return _csi_volume_of_claim(view, effect)
+    return None  # the effect is no volume, but for example a host port
 
 
 def _csi_volume_of_inline_disk(disk: InlineDisk) -> _Entry | None:

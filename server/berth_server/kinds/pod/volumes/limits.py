@@ -1,13 +1,13 @@
 """Finds the Nodes that lack a Pod's CSI driver, or on which the Pod's volumes would exceed a driver's attach limit.
 
 The rules are those of kube-scheduler's NodeVolumeLimits. Each distinct volume on a Node counts once for its driver. The
-argument `wanted` maps each of the Pod's volumes to whether the volume is in-tree. A Pod's *terms* (`Item.terms`)
+argument `wanted` maps each of the Pod's volumes to whether the volume is in-tree. A Pod's effects (`Item.effects`)
 include its claims and inline disks, from which `csi_volumes_of` finds its CSI volumes.
 
 Counting the volumes of every Node for every Pod would be slow. So the limit is checked in two steps:
 
 1. All Nodes get an upper bound: the count that `VolumeCounts` has cached, plus the Pod's volumes, plus one for each
-   term that a trial or a hold adds. A Node whose bound is within the limit can take the Pod.
+   effect that a trial or a hold adds. A Node whose bound is within the limit can take the Pod.
 2. Any other Node is counted exactly if its bound may be too high, and else rejected. For example, a Node has 25 of 25
    volumes, so its bound is 26. But if a Pod there already uses the wanted volume, the exact count is 25.
 """
@@ -28,14 +28,14 @@ from berth_server.kinds.pod.volumes.facts import (
 )
 from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.sites import cached
-from berth_server.kinds.pod.volumes.volume_counts import VOLUME_TERMS, VolumeCounts
+from berth_server.kinds.pod.volumes.volume_counts import VOLUME_EFFECTS, VolumeCounts
 from berth_server.objects.item import Item
 from berth_server.state.holds import HeldRow
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
 _NO_LIMIT: Final = 2**62
-_TermsByNode = Mapping[str, Sequence[Hashable]]
+_EffectsByNode = Mapping[str, Sequence[Hashable]]
 
 
 def missing_drivers(view: View, wanted: dict[CsiVolume, bool]) -> dict[str, Mask]:
@@ -75,56 +75,56 @@ class _AttachLimitCheck:
         self._wanted = wanted
         self._limits_by_driver = limits_by_driver
         self._cached_counts = view.index(VolumeCounts)
-        self._placed_terms = view.placed_terms()
+        self._placed_effects = view.placed_effects()
         self._holds = view.holds
         self._unused_volumes_are_detached = view.departed is not None
         """A what-if about a later time, when some Pods have departed, assumes that unused volumes are gone by then."""
 
     def rows_over_limit(self, wanted_counts: Mapping[str, int]) -> Mask:
         """Return the rows that cannot take the Pod. `wanted_counts` has the number of its volumes for each driver."""
-        added_terms = self._count_added_terms()
+        added_effects = self._count_added_effects()
         self._cached_counts.refresh(self._view)
 
         # 1. The upper bound.
-        is_over_limit = self._rows_with_bound_over_limit(wanted_counts, added_terms)
+        is_over_limit = self._rows_with_bound_over_limit(wanted_counts, added_effects)
         if not is_over_limit.any():
             return is_over_limit
 
         # 2. The exact count.
-        removed_terms = _terms_of_removed_pods(self._view)
-        held_terms = _terms_of_held_pods(self._holds)
-        may_be_overestimated = self._rows_with_inexact_bound(added_terms, removed_terms)
+        removed_effects = _effects_of_removed_pods(self._view)
+        held_effects = _effects_of_held_pods(self._holds)
+        may_be_overestimated = self._rows_with_inexact_bound(added_effects, removed_effects)
         rows_to_count = np.flatnonzero(is_over_limit & may_be_overestimated).tolist()
-        for row, placed_terms in self._placed_terms.on(rows_to_count).items():
-            terms = (*placed_terms, *held_terms.get(row, ()))
-            is_over_limit[row] = self._is_over_limit_exactly(row, terms, removed_terms)
+        for row, placed_effects in self._placed_effects.on(rows_to_count).items():
+            effects = (*placed_effects, *held_effects.get(row, ()))
+            is_over_limit[row] = self._is_over_limit_exactly(row, effects, removed_effects)
         return is_over_limit
 
-    def _count_added_terms(self) -> Int64s:
-        """Count for each row the terms that the cached counts lack: those that a trial adds, and those of holds."""
-        added_terms = self._placed_terms.added_by_row(VOLUME_TERMS)
+    def _count_added_effects(self) -> Int64s:
+        """Count for each row the effects that the cached counts lack: those that a trial adds, and those of holds."""
+        added_effects = self._placed_effects.added_by_row(VOLUME_EFFECTS)
         for row, held_pod in self._holds:
-            added_terms[row] += len(held_pod.terms)
-        return added_terms
+            added_effects[row] += len(held_pod.effects)
+        return added_effects
 
-    def _rows_with_bound_over_limit(self, wanted_counts: Mapping[str, int], added_terms: Int64s) -> Mask:
-        """Assume the worst: each added term is another volume of each driver, and no volume is shared or released."""
+    def _rows_with_bound_over_limit(self, wanted_counts: Mapping[str, int], added_effects: Int64s) -> Mask:
+        """Assume the worst: each added effect is another volume of each driver, and no volume is shared or released."""
         is_over_limit = np.zeros(len(self._view.columns), np.bool_)
         for driver, wanted_count in wanted_counts.items():
-            upper_bound = self._cached_counts.count_by_row(driver) + added_terms + wanted_count
+            upper_bound = self._cached_counts.count_by_row(driver) + added_effects + wanted_count
             is_over_limit |= upper_bound > self._limits_by_driver[driver]
         return is_over_limit
 
-    def _rows_with_inexact_bound(self, added_terms: Int64s, removed_terms: _TermsByNode) -> Mask:
+    def _rows_with_inexact_bound(self, added_effects: Int64s, removed_effects: _EffectsByNode) -> Mask:
         """Return the rows on which the bound may be too high.
 
         These are the rows where a trial or a hold adds Pods or takes some away, where a Pod already uses a wanted
         volume, or where the what-if detaches an unused volume.
         """
-        left_out_terms = self._placed_terms.left_out_by_row(VOLUME_TERMS)
-        is_inexact: Mask = (added_terms > 0) | (left_out_terms > 0)
+        left_out_effects = self._placed_effects.left_out_by_row(VOLUME_EFFECTS)
+        is_inexact: Mask = (added_effects > 0) | (left_out_effects > 0)
 
-        nodes = [*removed_terms, *self._cached_counts.nodes_using(self._wanted)]
+        nodes = [*removed_effects, *self._cached_counts.nodes_using(self._wanted)]
         if self._unused_volumes_are_detached:
             nodes += self._cached_counts.nodes_with_unused_volume()
         row_of_name = self._view.columns.row_of_name
@@ -132,11 +132,11 @@ class _AttachLimitCheck:
         is_inexact[rows] = True
         return is_inexact
 
-    def _is_over_limit_exactly(self, row: int, terms: Sequence[Hashable], removed_terms: _TermsByNode) -> bool:
-        """Count the volumes of one row. `terms` are those of the Pods that are on the row or have a hold there."""
+    def _is_over_limit_exactly(self, row: int, effects: Sequence[Hashable], removed_effects: _EffectsByNode) -> bool:
+        """Count the volumes of one row. `effects` are those of the Pods that are on the row or have a hold there."""
         node = self._view.columns.names[row]
-        used_csi_volumes = csi_volumes_of(self._view, terms)
-        volume_counts = self._csi_volumes_still_attached(node, removed_terms).union(used_csi_volumes)
+        used_csi_volumes = csi_volumes_of(self._view, effects)
+        volume_counts = self._csi_volumes_still_attached(node, removed_effects).union(used_csi_volumes)
         new_csi_volumes = [csi_volume for csi_volume in self._wanted if csi_volume not in used_csi_volumes]
 
         # As in kube-scheduler, a new volume counts even if a VolumeAttachment for it is counted already.
@@ -146,30 +146,30 @@ class _AttachLimitCheck:
             for csi_volume in new_csi_volumes
         )
 
-    def _csi_volumes_still_attached(self, node: str, removed_terms: _TermsByNode) -> set[CsiVolume]:
+    def _csi_volumes_still_attached(self, node: str, removed_effects: _EffectsByNode) -> set[CsiVolume]:
         """Return the Node's attached volumes that count even if no Pod in the view uses them."""
         if self._unused_volumes_are_detached:
             return set()
         attached = set(attached_csi_volumes(self._view, node))
-        csi_volumes_of_removed_pods = csi_volumes_of(self._view, removed_terms.get(node, ()))
+        csi_volumes_of_removed_pods = csi_volumes_of(self._view, removed_effects.get(node, ()))
         return attached.difference(csi_volumes_of_removed_pods)
 
 
-def _terms_of_removed_pods(view: View) -> _TermsByNode:
-    """Return the terms of the Pods that a what-if removes, by the name of their Node."""
-    terms_by_node: dict[str, list[Hashable]] = {}
+def _effects_of_removed_pods(view: View) -> _EffectsByNode:
+    """Return the effects of the Pods that a what-if removes, by the name of their Node."""
+    effects_by_node: dict[str, list[Hashable]] = {}
     for removed in view.removed.values():
         if isinstance(removed, Item):
-            terms_by_node.setdefault(removed.assigned_name, []).extend(removed.terms)
-    return terms_by_node
+            effects_by_node.setdefault(removed.assigned_name, []).extend(removed.effects)
+    return effects_by_node
 
 
-def _terms_of_held_pods(holds: Sequence[HeldRow]) -> dict[int, list[Hashable]]:
-    """Return the terms of the waiting Pods for which a place is held, by row."""
-    terms_by_row: dict[int, list[Hashable]] = {}
+def _effects_of_held_pods(holds: Sequence[HeldRow]) -> dict[int, list[Hashable]]:
+    """Return the effects of the waiting Pods for which a place is held, by row."""
+    effects_by_row: dict[int, list[Hashable]] = {}
     for row, held_pod in holds:
-        terms_by_row.setdefault(row, []).extend(held_pod.terms)
-    return terms_by_row
+        effects_by_row.setdefault(row, []).extend(held_pod.effects)
+    return effects_by_row
 
 
 def by_csi_node(view: View, read_value: Callable[[NodeDrivers, str], int], name: str, *, default: int) -> Int64s:

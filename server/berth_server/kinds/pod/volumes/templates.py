@@ -50,16 +50,16 @@ def new_claim(view: View, new: NewClaim) -> ClaimFacts:
 
 
 def with_new_claims(copy: Item) -> Item:
-    """Return the copy of a Pod, with new claims in place of the original's ephemeral claims in its `terms`.
+    """Return the copy of a Pod, with new claims in place of the original's ephemeral claims in its `effects`.
 
     Once the copy is placed, its volumes then count against the Node's attach limit apart from the original's.
     """
     ephemeral_claims = needs_of(copy).ephemeral
-    terms = list(copy.terms)
-    for position, term in enumerate(copy.terms):
-        if isinstance(term, ClaimUse) and term in ephemeral_claims:
-            terms[position] = NewClaim(like=term)
-    return replace(copy, terms=tuple(terms))
+    effects = list(copy.effects)
+    for position, effect in enumerate(copy.effects):
+        if isinstance(effect, ClaimUse) and effect in ephemeral_claims:
+            effects[position] = NewClaim(like=effect)
+    return replace(copy, effects=tuple(effects))
 
 
 def _pod_exists(item: Item) -> bool:

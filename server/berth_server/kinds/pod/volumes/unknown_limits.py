@@ -50,4 +50,4 @@ def limit_caveats(item: Item, view: View) -> Iterator[str]:
 
 
 def _has_csi_volumes(item: Item, view: View) -> bool:
-    return bool(csi_volumes_of(view, needs_of(item).terms))
+    return bool(csi_volumes_of(view, needs_of(item).effects))

@@ -27,8 +27,8 @@ from berth_server.objects.related import Related
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
-VOLUME_TERMS: Final = (ClaimUse, NewClaim, InlineDisk)
-"""The types of the entries of `Item.terms` that stand for a volume."""
+VOLUME_EFFECTS: Final = (ClaimUse, NewClaim, InlineDisk)
+"""The types of the entries of `Item.effects` that stand for a volume."""
 _HAS_UNUSED_VOLUME: Final = "unused"
 """The lookup key of the Nodes that have an attached volume which none of their Pods uses."""
 
@@ -36,7 +36,7 @@ _HAS_UNUSED_VOLUME: Final = "unused"
 class _NodeCount(NamedTuple):
     """The volumes of one Node."""
 
-    terms: list[Hashable]
+    effects: list[Hashable]
     """The claims and inline disks of the Node's Pods, from which the count was made."""
     by_driver: Counter[str]
     lookup_keys: tuple[Hashable, ...]
@@ -192,34 +192,34 @@ class VolumeCounts:
 
     def _current_count(self, view: View, node: str, row: int) -> _NodeCount:
         """Return the Node's cached count if its Pods still have the same volumes. Otherwise count them again."""
-        all_terms = view.placed_terms().in_state(row)
-        volume_terms: list[Hashable] = [term for term in all_terms if isinstance(term, VOLUME_TERMS)]
+        all_effects = view.placed_effects().in_state(row)
+        volume_effects: list[Hashable] = [effect for effect in all_effects if isinstance(effect, VOLUME_EFFECTS)]
         cached_count = self._counts.by_node.get(node)
-        if cached_count is not None and cached_count.terms == volume_terms:
+        if cached_count is not None and cached_count.effects == volume_effects:
             return cached_count
 
         self._forget_counts([node])
-        count = _count_volumes(view, node, volume_terms)
+        count = _count_volumes(view, node, volume_effects)
         self._counts.add(node, count)
         return count
 
 
-def _count_volumes(view: View, node: str, terms: list[Hashable]) -> _NodeCount:
-    used_csi_volumes = csi_volumes_of(view, terms).keys()
+def _count_volumes(view: View, node: str, effects: list[Hashable]) -> _NodeCount:
+    used_csi_volumes = csi_volumes_of(view, effects).keys()
     taken_csi_volumes = used_csi_volumes | set(attached_csi_volumes(view, node))
     by_driver = Counter(csi_volume.driver for csi_volume in taken_csi_volumes)
 
-    lookup_keys: list[Hashable] = [*used_csi_volumes, *set(_dependencies(view, node, terms))]
+    lookup_keys: list[Hashable] = [*used_csi_volumes, *set(_dependencies(view, node, effects))]
     if len(taken_csi_volumes) > len(used_csi_volumes):
         lookup_keys.append(_HAS_UNUSED_VOLUME)
-    return _NodeCount(terms, by_driver, tuple(lookup_keys))
+    return _NodeCount(effects, by_driver, tuple(lookup_keys))
 
 
-def _dependencies(view: View, node: str, terms: Iterable[Hashable]) -> Iterator[tuple[str, str, str]]:
+def _dependencies(view: View, node: str, effects: Iterable[Hashable]) -> Iterator[tuple[str, str, str]]:
     """Yield the kind, namespace and name of each claim and volume that a Node's count depends on, existing or not."""
-    for term in terms:
+    for effect in effects:
         # The new claim of a simulated Pod may be modelled on an existing claim, `like`.
-        use = term.like if isinstance(term, NewClaim) else term
+        use = effect.like if isinstance(effect, NewClaim) else effect
         if not isinstance(use, ClaimUse):
             continue
         yield CLAIM, use.namespace, use.name

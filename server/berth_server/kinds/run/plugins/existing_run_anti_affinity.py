@@ -36,10 +36,10 @@ class ExistingRunAntiAffinity(Alike):
     def prepare(self, item: Item, view: View) -> Rows | None:
         """Find the rows with a Run whose anti-affinity selects this Run. Return None if there are none."""
         # A placed Run "bears" its required anti-affinity terms, each of which is a selector.
-        has_placed_anti_affinity = view.bears
+        has_placed_anti_affinity = view.has_effects
         if not has_placed_anti_affinity:
             return None
-        repelling_rows = view.bearing(lambda selector: selector.matches(item.labels)).rows
+        repelling_rows = view.with_effect(lambda selector: selector.matches(item.labels)).rows
         return repelling_rows if len(repelling_rows) else None
 
     @override

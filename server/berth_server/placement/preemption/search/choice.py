@@ -289,8 +289,8 @@ async def _find_awaited(
 
     relevant = leaving
     if scenario.is_simple(placed):
-        # Only capacity can reject the members, so an item elsewhere matters only through terms of its own.
-        relevant = [item for item in leaving if item.terms or is_on_used_candidate(item.uid)]
+        # Only capacity can reject the members, so an item elsewhere matters only through effects of its own.
+        relevant = [item for item in leaving if item.effects or is_on_used_candidate(item.uid)]
     item_by_uid = {item.uid: item for item in relevant}
     # Try to do without the items on other candidates first. The plan awaits those that cannot be put back.
     elsewhere_first = sorted(item_by_uid, key=is_on_used_candidate)

@@ -218,4 +218,4 @@ def _may_reach_other_rows(unit: Unit) -> bool:
 
 def _has_terms(unit: Unit) -> bool:
     """Whether an item of the unit has an affinity term, a host port or a claim."""
-    return any(item.terms for item in unit.items)
+    return any(item.effects for item in unit.items)

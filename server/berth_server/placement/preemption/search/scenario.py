@@ -91,7 +91,7 @@ class Scenario:
         """Whether only capacity can reject these members, as the trial is now."""
         member_by_template = {member.item.template: member.item for member in placed}
         for item in member_by_template.values():
-            if item.terms:
+            if item.effects:
                 return False  # it has an affinity, a host port or a claim
             if not self.context.cycle(item).cycle_state.row_local:
                 return False  # a filter's result on one candidate depends on other candidates

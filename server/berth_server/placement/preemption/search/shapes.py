@@ -70,7 +70,7 @@ async def shapes_of(context: PlacementContext, members: Sequence[Item], columns:
 
 def _filter_input(cycle: Cycle, item: Item) -> Hashable:
     """Return all that the active filters read from an item. It can be equal for items of different templates."""
-    parts: list[Hashable] = [cycle.profile.name, item.requests, item.terms]
+    parts: list[Hashable] = [cycle.profile.name, item.requests, item.effects]
     for plugin, _, _ in cycle.cycle_state.filters:
         class_key = guarded(plugin.NAME, plugin.class_key, item)
         parts.append((plugin.NAME, class_key))
@@ -81,8 +81,8 @@ def _compute_shape(cycle: Cycle, *, has_siblings: bool) -> MemberShape:
     verdicts = cycle.verdicts()
     possible = _rows_with_curable_rejections(cycle.profile, verdicts, has_siblings=has_siblings)
     capacity_codes = _codes_of_row_local_filters(cycle.profile)
-    # `terms` are affinities, host ports and claims, through which items affect each other besides their requests.
-    simple = cycle.cycle_state.row_local and not cycle.item.terms
+    # `effects` are affinities, host ports and claims, through which items affect each other besides their requests.
+    simple = cycle.cycle_state.row_local and not cycle.item.effects
     if simple and _requests_unknown_resource(cycle):
         possible[:] = False
     wide_filters = frozenset(plugin.NAME for plugin, _, _ in cycle.cycle_state.filters if not plugin.ROW_LOCAL)

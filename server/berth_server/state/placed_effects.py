@@ -1,8 +1,8 @@
-"""Lists the terms (`Item.terms`) of the placed items row by row, for filters that count them, such as attach limits.
+"""Lists the `Item.effects` of the placed items row by row, for filters that count them, such as attach limits.
 
-A row is the index of one candidate in a pool. Each claim of a placed Pod is a term, so the terms on a row show which
-volumes that Node has attached. `View.terms` builds one array for each distinct term, which is too slow if every item
-has terms of its own, as the Pods of a StatefulSet do.
+A row is the index of one candidate in a pool. Each claim of a placed Pod is an effect, so the effects on a row show
+which volumes that Node has attached. `View.effects` builds one array for each distinct effect, which is too slow if
+every item has effects of its own, as the Pods of a StatefulSet do.
 """
 
 from collections import Counter
@@ -16,12 +16,12 @@ from berth_server.state.pool import Int64s, Pool
 from berth_server.state.row_counts import OfTypes, row_counts
 from berth_server.state.targets import Target, Targets
 
-_TermChange = tuple[str, Hashable, int]
-"""A candidate's UID, a term, and the amount by which the count of that term changes there."""
+_EffectChange = tuple[str, Hashable, int]
+"""A candidate's UID, an effect, and the amount by which the count of that effect changes there."""
 
 
-class PlacedTerms(Frozen):
-    """The terms on the candidates of one view. It is valid for as long as that view."""
+class PlacedEffects(Frozen):
+    """The effects on the candidates of one view. It is valid for as long as that view."""
 
     pool: Pool
     occupancy: Occupancy
@@ -30,24 +30,24 @@ class PlacedTerms(Frozen):
     removed: Mapping[Scope, Targets]
     """The items that the trial has removed, by kind and namespace."""
     own: Sequence[Mapping[str, Target]]
-    """The item that is being placed, whose own terms must not count: candidate UID -> its labels and terms there.
+    """The item that is being placed, whose own effects must not count: candidate UID -> its labels and effects there.
 
     The first mapping has its entries in the state. In a trial, a second mapping has its entry in `added`.
     """
 
     def in_state(self, row: int) -> Iterator[Hashable]:
-        """Yield the terms that the state has on a row, the item's own included. A trial does not change them."""
+        """Yield the effects that the state has on a row, the item's own included. A trial does not change them."""
         candidate_uid = self.pool.columns().uids[row]
         for item_uid in self.occupancy.ledger.items_on(candidate_uid):
             presence = self.occupancy.where(item_uid)[candidate_uid]
-            yield from presence.target.terms
+            yield from presence.target.effects
 
     def added_by_row(self, types: tuple[type, ...]) -> Int64s:
-        """Count the terms of these types that a trial adds to each row."""
+        """Count the effects of these types that a trial adds to each row."""
         return self._count_by_row(self.added, OfTypes(types), cache_name="added")
 
     def left_out_by_row(self, types: tuple[type, ...]) -> Int64s:
-        """Count the terms of these types that a trial removes from each row, or that are the item's own."""
+        """Count the effects of these types that a trial removes from each row, or that are the item's own."""
         query = OfTypes(types)
         row_of_uid = self.pool.columns().row_of_uid
         counts = self._count_by_row(self.removed, query, cache_name="removed")
@@ -57,25 +57,25 @@ class PlacedTerms(Frozen):
         return counts
 
     def on(self, rows: Sequence[int]) -> dict[int, list[Hashable]]:
-        """Return the terms of the other items on these rows. A term occurs once for each item that has it."""
+        """Return the effects of the other items on these rows. An effect occurs once for each item that has it."""
         if not rows:
             return {}
         uids = self.pool.columns().uids
-        terms_by_candidate = {uids[row]: Counter(self.in_state(row)) for row in rows}
-        for candidate_uid, term, change in self._differences_from_state():
-            if candidate_uid in terms_by_candidate:
-                terms_by_candidate[candidate_uid][term] += change
-        return {row: list(terms_by_candidate[uids[row]].elements()) for row in rows}
+        effects_by_candidate = {uids[row]: Counter(self.in_state(row)) for row in rows}
+        for candidate_uid, effect, change in self._differences_from_state():
+            if candidate_uid in effects_by_candidate:
+                effects_by_candidate[candidate_uid][effect] += change
+        return {row: list(effects_by_candidate[uids[row]].elements()) for row in rows}
 
-    def _differences_from_state(self) -> Iterator[_TermChange]:
-        yield from _term_changes(self.added, sign=1)
-        yield from _term_changes(self.removed, sign=-1)
+    def _differences_from_state(self) -> Iterator[_EffectChange]:
+        yield from _effect_changes(self.added, sign=1)
+        yield from _effect_changes(self.removed, sign=-1)
         for candidate_uid, target in self._own_targets():
-            for term in target.terms:
-                yield candidate_uid, term, -1
+            for effect in target.effects:
+                yield candidate_uid, effect, -1
 
     def _own_targets(self) -> Iterator[tuple[str, Target]]:
-        """Yield each candidate UID on which the item itself is counted, with the item's labels and terms there."""
+        """Yield each candidate UID on which the item itself is counted, with the item's labels and effects there."""
         for by_candidate in self.own:
             yield from by_candidate.items()
 
@@ -87,9 +87,9 @@ class PlacedTerms(Frozen):
         return row_counts(self.pool, sources, query, cache_name).copy()
 
 
-def _term_changes(layer: Mapping[Scope, Targets], sign: int) -> Iterator[_TermChange]:
-    """Yield the terms of the items that a trial has placed (`sign` 1) or removed (`sign` -1)."""
+def _effect_changes(layer: Mapping[Scope, Targets], sign: int) -> Iterator[_EffectChange]:
+    """Yield the effects of the items that a trial has placed (`sign` 1) or removed (`sign` -1)."""
     for targets in layer.values():
-        for term in targets.terms():
-            for candidate_uid, count in targets.having(term).items():
-                yield candidate_uid, term, sign * count
+        for effect in targets.effects():
+            for candidate_uid, count in targets.having(effect).items():
+                yield candidate_uid, effect, sign * count

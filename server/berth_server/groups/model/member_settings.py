@@ -1,8 +1,8 @@
-"""Reads the *terms* of a declared gang from its members: the minimum, the topology key and the disruption mode.
+"""Reads the settings of a declared gang from its members: the minimum, the topology key and the disruption mode.
 
 The members state these in annotations, and they need not agree. During a rollout, for example, the old Pods have
-`min-count: "4"` and the new Pods have `min-count: "2"`. The newest terms apply. A *refusal* is a message that says why
-Berth cannot honour the terms, and names the fix.
+`min-count: "4"` and the new Pods have `min-count: "2"`. The newest settings apply. A *refusal* is a message that says
+why Berth cannot honour the settings, and names the fix.
 """
 
 from collections import defaultdict
@@ -24,9 +24,9 @@ JOB_NOT_SEEN: Final = f"{MIN_COUNT} is all, but Berth has not seen the Job of it
 
 
 def with_current_templates(related: RelatedObjects, namespace: str, members: list[Membership]) -> list[Membership]:
-    """Return the members, with the Pods of each Deployment or StatefulSet given the terms of its current template.
+    """Return the members, with the Pods of each Deployment or StatefulSet given the settings of its current template.
 
-    The newest Pod need not have the current terms, because an old ReplicaSet creates Pods too when its Deployment
+    The newest Pod need not have the current settings, because an old ReplicaSet creates Pods too when its Deployment
     grows.
     """
     result: list[Membership] = []
@@ -41,36 +41,36 @@ def with_current_templates(related: RelatedObjects, namespace: str, members: lis
 
     for pods in pods_by_workload.values():
         newest_pod = max(pods, key=lambda pod: _newness_of_template(related, namespace, pod))
-        terms = _template_terms(related, namespace, newest_pod)
-        result += [pod._replace(declaration=terms) for pod in pods]
+        settings = _template_settings(related, namespace, newest_pod)
+        result += [pod._replace(declaration=settings) for pod in pods]
     return result
 
 
 def _newness_of_template(related: RelatedObjects, namespace: str, pod: Membership) -> tuple[object, ...]:
     """Return a sort key that is largest for the Pod with the newest template.
 
-    A Deployment numbers the templates of its ReplicaSets. That number is the `revision` of the terms.
+    A Deployment numbers the templates of its ReplicaSets. That number is the `revision` of the settings.
     """
     # A controller that the watch has not shown yet is newer than every controller that the watch has shown.
     is_unseen = pod.owner.stored(related, namespace) is None
-    terms = _template_terms(related, namespace, pod)
-    tie_breaker = (terms.minimum, repr(terms))  # so that the result does not depend on the order of the Pods
-    return is_unseen, terms.revision, pod.arrival, tie_breaker
+    settings = _template_settings(related, namespace, pod)
+    tie_breaker = (settings.minimum, repr(settings))  # so that the result does not depend on the order of the Pods
+    return is_unseen, settings.revision, pod.arrival, tie_breaker
 
 
-def _template_terms(related: RelatedObjects, namespace: str, pod: Membership) -> Declaration:
-    """Return the terms of the controller's template, or the Pod's own if that is unknown or names another gang."""
-    own_terms = pod.declaration
+def _template_settings(related: RelatedObjects, namespace: str, pod: Membership) -> Declaration:
+    """Return the settings of the controller's template, or the Pod's own if that is unknown or names another gang."""
+    own_settings = pod.declaration
     controller = pod.owner.stored(related, namespace)
-    template_terms = None if controller is None else controller.gang
-    if template_terms is None or template_terms.name != own_terms.name:
-        return own_terms
-    return replace(template_terms, accepts_split=own_terms.accepts_split, hint=own_terms.hint)
+    template_settings = None if controller is None else controller.gang
+    if template_settings is None or template_settings.name != own_settings.name:
+        return own_settings
+    return replace(template_settings, accepts_split=own_settings.accepts_split, hint=own_settings.hint)
 
 
-def newest_terms(members: Collection[Membership]) -> Declaration:
+def newest_settings(members: Collection[Membership]) -> Declaration:
     """Take each annotation from the newest member that has it, so that a changed template applies to the gang."""
-    terms = {}
+    settings = {}
     for field in _ANNOTATIONS:
         arrivals_and_values = []
         for member in members:
@@ -79,8 +79,8 @@ def newest_terms(members: Collection[Membership]) -> Declaration:
                 arrivals_and_values.append((member.arrival, value))
         if arrivals_and_values:
             _arrival, newest_value = max(arrivals_and_values)
-            terms[field] = newest_value
-    return Declaration(**terms)
+            settings[field] = newest_value
+    return Declaration(**settings)
 
 
 def resolve_min_count_all(related: RelatedObjects, run: GangRun, members: Collection[Membership]) -> Declaration:
