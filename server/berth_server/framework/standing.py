@@ -1,8 +1,8 @@
 """The filter that keeps the capacity of standing reservations from other items. Pods and Runs both use it.
 
-For example, a Pod that needs 8 CPUs has waited long, and is the *owner* of a standing reservation on a Node with 5 free
-CPUs. A later Pod that needs 1 CPU is rejected there until 9 are free. `View.standings` has the reservations that count
-against an item; see `state.hold_table`.
+For example, a Pod that needs 8 CPUs has waited long, and is the recipient of a standing reservation on a Node with 5
+free CPUs. A later Pod that needs 1 CPU is rejected there until 9 are free. `View.standings` has the reservations that
+count against an item; see `state.hold_table`.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -72,7 +72,7 @@ class StandingReservations(Alike):
         """Return the fields that decide which reservations apply to an item.
 
         The maximum run time decides on backfill. `passes_kept_capacity` exempts an item, such as a DaemonSet's Pod.
-        Being an owner is not among the fields, because an owner's results are never cached.
+        Being a recipient is not among the fields, because a recipient's results are never cached.
         """
         return item.requests, item.priority, item.max_run_time, item.passes_kept_capacity, item.namespace, item.group
 
@@ -84,9 +84,9 @@ class StandingReservations(Alike):
         """
         if not view.pool.has_had_blocking_standing:
             return None
-        # A reservation does not block its own owner, so each owner must be in a class of its own.
-        owner_uid = item.uid if view.is_owner else False
-        return item.priority, item.max_run_time, item.passes_kept_capacity, owner_uid
+        # A reservation does not block its own recipient, so each recipient must be in a class of its own.
+        recipient_uid = item.uid if view.is_recipient else False
+        return item.priority, item.max_run_time, item.passes_kept_capacity, recipient_uid
 
     @override
     def filter(self, prepared: _Kept, view: View, rows: Rows | slice) -> Codes:
@@ -115,12 +115,12 @@ class StandingReservations(Alike):
 
     @override
     def detail(self, prepared: _Kept, view: View, row: int, code: int) -> str:
-        """Name the owner, unless it is in another namespace, and the run time with which an item may go first."""
+        """Name the recipient, unless it is in another namespace, and the run time with which an item may go first."""
         candidate_uid = view.columns.uids[row]
         standings_on_row = [standing for standing in prepared.standings if candidate_uid in standing.kept]
         first_in_line = min(standings_on_row, key=lambda standing: standing.order)
-        owner = first_in_line.title_for(prepared.item.namespace)
-        message = f"reserved for {owner}, which has waited long"
+        recipient = first_in_line.title_for(prepared.item.namespace)
+        message = f"reserved for {recipient}, which has waited long"
 
         backfill_seconds = int(min(standing.window for standing in standings_on_row))
         if backfill_seconds:

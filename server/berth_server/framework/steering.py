@@ -136,13 +136,13 @@ class Steering:
         return blocked_cycle
 
     def detail(self, row: int) -> str:
-        """Say who wants a row, or return "" if it has no cost. An owner in another namespace is not named."""
+        """Say who wants a row, or return "" if it has no cost. A recipient in another namespace is not named."""
         if not self.concerns(row) or not self.costs()[row]:
             return ""
         candidate_uid = self._cycle.view.columns.uids[row]
         standings_on_row = (standing for standing in self._wanted.standings if _plans_to_use(standing, candidate_uid))
-        owner = next(standings_on_row).title_for(self._cycle.item.namespace)
-        return f"{owner} waits for this capacity"
+        recipient = next(standings_on_row).title_for(self._cycle.item.namespace)
+        return f"{recipient} waits for this capacity"
 
 
 def _plans_to_use(standing: Standing, candidate_uid: str) -> bool:

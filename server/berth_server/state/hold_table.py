@@ -2,8 +2,8 @@
 
 `state.holds` explains the holds and their records. The table stores these records, and answers three questions:
 
-- Which standing reservations go before an item? Each keeps capacity on one or more candidates for its *owner*, an item
-  or a tree of groups. A *soft* one blocks no item, and only makes others use that capacity last.
+- Which standing reservations go before an item? Each keeps capacity on one or more candidates for its recipient, an
+  item or a tree of groups. A *soft* one blocks no item, and only makes others use that capacity last.
 - Which nominees count against an item? A nominee is a waiting item for which one candidate is held.
 - To which candidate is an item nominated? A record overrides the item's status, which lags behind Berth's writes.
 
@@ -63,9 +63,9 @@ class HoldTable:
         self._groups = groups
         self._items = items
         self._records: dict[tuple[str, str], Related] = {}
-        """All records, by (kind of the record, the owner's UID)."""
+        """All records, by (kind of the record, the recipient's UID)."""
         self.all_standings: tuple[Standing, ...] = ()
-        """All standing reservations, in the queue order of their owners. There are only a few."""
+        """All standing reservations, in the queue order of their recipients. There are only a few."""
         self.standings: tuple[Standing, ...] = ()
         """The standing reservations that block other items, that is, all but the soft ones."""
         self.waiting_gangs: dict[str, WaitingGang] = {}
@@ -78,7 +78,7 @@ class HoldTable:
     # --- records --------------------------------------------------------------------------------------------------
 
     def apply(self, record: Related, *, is_removed: bool = False) -> None:
-        """Add, replace or remove a record. If its owner is an item, the caller must then call `update_nominee`."""
+        """Add, replace or remove a record. If its recipient is an item, the caller must then call `update_nominee`."""
         if is_removed:
             del self._records[record.kind, record.uid]
         else:
@@ -115,8 +115,10 @@ class HoldTable:
         if not self._records:
             return []
         standing = self.standing_of(uid)
-        standing_owner = standing.uid if standing else uid  # for a member of a tree, the owner is the root group
-        keys = [(NOMINATION, uid), (RETRY_HOLD, uid), (STANDING, standing_owner)]
+        standing_recipient = (
+            standing.uid if standing else uid
+        )  # for a member of a tree, the recipient is the root group
+        keys = [(NOMINATION, uid), (RETRY_HOLD, uid), (STANDING, standing_recipient)]
         if uid in self._gang_of_member:
             keys.append((WAITING_GANG, self._gang_of_member[uid].standing.uid))
         return [self._records[key] for key in keys if key in self._records]
@@ -153,10 +155,10 @@ class HoldTable:
 
     # --- standing reservations ------------------------------------------------------------------------------------
 
-    def standing(self, owner: str) -> Standing | None:
+    def standing(self, recipient: str) -> Standing | None:
         """Return the standing reservation of the item or root group with this UID, soft or not."""
         for standing in self.all_standings:
-            if standing.uid == owner:
+            if standing.uid == recipient:
                 return standing
         return None
 
@@ -164,15 +166,15 @@ class HoldTable:
         """Return the standing reservation, soft or not, that has the item with this UID among its members."""
         return _find_by_member(self.all_standings, member)
 
-    def is_owner(self, member: str) -> bool:
+    def is_recipient(self, member: str) -> bool:
         """Whether a standing reservation blocks other items for the item with this UID."""
         return any(member in standing.members for standing in self.standings)
 
     def standings_against(self, item: Item) -> tuple[Standing, ...]:
         """Return the standing reservations whose capacity the item may not use.
 
-        A reservation does not count if the item's maximum run time ends before the owner is expected to start,
-        that is, within `Standing.window` (backfill).
+        A reservation does not count if the item's maximum run time ends before the recipient is expected to start, that
+        is, within `Standing.window` (backfill).
         """
         if item.passes_kept_capacity:  # such as the Pod of a DaemonSet, or one that Kueue has admitted
             return ()

@@ -4,18 +4,18 @@ For example, a Pod has evicted two victims from a Node, and one of them is still
 small Pod would take what the first victim has freed. A reservation is a hold too, but it counts as the placed item
 itself, so `state.reservations` keeps it.
 
-A hold covers all that its *owner*, the waiting item or tree, needs on one candidate, also while only a part of that is
-free: capacity, host ports, devices, volumes, attachments, and anti-affinity in the topology domain. It counts against
-items of equal and lower priority, and ends when its owner no longer waits.
+A hold covers all that its recipient, the waiting item or tree, needs on one candidate, also while only a part of that
+is free: capacity, host ports, devices, volumes, attachments, and anti-affinity in the topology domain. It counts
+against items of equal and lower priority, and ends when its recipient no longer waits.
 
     record                  cause                           also ends when
-    nomination              preemption, or a slow bind      the owner cannot fit there any more
+    nomination              preemption, or a slow bind      the recipient cannot fit there any more
     retry hold              a failed bind                   the time for the next retry has passed
-    standing reservation    a long wait                     the owner makes no progress
+    standing reservation    a long wait                     the recipient makes no progress
 
 A nomination is shown as the Pod's `nominatedNodeName`. Each record is a related object, so it is part of dumps, replays
 and simulations. `state.hold_table` indexes the records, and filters read them as `View.holds`. Scores ignore holds, and
-so does required affinity: the owner may never come.
+so does required affinity: the recipient may never come.
 
 A standing reservation also has a *soft* form, which no filter reads. It only changes the order of the feasible
 candidates: see `framework.steering`. So does a `WaitingGang`, which names no candidate at all.
@@ -38,7 +38,7 @@ RETRY_HOLD: Final = "RetryHold"
 STANDING: Final = "StandingReservation"
 WAITING_GANG: Final = "WaitingGang"
 HOLD_KINDS: Final = (NOMINATION, RETRY_HOLD, STANDING, WAITING_GANG)
-"""The kinds of the related objects. An owner can have one of each."""
+"""The kinds of the related objects. A recipient can have one of each."""
 _ABOVE_ALL: Final = 2**31
 """A priority above all real ones, which are 32-bit integers."""
 
@@ -74,7 +74,7 @@ class Hold(Frozen):
 class Standing(Frozen):
     """A standing reservation: the hold of an item or a tree that has waited long.
 
-    `uid`, `kind`, `namespace` and `name` are those of its owner: the item, or the root group of the tree.
+    `uid`, `kind`, `namespace` and `name` are those of its recipient: the item, or the root group of the tree.
     """
 
     uid: str
@@ -83,12 +83,12 @@ class Standing(Frozen):
     name: str
     priority: int
     order: tuple[int, int, str]
-    """The sort key of the owner in the queue (`QueueKey.order`). Smaller goes first."""
+    """The sort key of the recipient in the queue (`QueueKey.order`). Smaller goes first."""
     pools: tuple[PoolKey, ...]
     members: frozenset[str]
-    """The UIDs of the owner's pending items."""
+    """The UIDs of the recipient's pending items."""
     kept: Mapping[str, Requests]
-    """The capacity that the owner needs on each candidate, by the candidate's UID."""
+    """The capacity that the recipient needs on each candidate, by the candidate's UID."""
     created_at: int
     """In wall microseconds, as is `expected_start`."""
     expected_start: int | None = None
@@ -107,7 +107,7 @@ class Standing(Frozen):
 
     @property
     def title(self) -> str:
-        """The owner's name for messages: `PodGroup ml/train`."""
+        """The recipient's name for messages: `PodGroup ml/train`."""
         return f"{self.kind} {self.namespace}/{self.name}"
 
     @property
@@ -120,7 +120,7 @@ class Standing(Frozen):
         return self.is_soft or is_for_a_gang
 
     def title_for(self, namespace: str) -> str:
-        """Return the owner's name for a reader in that namespace, who must not learn the names of other tenants."""
+        """Return the recipient's name for a reader in that namespace, who must not learn the names of other tenants."""
         return self.title if namespace == self.namespace else f"a {self.kind} of another namespace"
 
     @property

@@ -66,7 +66,7 @@ class View:
             Filters read `holds`, which adds the members of standing reservations.
         nominated: The capacity held for the nominees, or None if there is none.
         standings: The standing reservations that block the item.
-        is_owner: Whether a standing reservation blocks other items for this one.
+        is_recipient: Whether a standing reservation blocks other items for this one.
         steers: Whether the item may have to use some candidates last. See `framework.steering`.
     """
 
@@ -80,7 +80,7 @@ class View:
         "_uid",
         "columns",
         "generation",
-        "is_owner",
+        "is_recipient",
         "nominated",
         "nominees",
         "pool",
@@ -126,7 +126,7 @@ class View:
         is_capacity_wanted = bool(holds.all_standings or holds.waiting_gangs)
         # An item that has its capacity already keeps it, so that a new standing reservation cannot fail a bind.
         self.standings = holds.standings_against(item) if has_hard_standings and not is_placed else ()
-        self.is_owner = has_hard_standings and holds.is_owner(item.uid)
+        self.is_recipient = has_hard_standings and holds.is_recipient(item.uid)
         self.steers = is_capacity_wanted and not is_placed
 
     def _leave_out_item(self, presences: Mapping[str, Presence]) -> None:
@@ -145,7 +145,7 @@ class View:
         They can if `used` is the pool's own, unmodified array, no nomination counts against the item, and the item owns
         no blocking standing reservation.
         """
-        return self.used is self.columns.used and self.nominated is None and not self.is_owner
+        return self.used is self.columns.used and self.nominated is None and not self.is_recipient
 
     # --- capacity and holds ---------------------------------------------------------------------------------------
 
@@ -164,8 +164,8 @@ class View:
 
     def kept(self) -> Int64s:
         """Return the capacity that `standings` keep from the item, as int64[R, N]. The pool caches it."""
-        owner_uids = [standing.uid for standing in self.standings]
-        key = " ".join(["kept", *owner_uids])
+        recipient_uids = [standing.uid for standing in self.standings]
+        key = " ".join(["kept", *recipient_uids])
         if key not in self.pool.derived:
             self.pool.derived[key] = sum_kept_capacity(self.columns, self.standings)
         kept: Int64s = self.pool.derived[key]

@@ -29,7 +29,7 @@ from berth_server.state.holds import HeldRow, Standing, WaitingGang
 from berth_server.state.pool import Columns, Int64s, Pool
 
 DELAYS: Final = 1
-"""The cost of taking capacity that an owner waits for, while other items still use a part of it."""
+"""The cost of taking capacity that a recipient waits for, while other items still use a part of it."""
 MAY_DISPLACE: Final = 2
 """The cost of taking a place on a new Node that lacks an extended resource. Its GPUs may come soon, or never."""
 DISPLACES: Final = 3
@@ -72,15 +72,15 @@ class Wanted(Mutable):
     rows: NDArray[np.intp]
     row_set: AbstractSet[int]
     kept: Int64s
-    """The sum of what the owners plan to use."""
+    """The sum of what the recipients plan to use."""
     gathered: Int64s
-    """The most that one owner could use right now. Two gangs may count the same free Node, so this is no sum."""
+    """The most that one recipient could use right now. Two gangs may count the same free Node, so this is no sum."""
     members_for_new: Mapping[Requests, Int64s]
     """How many members with these requests wait for a new Node like that of each row."""
     priority_for_new: Int64s
     """The highest priority among those members."""
     standings: tuple[Standing, ...]
-    """The owners, with all three sorts of places among their `assignments`."""
+    """The recipients, with all three sorts of places among their `assignments`."""
     has_effects: bool
     """Whether a member has effects, such as anti-affinity, which can affect an item that has none."""
     _last_limits: tuple[bytes, Limits] | None = None

@@ -1,7 +1,7 @@
 """Works out what a hold covers beyond the capacity of its own Node: topology domains, volumes and devices.
 
-A hold is a place that is kept for a waiting Pod, the hold's *owner*: see `state.holds`. For example, a preemptor has an
-anti-affinity by zone, and waits for its victims on a Node in zone a. If a matching Pod were bound anywhere in zone a
+A hold is a place that is kept for a waiting Pod, the hold's recipient: see `state.holds`. For example, a preemptor has
+an anti-affinity by zone, and waits for its victims on a Node in zone a. If a matching Pod were bound anywhere in zone a
 meanwhile, the victims would have been evicted for nothing. The filters use this file to prevent that.
 """
 
@@ -30,8 +30,8 @@ def held_domains(view: View, key: str, holds: Iterable[HeldRow]) -> Mask:
     size = len(view.columns)
     holds_of_ours = np.zeros(size, np.int64)
     held_by_others = np.zeros(size, np.bool_)
-    for row, owner in holds:
-        if routing_of(owner).is_ours:
+    for row, recipient in holds:
+        if routing_of(recipient).is_ours:
             holds_of_ours[row] = 1
         else:
             held_by_others[row] = True
@@ -45,24 +45,25 @@ def with_held_claims(
 ) -> Assumed:
     """Return the volumes or devices that `item` must treat as taken.
 
-    These are the assumptions of the Reserve plugin named `plugin`, and what the owners of the holds that count against
-    `item` would get. `choose(owner, row, assumed)` returns what one owner would get on its row, if `assumed` is taken.
+    These are the assumptions of the Reserve plugin named `plugin`, and what the recipients of the holds that count
+    against `item` would get. `choose(recipient, row, assumed)` returns what one recipient would get on its row, if
+    `assumed` is taken.
     """
     holds = view.holds
     assumed = view.assumed(plugin)
     if not holds:
         return assumed
-    # A reserved item has made its choice already, and the owners of holds must choose around it.
+    # A reserved item has made its choice already, and the recipients of holds must choose around it.
     if view.is_placed(item.uid):
         return assumed
 
     taken = dict(assumed)
-    for row, owner in holds:
-        if not routing_of(owner).is_ours:
+    for row, recipient in holds:
+        if not routing_of(recipient).is_ours:
             continue  # Berth chooses nothing for another scheduler's Pod
-        if _is_in_same_group(item, owner):
+        if _is_in_same_group(item, recipient):
             continue  # the members choose in turn, and a choice for a later one could take what an earlier one needs
-        for assumption in choose(owner, row, taken):
+        for assumption in choose(recipient, row, taken):
             taken.setdefault(assumption.claim, assumption)
     return taken
 

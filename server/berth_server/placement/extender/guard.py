@@ -90,7 +90,9 @@ class HoldGuard:
         The holds of the other scheduler's own items are left out, because it knows them.
         """
         reader = self._reader
-        holds = [(row, owner) for row, owner in view.holds if reader.kind(owner).eligibility.is_ours(owner)]
+        holds = [
+            (row, recipient) for row, recipient in view.holds if reader.kind(recipient).eligibility.is_ours(recipient)
+        ]
 
         row_of_uid = view.columns.row_of_uid
         for reservation in self._reservations:
@@ -117,7 +119,7 @@ class HoldGuard:
 
         No other resource is compared, because the other scheduler may be configured to ignore it.
         """
-        distinct_requests = {owner.requests for _row, owner in holds}
+        distinct_requests = {recipient.requests for _row, recipient in holds}
         held_resources: set[str] = set()
         for requests in distinct_requests:
             held_resources.update(resource for resource, _amount in requests)
@@ -136,7 +138,7 @@ class HoldGuard:
         if not len(rejected_rows):
             return rejected_rows
 
-        left_out = _uids_of_owners_and_victims(view, holds).union(gone)
+        left_out = _uids_of_recipients_and_victims(view, holds).union(gone)
         view_without_holds = self._trial_without(left_out).view(item)
         codes_without_holds = self._run_filters(filters, item, view_without_holds, rejected_rows)
         explained_rows: Rows = rejected_rows[codes_without_holds == FEASIBLE]
@@ -154,15 +156,15 @@ class HoldGuard:
 def _rows_with_hold(view: View, rows: Rows, holds: list[HeldRow]) -> Rows:
     """Return those of the `rows` on which something is held."""
     has_hold = np.zeros(len(view.columns), np.bool_)
-    has_hold[[row for row, _owner in holds]] = True
+    has_hold[[row for row, _recipient in holds]] = True
     held_rows: Rows = rows[has_hold[rows]]
     return held_rows
 
 
-def _uids_of_owners_and_victims(view: View, holds: list[HeldRow]) -> set[str]:
+def _uids_of_recipients_and_victims(view: View, holds: list[HeldRow]) -> set[str]:
     """Return the items that the holds are for, and the terminating items on the held rows."""
-    uids = {owner.uid for _row, owner in holds}
-    held_rows = {row for row, _owner in holds}
+    uids = {recipient.uid for _row, recipient in holds}
+    held_rows = {row for row, _recipient in holds}
     for row in held_rows:
         uids.update(view.leaving(row))
     return uids

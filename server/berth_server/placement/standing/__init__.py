@@ -2,7 +2,7 @@
 
 For example, a Pod needs all 8 GPUs of a Node, and each GPU that becomes free is taken at once by a Pod that needs one.
 After `reserveAfter`, Berth chooses the Node that is likely to be empty soonest, and keeps each GPU that is freed there
-until the large Pod starts. Nothing is evicted. The item or tree that waits is the reservation's *owner*.
+until the large Pod starts. Nothing is evicted. The item or tree that waits is the reservation's recipient.
 
 The life of a reservation:
 
@@ -13,14 +13,14 @@ The life of a reservation:
 
 Who gets one, and for how long:
 
-- `owners`: finds what a key of the queue has to place, and whether it may be an owner.
+- `recipients`: finds what a key of the queue has to place, and whether it may be a recipient.
 - `rules`: which keys may get a reservation now, and on which candidates.
 - `progress`: whether a reservation is getting nearer to its start.
 - `patience`: counts how long each candidate has been kept without progress.
 
 Where it goes:
 
-- `planner`: chooses the candidates on which an owner will fit soonest.
+- `planner`: chooses the candidates on which a recipient will fit soonest.
 - `forecast`: predicts when the running items end.
 - `outlook`: estimates how near the start of a plan is.
 - `gathering`: finds where some members of a gang fit right now.

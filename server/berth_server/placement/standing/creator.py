@@ -1,6 +1,6 @@
 """Makes new standing reservations for the keys that wait for capacity.
 
-The *hard* form of a reservation blocks other items. It needs a plan: the candidates on which the whole owner is
+The *hard* form of a reservation blocks other items. It needs a plan: the candidates on which the whole recipient is
 expected to fit soonest. The *soft* form only steers other items away, so it is enough that some members of the gang fit
 right now. Planning is costly, so each check tries only a few keys.
 
@@ -21,8 +21,8 @@ from typing import Final
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.standing.forecast import OutdatedError
 from berth_server.placement.standing.gathering import gather_places
-from berth_server.placement.standing.owners import Owner, Owners
 from berth_server.placement.standing.planner import Plan, StandingPlanner
+from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
 from berth_server.queue.key import QueueKey
@@ -37,10 +37,10 @@ _TRIES_TO_INHERIT: Final = 2
 
 @dataclass(eq=False)
 class StandingCreator:
-    """Plans reservations, and stores those whose owner still waits afterwards."""
+    """Plans reservations, and stores those whose recipient still waits afterwards."""
 
     _reader: Reader
-    _owners: Owners
+    _recipients: Recipients
     _rules: StandingRules
     _records: StandingRecords
 
@@ -55,18 +55,18 @@ class StandingCreator:
         for key in line[:TRIES_A_CHECK]:
             if not self._rules.is_within_limit(key, is_soft=is_soft):
                 return
-            owner = await self._owners.of_key(key, planner.pause)
-            if owner is None:
+            recipient = await self._recipients.of_key(key, planner.pause)
+            if recipient is None:
                 self._rules.pass_over(key, hopeless_seconds, is_soft=is_soft)
                 continue
 
-            seconds_until_due = 0.0 if is_soft else self._rules.seconds_until_due(owner)
-            has_qualified = await self._try_to_reserve(owner, planner, is_soft=is_soft)
+            seconds_until_due = 0.0 if is_soft else self._rules.seconds_until_due(recipient)
+            has_qualified = await self._try_to_reserve(recipient, planner, is_soft=is_soft)
             if not has_qualified:
-                # An owner that is too young for the hard form is passed over only until it is due.
+                # A recipient that is too young for the hard form is passed over only until it is due.
                 seconds = seconds_until_due if seconds_until_due > 0 else hopeless_seconds
                 self._rules.pass_over(key, seconds, is_soft=is_soft)
-            elif not is_soft and self._reader.state.holds.is_owner(owner.members[0].uid):
+            elif not is_soft and self._reader.state.holds.is_recipient(recipient.members[0].uid):
                 return  # the hard reservation was made
 
     def _line_up(self, keys: Iterable[QueueKey], *, is_soft: bool) -> list[QueueKey]:
@@ -75,55 +75,55 @@ class StandingCreator:
         line = [self._rules.key_in_line(key, is_soft=is_soft) for key in worth_a_try]
         return sorted(line, key=lambda key: key.order)
 
-    async def _try_to_reserve(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
-        """Plan a reservation, and make it if the owner still waits. Return whether the owner qualifies for one."""
-        if not await self._rules.is_entitled(owner, planner, is_soft=is_soft):
+    async def _try_to_reserve(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
+        """Plan a reservation, and make it if the recipient still waits. Return whether the recipient qualifies."""
+        if not await self._rules.is_entitled(recipient, planner, is_soft=is_soft):
             return False
-        closed = await self._rules.closed_candidates(owner, planner, is_soft=is_soft)
-        plan = await planner.soonest_plan(owner, closed, is_soft=is_soft)
-        return await self._try_to_reserve_by_plan(owner, plan, planner, is_soft=is_soft)
+        closed = await self._rules.closed_candidates(recipient, planner, is_soft=is_soft)
+        plan = await planner.soonest_plan(recipient, closed, is_soft=is_soft)
+        return await self._try_to_reserve_by_plan(recipient, plan, planner, is_soft=is_soft)
 
-    async def inherit(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
-        """Make a reservation on the candidates that the last leader has most likely kept for the owner.
+    async def inherit(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
+        """Make a reservation on the candidates that the last leader has most likely kept for the recipient.
 
-        Return False if the owner cannot have one.
+        Return False if the recipient cannot have one.
         """
         for _ in range(_TRIES_TO_INHERIT):
             try:
-                return await self._inherit_once(owner, planner, is_soft=is_soft)
+                return await self._inherit_once(recipient, planner, is_soft=is_soft)
             except OutdatedError:
                 planner.forget_forecast()
         return False
 
-    async def _inherit_once(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
-        if not await self._rules.is_entitled(owner, planner, is_soft=is_soft):
+    async def _inherit_once(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
+        if not await self._rules.is_entitled(recipient, planner, is_soft=is_soft):
             return False
-        closed = await self._rules.closed_candidates(owner, planner, is_soft=is_soft)
-        plan = await planner.soonest_plan(owner, closed, is_soft=is_soft)
+        closed = await self._rules.closed_candidates(recipient, planner, is_soft=is_soft)
+        plan = await planner.soonest_plan(recipient, closed, is_soft=is_soft)
         if plan is not None:
             # The last leader has drained some candidates. The forecast alone may prefer others with younger items.
-            emptiest = await planner.soonest_plan(owner, closed, is_soft=is_soft, by_use=True)
+            emptiest = await planner.soonest_plan(recipient, closed, is_soft=is_soft, by_use=True)
             if emptiest is not None and await planner.is_better(emptiest, plan):
                 plan = emptiest
-        return await self._try_to_reserve_by_plan(owner, plan, planner, is_soft=is_soft)
+        return await self._try_to_reserve_by_plan(recipient, plan, planner, is_soft=is_soft)
 
     async def _try_to_reserve_by_plan(
-        self, owner: Owner, found_plan: Plan | None, planner: StandingPlanner, *, is_soft: bool
+        self, recipient: Recipient, found_plan: Plan | None, planner: StandingPlanner, *, is_soft: bool
     ) -> bool:
-        """Make the reservation if the owner still waits. Return whether the owner qualifies for one.
+        """Make the reservation if the recipient still waits. Return whether the recipient qualifies.
 
         The hard form needs a plan. The soft form needs a plan, or members that fit right now.
         """
         if found_plan is None and not is_soft:
             return False
-        gathered = await gather_places(self._reader, owner, planner.pause)
+        gathered = await gather_places(self._reader, recipient, planner.pause)
         if found_plan is None and not gathered:
             return False
 
         plan = found_plan or Plan()
         outlook = await planner.outlook_of(plan)
         # The cluster may have changed during the pauses above.
-        is_current = plan.has_all_candidates(self._reader.state) and self._owners.still_waits(owner)
-        if is_current and self._rules.is_within_limit(owner.key, is_soft=is_soft):
-            self._records.begin(owner, plan, gathered, outlook, is_soft=is_soft)
+        is_current = plan.has_all_candidates(self._reader.state) and self._recipients.still_waits(recipient)
+        if is_current and self._rules.is_within_limit(recipient.key, is_soft=is_soft):
+            self._records.begin(recipient, plan, gathered, outlook, is_soft=is_soft)
         return True

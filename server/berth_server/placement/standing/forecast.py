@@ -1,6 +1,6 @@
 """Predicts how much capacity is free at any time from now, as the placed items end and nothing new is placed.
 
-`StandingPlanner` uses a `Forecast` to choose where a waiting item or gang, the *owner*, gets a standing reservation.
+`StandingPlanner` uses a `Forecast` to choose where a waiting item or gang, the recipient, gets a standing reservation.
 
 An item with a declared maximum run time ends at that time at the latest. For any other item the guess is that it runs
 about as long again as it has so far. Pods of DaemonSets and static Pods never end. A guess only chooses where to
@@ -9,7 +9,7 @@ reserve. Backfill, which lends the kept capacity to short items, relies on decla
 For example, a Node runs one Pod with 5 minutes left until its deadline, and one without a deadline that is 20 minutes
 old. `Forecast.at(600)` shows the Node with only the second Pod's use, and `Forecast.at(1200)` shows it empty.
 
-A *blocker* is a placed item that may keep the owner away by more than its requests, such as by a host port.
+A *blocker* is a placed item that may keep the recipient away by more than its requests, such as by a host port.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -210,7 +210,7 @@ class _PredictedTrial(Trial):
     """A trial in which the predicted use replaces the current use.
 
     Only blockers are removed from it one by one. Doing that for all ended items would take seconds, and would remove
-    the targets of the owner's affinity.
+    the targets of the recipient's affinity.
     """
 
     __slots__ = ("_use_by_pool",)

@@ -14,20 +14,20 @@ from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
 from berth_server.objects.item import Item, Requests
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.blocked_member import blocking_refusals
-from berth_server.placement.standing.owners import Owner
+from berth_server.placement.standing.recipients import Recipient
 from berth_server.state.trial import Trial
 
 
-async def gather_places(reader: Reader, owner: Owner, pause: Pause) -> Sequence[Placed]:
+async def gather_places(reader: Reader, recipient: Recipient, pause: Pause) -> Sequence[Placed]:
     """Return a placement of as many members of a gang as fit right now."""
-    if not owner.is_gang:
+    if not recipient.is_gang:
         return ()
     # With the empty name of a profile, here and below, each member gets its own profile.
-    if await blocking_refusals(reader, owner.tree, profile="", pause=pause):
+    if await blocking_refusals(reader, recipient.tree, profile="", pause=pause):
         return ()  # no Node could start this gang, for example because its launcher's claim is missing
 
     context = PlacementContext(reader.state, reader.engines_of(""), reader.kinds, Trial(reader.state), pause)
-    tree = _with_lowest_minimums(owner.tree, _relative_sizes(owner.members))
+    tree = _with_lowest_minimums(recipient.tree, _relative_sizes(recipient.members))
     outcome = await _place_greedily(context, tree)
 
     # The scores prefer a domain with little capacity left, but the gang is closest to its start in the domain that

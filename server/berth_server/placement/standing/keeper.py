@@ -1,15 +1,16 @@
 """Creates, moves and ends standing reservations: capacity that is kept, as it is freed, for a key that has waited long.
 
-Here a *reservation* always means a standing one. Its *owner* is a key of the queue: an item or a tree of groups. A
+Here a *reservation* always means a standing one. Its recipient is a key of the queue: an item or a tree of groups. A
 reservation has two forms:
 
-- The *hard* form blocks other items. An owner gets it after `reserveAfter`, if it could fit on Nodes that no autoscaler
-  counts, and beside the Pods of services, which never end.
-- The *soft* form only steers other items away. A gang has it whenever it cannot have the hard form. So has
-  any other owner that only the Pods of services keep from the hard form.
+- The *hard* form blocks other items. A recipient gets it after `reserveAfter`, if it could fit on Nodes that no
+  autoscaler counts, and beside the Pods of services, which never end.
+- The *soft* form only steers other items away. A gang has it whenever it cannot have the hard form. So has any other
+  recipient that only the Pods of services keep from the hard form.
 
 Both count towards `maxReservations`, and a soft one always gives way to a hard one. A reservation has a *plan*: where
-the whole owner is expected to fit soonest. A gang also has *gathered* places: where some of its members fit right now.
+the whole recipient is expected to fit soonest. A gang also has *gathered* places: where some of its members fit right
+now.
 
 For example, a gang needs four whole Nodes, and small Pods keep arriving:
 
@@ -21,7 +22,7 @@ For example, a gang needs four whole Nodes, and small Pods keep arriving:
    the reservation up, and those Nodes are *closed* to new reservations for a while (see `patience`).
 
 Nothing is stored in the cluster: a new leader derives the reservations again, in `take_over`. Planning yields to the
-event loop, so every step checks afterwards that the owner still waits. docs/design/queue.md has the whole policy.
+event loop, so every step checks afterwards that the recipient still waits. docs/design/queue.md has the whole policy.
 """
 
 from collections.abc import Hashable, Sequence
@@ -41,8 +42,8 @@ from berth_server.placement.standing.creator import StandingCreator
 from berth_server.placement.standing.forecast import OutdatedError
 from berth_server.placement.standing.gathering import gather_places
 from berth_server.placement.standing.maintainer import StandingMaintainer
-from berth_server.placement.standing.owners import Owner, Owners
 from berth_server.placement.standing.planner import StandingPlanner
+from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
 from berth_server.placement.standing.waiting_gangs import WaitingGangs
@@ -59,12 +60,12 @@ class StandingKeeper:
         self._queue = context.queue
         self._ingest = context.ingest
         self._log = context.telemetry.log
-        self._owners = Owners(context.reader, health)
+        self._recipients = Recipients(context.reader, health)
         self._rules = StandingRules(context)
         self._records = StandingRecords(context, self._rules)
-        self._waiting_gangs = WaitingGangs(context, self._owners, self._rules)
-        self._creator = StandingCreator(context.reader, self._owners, self._rules, self._records)
-        self._maintainer = StandingMaintainer(context, self._owners, self._rules, self._records)
+        self._waiting_gangs = WaitingGangs(context, self._recipients, self._rules)
+        self._creator = StandingCreator(context.reader, self._recipients, self._rules, self._records)
+        self._maintainer = StandingMaintainer(context, self._recipients, self._rules, self._records)
 
     # --- the periodic check -----------------------------------------------------------------------------------------
 
@@ -96,10 +97,10 @@ class StandingKeeper:
 
     def _waiting_keys(self) -> list[QueueKey]:
         """Return the keys that wait for capacity, each once."""
-        # The queue lists only the first key of each class of equal keys. The owner of a soft reservation stays in its
-        # class, and must not hide the equal gangs behind it.
-        soft_owner_uids = {standing.uid for standing in self._holds.all_standings if standing.is_soft}
-        keys_with_repeats = self._queue.short_of_capacity(whole_class_if_first=soft_owner_uids)
+        # The queue lists only the first key of each class of equal keys. The recipient of a soft reservation stays in
+        # its class, and must not hide the equal gangs behind it.
+        soft_recipient_uids = {standing.uid for standing in self._holds.all_standings if standing.is_soft}
+        keys_with_repeats = self._queue.short_of_capacity(whole_class_if_first=soft_recipient_uids)
         keys_by_uid = {key.uid: key for key in keys_with_repeats}
         return list(keys_by_uid.values())
 
@@ -114,11 +115,11 @@ class StandingKeeper:
         queued_key = self._queue.key(ready.tree.uid)
         if queued_key is None or not self._rules.are_reservations_on:
             return
-        owner = await self._owners.of_tree(queued_key, ready.objects[queued_key.uid], ready.tree, pause)
-        if owner is None:
+        recipient = await self._recipients.of_tree(queued_key, ready.objects[queued_key.uid], ready.tree, pause)
+        if recipient is None:
             self._waiting_gangs.forget(queued_key.uid)
             return
-        await self._waiting_gangs.note(owner, pause)
+        await self._waiting_gangs.note(recipient, pause)
 
         # A gang whose soft reservation was given up counts as if it had arrived only then.
         key = self._rules.key_in_line(queued_key, is_soft=True)
@@ -126,8 +127,8 @@ class StandingKeeper:
         if not has_reservation and not self._rules.is_within_limit(key, is_soft=True, has_gathered=True):
             return
 
-        gathered = await gather_places(self._reader, owner, pause)
-        if not self._owners.still_waits(owner):
+        gathered = await gather_places(self._reader, recipient, pause)
+        if not self._recipients.still_waits(recipient):
             return
 
         standing = self._holds.standing(key.uid)
@@ -136,7 +137,7 @@ class StandingKeeper:
         elif gathered and self._rules.is_within_limit(
             key, is_soft=True, has_gathered=True
         ):  # others may have one by now
-            self._records.begin_without_plan(replace(owner, key=key), gathered)
+            self._records.begin_without_plan(replace(recipient, key=key), gathered)
 
     # --- a new leader -----------------------------------------------------------------------------------------------
 
@@ -145,7 +146,7 @@ class StandingKeeper:
         if not self._rules.are_reservations_on:
             return
         pause = ShortSteps(self._clock)
-        keys = await self._find_possible_owners(pause)
+        keys = await self._find_possible_recipients(pause)
 
         # Callers get NO_LEADER meanwhile. What takes longer than one period is left to the periodic `check`.
         deadline = self._clock.monotonic() + PERIOD_SECONDS
@@ -160,11 +161,11 @@ class StandingKeeper:
         async for key in pause.each(keys):
             if self._clock.monotonic() > deadline:
                 return
-            owner = await self._owners.of_key(key, pause) if key.is_group else None
-            if owner is not None and _was_tried_by_last_leader(owner):
-                await self._waiting_gangs.note(owner, pause)
+            recipient = await self._recipients.of_key(key, pause) if key.is_group else None
+            if recipient is not None and _was_tried_by_last_leader(recipient):
+                await self._waiting_gangs.note(recipient, pause)
 
-    async def _find_possible_owners(self, pause: ShortSteps) -> list[QueueKey]:
+    async def _find_possible_recipients(self, pause: ShortSteps) -> list[QueueKey]:
         """Return the keys that have waited for `reserveAfter`, and all groups, in queue order.
 
         A group of any age may have had a soft reservation.
@@ -192,10 +193,10 @@ class StandingKeeper:
             template = self._template_of(key)
             if template in hopeless_templates:
                 continue
-            owner = await self._owners.of_key(key, pause)
-            if owner is None or not _was_tried_by_last_leader(owner):
+            recipient = await self._recipients.of_key(key, pause)
+            if recipient is None or not _was_tried_by_last_leader(recipient):
                 continue
-            if not await self._creator.inherit(owner, planner, is_soft=is_soft):
+            if not await self._creator.inherit(recipient, planner, is_soft=is_soft):
                 hopeless_templates.add(template)
 
     def _template_of(self, key: QueueKey) -> Hashable:
@@ -222,6 +223,6 @@ class Gatherer(PostFilter):
         return self._then.class_key(uid)
 
 
-def _was_tried_by_last_leader(owner: Owner) -> bool:
+def _was_tried_by_last_leader(recipient: Recipient) -> bool:
     """Whether a member has a status message. This leader has tried no key yet, so the last leader has written it."""
-    return any(member.message for member in owner.members)
+    return any(member.message for member in recipient.members)

@@ -1,24 +1,24 @@
-"""Keeps the existing standing reservations up to date, and ends those that no longer help their owner.
+"""Keeps the existing standing reservations up to date, and ends those that no longer help their recipient.
 
 Each check updates a reservation's expected start, or gives the reservation up after `giveUpAfter` without progress.
 Every REVIEW_SECONDS there is also a *review*, which plans again and moves the reservation if other candidates are
 better. For example, the kept Node still runs a long Job, while another Node has become almost empty.
 
 The *hard* form of a reservation blocks other items, and the *soft* form only steers them. Any `await` here may pause,
-and the reservation may end meanwhile because its owner is placed.
+and the reservation may end meanwhile because its recipient is placed.
 
 A reservation has two parts: its `Standing` in the state, which the filters read, and its `StandingProgress`, which has
-the plan and the timing. A new reservation of the same owner gets a new progress object. So after a pause, the identity
-of that object tells whether the reservation is still the same.
+the plan and the timing. A new reservation of the same recipient gets a new progress object. So after a pause, the
+identity of that object tells whether the reservation is still the same.
 """
 
 from dataclasses import replace
 
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.standing.gathering import gather_places
-from berth_server.placement.standing.owners import Owner, Owners
 from berth_server.placement.standing.planner import Plan, StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS, StandingProgress
+from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords, build_standing
 from berth_server.placement.standing.rules import StandingRules
 from berth_server.state.holds import Standing
@@ -27,13 +27,15 @@ from berth_server.state.holds import Standing
 class StandingMaintainer:
     """Updates, moves and ends reservations."""
 
-    def __init__(self, context: ContextParts, owners: Owners, rules: StandingRules, records: StandingRecords) -> None:
+    def __init__(
+        self, context: ContextParts, recipients: Recipients, rules: StandingRules, records: StandingRecords
+    ) -> None:
         self._reader = context.reader
         self._clock = context.reader.clock
         self._state = context.state
         self._queue = context.queue
         self._log = context.telemetry.log
-        self._owners = owners
+        self._recipients = recipients
         self._rules = rules
         self._records = records
 
@@ -41,22 +43,22 @@ class StandingMaintainer:
         """Update or end each reservation. Return the priorities of the hard ones that were given up."""
         standings = self._state.holds.all_standings
         # A reservation whose progress is not tracked comes from a dump, and is left as it is.
-        owner_uids = [standing.uid for standing in standings if self._records.progress_of(standing.uid) is not None]
+        recipient_uids = [standing.uid for standing in standings if self._records.progress_of(standing.uid) is not None]
 
         given_up_priorities = []
-        for uid in owner_uids:
+        for uid in recipient_uids:
             given_up = await self._maintain(uid, planner)
             if given_up is not None and not given_up.is_soft:
-                self._log.warning("a standing reservation made no progress", owner=given_up.title)
+                self._log.warning("a standing reservation made no progress", recipient=given_up.title)
                 given_up_priorities.append(given_up.priority)
         return given_up_priorities
 
     async def _maintain(self, uid: str, planner: StandingPlanner) -> Standing | None:
-        """Update or end the reservation of one owner. Return the reservation if it was given up."""
+        """Update or end the reservation of one recipient. Return the reservation if it was given up."""
         before = self._state.holds.standing(uid)
         progress = self._records.progress_of(uid)
         if before is None or progress is None:
-            return None  # the owner was placed during a pause
+            return None  # the recipient was placed during a pause
 
         now = self._clock.monotonic()
         if await self._keeps_autoscaled_node(before, planner):
@@ -112,17 +114,17 @@ class StandingMaintainer:
 
     async def _review(self, uid: str, progress: StandingProgress, planner: StandingPlanner) -> bool:
         """Move a reservation if another place is better, or if its plan has failed. Return False if it must end."""
-        owner = await self._find_owner(uid, planner, is_soft=progress.is_soft)
-        if owner is None:
+        recipient = await self._find_recipient(uid, planner, is_soft=progress.is_soft)
+        if recipient is None:
             return False
 
         # A hard reservation may not move to an autoscaler's Nodes, or to candidates that were kept too long in vain.
-        excluded_candidates = await self._rules.closed_candidates(owner, planner, is_soft=progress.is_soft)
-        alternative = await planner.soonest_plan(owner, excluded_candidates, is_soft=progress.is_soft)
-        current_plan = await planner.revalidate(progress.plan, owner, is_soft=progress.is_soft)
-        is_moving = await self._should_move(owner, current_plan, alternative, planner)
+        excluded_candidates = await self._rules.closed_candidates(recipient, planner, is_soft=progress.is_soft)
+        alternative = await planner.soonest_plan(recipient, excluded_candidates, is_soft=progress.is_soft)
+        current_plan = await planner.revalidate(progress.plan, recipient, is_soft=progress.is_soft)
+        is_moving = await self._should_move(recipient, current_plan, alternative, planner)
         plan = alternative if is_moving else current_plan
-        gathered = await gather_places(self._reader, owner, planner.pause)
+        gathered = await gather_places(self._reader, recipient, planner.pause)
 
         old = self._standing_unless_replaced(uid, progress)
         if old is None:
@@ -135,7 +137,7 @@ class StandingMaintainer:
         self._records.reset_backoff_for_new_node(old, gathered)
         # The record is stored at once, so that the state never differs from the plan.
         progress.plan = plan or Plan()
-        new = build_standing(owner, progress.plan, gathered, created_at=old.created_at, is_soft=progress.is_soft)
+        new = build_standing(recipient, progress.plan, gathered, created_at=old.created_at, is_soft=progress.is_soft)
         if is_moving:
             self._note_move(progress)
             self._records.store(new)
@@ -143,24 +145,24 @@ class StandingMaintainer:
             self._records.store(replace(new, expected_start=old.expected_start, window=old.window))
         return True
 
-    async def _find_owner(self, uid: str, planner: StandingPlanner, *, is_soft: bool) -> Owner | None:
-        """Return the owner as it is now, or None if it has left the queue or can no longer be an owner."""
+    async def _find_recipient(self, uid: str, planner: StandingPlanner, *, is_soft: bool) -> Recipient | None:
+        """Return the recipient as it is now, or None if it has left the queue or can no longer be a recipient."""
         key = self._queue.key(uid)
         if key is None:
             return None
-        # An owner whose earlier reservation was given up ranks as if it had arrived at that time.
+        # A recipient whose earlier reservation was given up ranks as if it had arrived at that time.
         ranked_key = self._rules.key_in_line(key, is_soft=is_soft)
-        return await self._owners.of_key(ranked_key, planner.pause)
+        return await self._recipients.of_key(ranked_key, planner.pause)
 
     async def _should_move(
-        self, owner: Owner, current_plan: Plan | None, alternative: Plan | None, planner: StandingPlanner
+        self, recipient: Recipient, current_plan: Plan | None, alternative: Plan | None, planner: StandingPlanner
     ) -> bool:
         """Whether to replace the current plan, which is None if it has failed, by the alternative."""
         if alternative is None:
             return False
         if current_plan is not None and not await planner.is_better(alternative, current_plan):
             return False
-        return alternative.has_all_candidates(self._state) and self._owners.still_waits(owner)
+        return alternative.has_all_candidates(self._state) and self._recipients.still_waits(recipient)
 
     def _note_move(self, progress: StandingProgress) -> None:
         progress.note_move(self._clock.monotonic())

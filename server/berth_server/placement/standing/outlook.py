@@ -1,9 +1,9 @@
 """Estimates how near the start of a standing reservation is, from the items that still run on its candidates.
 
-For example, the waiting owner needs all 8 GPUs of a Node, and 2 are used by a Pod with 300 s left until its deadline.
-The outlook is then a wait of 300 s, with a share of 0.25 in use.
+For example, the waiting recipient needs all 8 GPUs of a Node, and 2 are used by a Pod with 300 s left until its
+deadline. The outlook is then a wait of 300 s, with a share of 0.25 in use.
 
-A *blocker* is a placed item that may keep the owner away by more than its requests, such as by a host port.
+A *blocker* is a placed item that may keep the recipient away by more than its requests, such as by a host port.
 """
 
 from collections import Counter
@@ -33,9 +33,9 @@ NO_OUTLOOK: Final = Outlook(inf, inf)
 async def estimate_outlook(
     state: ClusterState, kept: Mapping[str, Requests], now: int, is_blocker: IsBlocker | None, pause: Pause
 ) -> Outlook:
-    """Return the outlook for `kept`, which is what the owner needs on each candidate, by the candidate's UID.
+    """Return the outlook for `kept`, which is what the recipient needs on each candidate, by the candidate's UID.
 
-    `is_blocker` is given if the owner waits for more than capacity. Raises OutdatedError if a candidate is gone.
+    `is_blocker` is given if the recipient waits for more than capacity. Raises OutdatedError if a candidate is gone.
     """
     wait = 0.0
     needed = Counter[str]()
@@ -59,7 +59,7 @@ async def estimate_outlook(
     share_in_use = max((in_use[resource] / needed[resource] for resource in needed), default=0.0)
     if is_blocker is None:
         return Outlook(wait, share_in_use)
-    # Free capacity is not enough for this owner, so no start is expected and the share is raised by 1. Each blocker
+    # Free capacity is not enough for this recipient, so no start is expected and the share is raised by 1. Each blocker
     # adds 1 more, so that the end of a blocker counts as progress.
     return Outlook(inf, share_in_use + 1 + blocker_count)
 

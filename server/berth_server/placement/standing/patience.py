@@ -1,11 +1,11 @@
-"""Counts how long standing reservations have kept each candidate without progress, summed over their owners.
+"""Counts how long standing reservations have kept each candidate without progress, summed over their recipients.
 
-A reservation is given up when the count of one of its candidates reaches the `limit`, which is
-`giveUpAfter`. For example, with a limit of 30 minutes, one owner keeps a Node in vain for 20 minutes and is deleted.
-The next owner then has only 10 minutes there. After that the Node is *closed* to reservations for 30 minutes.
+A reservation is given up when the count of one of its candidates reaches the `limit`, which is `giveUpAfter`. For
+example, with a limit of 30 minutes, one recipient keeps a Node in vain for 20 minutes and is deleted. The next
+recipient then has only 10 minutes there. After that the Node is *closed* to reservations for 30 minutes.
 
-If each owner had its own count, two that never fit would hand a candidate to each other for ever. Each priority does
-have its own count, so that a low one cannot use up the time of a high one. Times are monotonic seconds.
+If each recipient had its own count, two that never fit would hand a candidate to each other for ever. Each priority
+does have its own count, so that a low one cannot use up the time of a high one. Times are monotonic seconds.
 """
 
 from collections.abc import Iterable
@@ -25,7 +25,7 @@ class Patience:
 
     def __init__(self) -> None:
         self._in_vain: dict[tuple[str, int], _InVain] = {}
-        """By the UID of the candidate and the priority of its owners."""
+        """By the UID of the candidate and the priority of its recipients."""
 
     def spend(self, candidates: Iterable[str], priority: int, since: float, now: float) -> float:
         """Add the time from `since` to `now` to the count of each candidate, and return the highest of these counts."""
@@ -49,8 +49,8 @@ class Patience:
         A candidate that is closed to one priority is closed to all lower ones too.
         """
         closed_uids = set()
-        for (uid, owners_priority), count in self._in_vain.items():
-            if count.seconds >= limit and priority <= owners_priority:
+        for (uid, recipients_priority), count in self._in_vain.items():
+            if count.seconds >= limit and priority <= recipients_priority:
                 closed_uids.add(uid)
         return frozenset(closed_uids)
 

@@ -1,17 +1,17 @@
 """Chooses the candidates of a standing reservation for `StandingKeeper`. It reads the state, and changes nothing.
 
-The *owner* is the waiting item or tree of groups. `soonest_plan` finds its plan:
+The recipient is the waiting item or tree of groups. `soonest_plan` finds its plan:
 
 1. Make a forecast of when each running item ends.
-2. Evaluate the owner, with the real filters, on the cluster as it would be after all of them have ended. If it does not
-   fit even then, it has no plan. The Pods of services end only for a soft reservation, which blocks nobody.
-3. Bisect over the times at which items end, for the earliest at which the owner fits. That placement is the plan.
+2. Evaluate the recipient, with the real filters, on the cluster as it would be after all of them have ended. If it does
+   not fit even then, it has no plan. The Pods of services end only for a soft reservation, which blocks nobody.
+3. Bisect over the times at which items end, for the earliest at which the recipient fits. That placement is the plan.
 
 For example, a Pod needs a whole Node. The Pods on Node a end in 1 and in 60 minutes, and those on Node b in 10 and in
 20 minutes. The Pod first fits after 20 minutes, so the plan is Node b.
 
-A *blocker* is a running item that may keep the owner away by more than its requests, such as by a host port. A *closed*
-candidate is one that the keeper does not allow for this reservation.
+A *blocker* is a running item that may keep the recipient away by more than its requests, such as by a host port. A
+*closed* candidate is one that the keeper does not allow for this reservation.
 """
 
 from collections import Counter
@@ -37,7 +37,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.standing.forecast import Blockers, Forecast, IsBlocker
 from berth_server.placement.standing.outlook import NO_OUTLOOK, Outlook, estimate_outlook
-from berth_server.placement.standing.owners import Owner
+from berth_server.placement.standing.recipients import Recipient
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
@@ -52,7 +52,7 @@ _Placements = Sequence[tuple[Region, Placed]]
 
 
 class Plan(Frozen):
-    """Where an owner is to go, once running items have ended."""
+    """Where a recipient is to go, once running items have ended."""
 
     placed: _Placements = ()
     """Each member's placement, with the topology domains of its PodGroup.
@@ -60,7 +60,7 @@ class Plan(Frozen):
     It is empty in a soft reservation that has no plan yet, or whose gang would not fit even on empty candidates.
     """
     is_blocker: IsBlocker | None = None
-    """Returns whether a placed item is a blocker. It is None if the owner waits only for capacity."""
+    """Returns whether a placed item is a blocker. It is None if the recipient waits only for capacity."""
 
     @property
     def members(self) -> list[Placed]:
@@ -100,9 +100,9 @@ class _OpenCandidates(PlacementContext):
 
 
 class StandingPlanner:
-    """Plans for one round of the keeper. Reading all running items is costly, so all owners share one forecast.
+    """Plans for one round of the keeper. Reading all running items is costly, so all recipients share one forecast.
 
-    The owners also share one `pause`, because many short evaluations with a pause each would never yield.
+    The recipients also share one `pause`, because many short evaluations with a pause each would never yield.
     """
 
     def __init__(self, reader: Reader, pause: Pause) -> None:
@@ -134,23 +134,23 @@ class StandingPlanner:
     # --- finding a plan ---------------------------------------------------------------------------------------------
 
     async def soonest_plan(
-        self, owner: Owner, closed: frozenset[str], *, is_soft: bool, by_use: bool = False
+        self, recipient: Recipient, closed: frozenset[str], *, is_soft: bool, by_use: bool = False
     ) -> Plan | None:
-        """Return the placement that the forecast allows first, or None if the owner never fits outside `closed`.
+        """Return the placement that the forecast allows first, or None if the recipient never fits outside `closed`.
 
         With `by_use`, return the one for which the least capacity has to be freed. Raises OutdatedError.
         """
-        pools = {item.pool for item in owner.members}
+        pools = {item.pool for item in recipient.members}
         if not any(self._has_open_candidate(pool, closed) for pool in pools):
             return None  # this is usual under an autoscaler, where a forecast would read every item for nothing
         await self._forecast.add(pools, self._reader.clock.wall(), self.pause)
         forecast = self._forecast_for(is_soft=is_soft)
         if by_use:
             forecast = forecast.by_use()
-        is_blocker = await self._blocker_test_for(owner)
+        is_blocker = await self._blocker_test_for(recipient)
 
-        # Does the owner fit once all capacity is free?
-        search = _PlanSearch(self._reader, self.pause, forecast, owner, closed, blockers={})
+        # Does the recipient fit once all capacity is free?
+        search = _PlanSearch(self._reader, self.pause, forecast, recipient, closed, blockers={})
         placements = await search.earliest_placements()
         if placements:
             return Plan(placements)
@@ -159,7 +159,7 @@ class StandingPlanner:
         blockers = await forecast.blockers(is_blocker, self.pause)
         if not blockers:
             return None
-        search = _PlanSearch(self._reader, self.pause, forecast, owner, closed, blockers)
+        search = _PlanSearch(self._reader, self.pause, forecast, recipient, closed, blockers)
         placements = await search.earliest_placements()
         return Plan(placements, is_blocker) if placements else None
 
@@ -170,10 +170,10 @@ class StandingPlanner:
         pool = self._state.pools.get(key)
         return pool is not None and not closed.issuperset(pool.columns().uids)
 
-    async def _blocker_test_for(self, owner: Owner) -> IsBlocker:
-        """Return a function that says whether a placed item is a blocker for any member of the owner."""
+    async def _blocker_test_for(self, recipient: Recipient) -> IsBlocker:
+        """Return a function that says whether a placed item is a blocker for any member of the recipient."""
         examples = []
-        for equal_members in classify(owner.members, by_labels=False):
+        for equal_members in classify(recipient.members, by_labels=False):
             await self.pause()
             item = equal_members[0]
             examples.append(self._reader.profile_of(item).with_defaults(item, self._state.view(item)))
@@ -181,15 +181,15 @@ class StandingPlanner:
 
     # --- judging a plan ---------------------------------------------------------------------------------------------
 
-    async def revalidate(self, plan: Plan, owner: Owner, *, is_soft: bool) -> Plan | None:
+    async def revalidate(self, plan: Plan, recipient: Recipient, *, is_soft: bool) -> Plan | None:
         """Check an existing plan: its members must pass the filters on their candidates once the running items end.
 
         Return the plan with `is_blocker` brought up to date, or None if it fails, or if a member has changed or gone.
-        Call `soonest_plan` for the owner first, which makes the forecast. Raises OutdatedError.
+        Call `soonest_plan` for the recipient first, which makes the forecast. Raises OutdatedError.
         """
-        if not plan.placed or _has_changed_member(plan, owner):
+        if not plan.placed or _has_changed_member(plan, recipient):
             return None
-        is_blocker = await self._blocker_test_for(owner)
+        is_blocker = await self._blocker_test_for(recipient)
         forecast = self._forecast_for(is_soft=is_soft)
         try:
             if await self._fits_in_the_end(plan, forecast, blockers={}):
@@ -228,18 +228,18 @@ class StandingPlanner:
 
 
 class _PlanSearch(Frozen):
-    """The search for the earliest time of a forecast at which one owner fits."""
+    """The search for the earliest time of a forecast at which one recipient fits."""
 
     reader: Reader
     pause: Pause
     forecast: Forecast
-    owner: Owner
+    recipient: Recipient
     closed: frozenset[str]
     blockers: Blockers
     """The items that disappear entirely when they end. The other items only free their capacity."""
 
     async def earliest_placements(self) -> _Placements:
-        """Return where the members go at the earliest time at which the owner fits, or nothing if it never fits."""
+        """Return where the members go at the earliest time at which the recipient fits, or nothing if it never fits."""
         best = await self._placements_at(_AFTER_ALL_ENDS)
         if not best:
             return best
@@ -260,20 +260,20 @@ class _PlanSearch(Frozen):
         return best
 
     async def _placements_at(self, time: float) -> _Placements:
-        """Return where the members go at this time of the forecast, or nothing if the owner does not fit."""
+        """Return where the members go at this time of the forecast, or nothing if the recipient does not fit."""
         trial = await self.forecast.at(time, self.blockers, self.pause)
         context = _OpenCandidates(self.reader, trial, self.pause, self.closed)
-        # Only the question whether the owner ever fits is worth a search beyond the greedy pass.
+        # Only the question whether the recipient ever fits is worth a search beyond the greedy pass.
         is_worth_a_search = time == _AFTER_ALL_ENDS
-        outcome = await evaluate(context, self.owner.tree, search=is_worth_a_search, skip=True, steer=False)
+        outcome = await evaluate(context, self.recipient.tree, search=is_worth_a_search, skip=True, steer=False)
         if not outcome.placed:
             return []
         return [(leaf.region, member) for leaf in placed_leaves(outcome) for member in leaf.placed]
 
 
-def _has_changed_member(plan: Plan, owner: Owner) -> bool:
+def _has_changed_member(plan: Plan, recipient: Recipient) -> bool:
     """Whether a member of the plan is no longer pending, or has another spec by now."""
-    current_specs = {item.uid: item.spec for item in owner.members}
+    current_specs = {item.uid: item.spec for item in recipient.members}
     for member in plan.members:
         planned = member.item
         if planned.uid not in current_specs or current_specs[planned.uid] != planned.spec:

@@ -6,8 +6,8 @@ a member is placed or deleted, and `forget_ended` then drops the other part.
 
 The *hard* form of a reservation blocks other items, and the *soft* form only steers them. The metric counts hard ones.
 
-A reservation that makes no progress for too long is given up. The next check counts that time from `counted_until`.
-For the hard form, `patience` sums the time for each candidate, over all owners of a priority.
+A reservation that makes no progress for too long is given up. The next check counts that time from `counted_until`. For
+the hard form, `patience` sums the time for each candidate, over all recipients of a priority.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -19,9 +19,9 @@ from berth_server.groups.model.seats import seat_of
 from berth_server.objects.clock import SECOND
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.standing.outlook import NO_OUTLOOK, Outlook
-from berth_server.placement.standing.owners import Owner
 from berth_server.placement.standing.planner import Plan
 from berth_server.placement.standing.progress import REVIEW_SECONDS, StandingProgress
+from berth_server.placement.standing.recipients import Recipient
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
 from berth_server.state.holds import Standing
 
@@ -36,42 +36,44 @@ class StandingRecords:
         self._queue = context.queue
         self._telemetry = context.telemetry
         self._rules = rules
-        self._progress_by_owner: dict[str, StandingProgress] = {}
+        self._progress_by_recipient: dict[str, StandingProgress] = {}
 
-    def progress_of(self, owner_uid: str) -> StandingProgress | None:
-        """Return the progress of an owner's reservation. A reservation that was loaded from a dump has none."""
-        return self._progress_by_owner.get(owner_uid)
+    def progress_of(self, recipient_uid: str) -> StandingProgress | None:
+        """Return the progress of a recipient's reservation. A reservation that was loaded from a dump has none."""
+        return self._progress_by_recipient.get(recipient_uid)
 
     # --- beginning --------------------------------------------------------------------------------------------------
 
-    def begin(self, owner: Owner, plan: Plan, gathered: Sequence[Placed], outlook: Outlook, *, is_soft: bool) -> None:
+    def begin(
+        self, recipient: Recipient, plan: Plan, gathered: Sequence[Placed], outlook: Outlook, *, is_soft: bool
+    ) -> None:
         """Store a new reservation, and end those that it pushes beyond `maxReservations`."""
-        self.forget_ended()  # first, or an ended reservation of this owner would be overwritten and never counted
+        self.forget_ended()  # first, or an ended reservation of this recipient would be overwritten and never counted
         now = self._clock.monotonic()
-        self._progress_by_owner[owner.key.uid] = StandingProgress(
+        self._progress_by_recipient[recipient.key.uid] = StandingProgress(
             plan,
-            owner.key.priority,
+            recipient.key.priority,
             is_soft,
             review_at=now + REVIEW_SECONDS,
             counted_until=now,
             lowest_share_in_use=outlook.share_in_use,
             earliest_start=now + outlook.wait,
         )
-        standing = build_standing(owner, plan, gathered, created_at=self._clock.wall(), is_soft=is_soft)
+        standing = build_standing(recipient, plan, gathered, created_at=self._clock.wall(), is_soft=is_soft)
         self.store_with_outlook(standing, outlook)
         for displaced in self._rules.beyond_limit():
             self.end(displaced, "displaced")
 
         if not is_soft:
             self._telemetry.metrics.standing_changes["created"].inc()
-            # The owner must leave its class of equal keys, because only the owner may use the kept capacity.
-            self._queue.activate(owner.key.uid, now)
+            # The recipient must leave its class of equal keys, because only the recipient may use the kept capacity.
+            self._queue.activate(recipient.key.uid, now)
 
-    def begin_without_plan(self, owner: Owner, gathered: Sequence[Placed]) -> None:
+    def begin_without_plan(self, recipient: Recipient, gathered: Sequence[Placed]) -> None:
         """Store a soft reservation that has only the places where members of the gang fit right now."""
-        self.begin(owner, Plan(), gathered, NO_OUTLOOK, is_soft=True)
+        self.begin(recipient, Plan(), gathered, NO_OUTLOOK, is_soft=True)
         # A plan needs a forecast, which would delay the next item. So have the next check make the plan.
-        self._progress_by_owner[owner.key.uid].review_at = -inf
+        self._progress_by_recipient[recipient.key.uid].review_at = -inf
 
     # --- updating ---------------------------------------------------------------------------------------------------
 
@@ -81,7 +83,7 @@ class StandingRecords:
             self._state.put_related(standing.related)
 
     def store_with_outlook(self, standing: Standing, outlook: Outlook) -> None:
-        """Store a reservation with its expected start, and retry the owner if all of the kept capacity is free."""
+        """Store a reservation with its expected start, and retry the recipient if all of the kept capacity is free."""
         if outlook.wait == inf:
             self.store(replace(standing, expected_start=None, window=0.0))
         else:
@@ -91,7 +93,7 @@ class StandingRecords:
             backfill_window = max(outlook.wait - PERIOD_SECONDS, 0.0)
             self.store(replace(standing, expected_start=expected_start, window=backfill_window))
 
-        # The free capacity would otherwise stay idle until the owner's backoff ends.
+        # The free capacity would otherwise stay idle until the recipient's backoff ends.
         is_kept_capacity_free = outlook.share_in_use == 0
         if is_kept_capacity_free and self._queue.is_backing_off(standing.uid):
             self._queue.activate(standing.uid, self._clock.monotonic(), reset=True)
@@ -127,19 +129,20 @@ class StandingRecords:
     def end(self, standing: Standing, outcome: str) -> None:
         """Remove a reservation. `outcome` is the label under which the metric counts that."""
         self._state.remove_related(standing.related.key)
-        self._progress_by_owner.pop(standing.uid, None)
+        self._progress_by_recipient.pop(standing.uid, None)
         if not standing.is_soft:
             self.note_capacity_released(outcome)
 
     def forget_ended(self) -> None:
         """Account for the reservations that the state has ended, because a member was placed or deleted."""
-        ended_owners = [uid for uid in self._progress_by_owner if self._holds.standing(uid) is None]
-        for uid in ended_owners:
-            progress = self._progress_by_owner.pop(uid)
+        ended_recipients = [uid for uid in self._progress_by_recipient if self._holds.standing(uid) is None]
+        for uid in ended_recipients:
+            progress = self._progress_by_recipient.pop(uid)
             if progress.is_soft:
                 continue
             # A candidate on which a member was placed was not kept in vain, so its time without progress returns to 0.
-            # The others keep theirs. Otherwise owners that are deleted and created again could keep a Node for ever.
+            # The others keep theirs. Otherwise recipients that are deleted and created again could keep a Node for
+            # ever.
             started_on = self._candidates_of_placed_members(progress.plan)
             self._rules.patience.renew(started_on, progress.priority)
             self.note_capacity_released("ended")
@@ -160,17 +163,19 @@ class StandingRecords:
         self._rules.retry_passed_over()
 
 
-def build_standing(owner: Owner, plan: Plan, gathered: Sequence[Placed], *, created_at: int, is_soft: bool) -> Standing:
+def build_standing(
+    recipient: Recipient, plan: Plan, gathered: Sequence[Placed], *, created_at: int, is_soft: bool
+) -> Standing:
     """Return the record that the state stores, as yet without an expected start."""
     return Standing(
-        uid=owner.key.uid,
-        kind=owner.subject.kind,
-        namespace=owner.subject.namespace,
-        name=owner.subject.name,
-        priority=owner.key.priority,
-        order=owner.key.order,
-        pools=tuple(sorted({item.pool for item in owner.members})),
-        members=frozenset(item.uid for item in owner.members),
+        uid=recipient.key.uid,
+        kind=recipient.subject.kind,
+        namespace=recipient.subject.namespace,
+        name=recipient.subject.name,
+        priority=recipient.key.priority,
+        order=recipient.key.order,
+        pools=tuple(sorted({item.pool for item in recipient.members})),
+        members=frozenset(item.uid for item in recipient.members),
         kept=plan.requests_by_candidate(),
         created_at=created_at,
         assignments=_uid_pairs(plan.members),

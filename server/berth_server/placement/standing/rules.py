@@ -13,9 +13,9 @@ from typing import Final, NamedTuple
 
 from berth_server.objects.clock import SECOND
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.standing.owners import Owner
 from berth_server.placement.standing.patience import Patience
 from berth_server.placement.standing.planner import StandingPlanner
+from berth_server.placement.standing.recipients import Recipient
 from berth_server.queue.key import QueueKey
 from berth_server.state.holds import Standing
 
@@ -58,14 +58,14 @@ class StandingRules:
         has_hard_form = existing is not None and not existing.is_soft
         return key.arrival <= self.latest_due_arrival() and not has_hard_form
 
-    async def is_entitled(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
-        """Whether the owner qualifies for this form, provided that there is a place for it. Raises OutdatedError."""
-        is_due = self.seconds_until_due(owner) == 0
+    async def is_entitled(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
+        """Whether the recipient qualifies for this form, if there is a place for it. Raises OutdatedError."""
+        is_due = self.seconds_until_due(recipient) == 0
         if not is_soft:
             return is_due
-        if owner.is_gang:
+        if recipient.is_gang:
             return True
-        return is_due and await planner.soonest_plan(owner, frozenset(), is_soft=False) is None
+        return is_due and await planner.soonest_plan(recipient, frozenset(), is_soft=False) is None
 
     def is_within_limit(self, key: QueueKey, *, is_soft: bool, has_gathered: bool = False) -> bool:
         """Whether a reservation for the key would be among the first `maxReservations`. It displaces later ones."""
@@ -82,27 +82,29 @@ class StandingRules:
         """Return the wall time, in microseconds, by which a key must have arrived to have waited for `reserveAfter`."""
         return self._clock.wall() - round(self.config.reserve_after * SECOND)
 
-    def seconds_until_due(self, owner: Owner) -> float:
-        """Return the seconds until the owner's oldest pending member has waited for `reserveAfter`, or 0 if it has.
+    def seconds_until_due(self, recipient: Recipient) -> float:
+        """Return the seconds until the recipient's oldest pending member has waited for `reserveAfter`, or 0 if it has.
 
         The age of the key is not enough: a group can be much older than its members, if a Job has replaced them.
         """
-        oldest_arrival = min(item.arrival for item in owner.members)
+        oldest_arrival = min(item.arrival for item in recipient.members)
         return max(oldest_arrival - self.latest_due_arrival(), 0) / SECOND
 
     def key_in_line(self, key: QueueKey, *, is_soft: bool) -> QueueKey:
         """Return the key as if it had arrived when its last reservation was given up, if one was.
 
-        Otherwise an old owner that never fits would get its candidates every time, and starve those that could fit.
+        Otherwise an old recipient that never fits would get its candidates every time, and starve those that could fit.
         """
         given_up_at = self._given_up_at.get((key.uid, is_soft))
         return key if given_up_at is None else replace(key, arrival=given_up_at)
 
-    async def closed_candidates(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> frozenset[str]:
+    async def closed_candidates(
+        self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool
+    ) -> frozenset[str]:
         """Return the UIDs of the candidates that this form of reservation must leave out."""
         if is_soft:
             return frozenset()
-        kept_in_vain = self.patience.closed(owner.key.priority, self.config.give_up_after)
+        kept_in_vain = self.patience.closed(recipient.key.priority, self.config.give_up_after)
         return kept_in_vain | await planner.autoscaled_nodes()
 
     # --- earlier failures -------------------------------------------------------------------------------------------
@@ -116,7 +118,7 @@ class StandingRules:
         self._passed_over_until.clear()
 
     def note_given_up(self, standing: Standing) -> None:
-        """Send the owner of this reservation to the back of the line."""
+        """Send the recipient of this reservation to the back of the line."""
         self._given_up_at[standing.uid, standing.is_soft] = self._clock.wall()
 
     def forget_expired(self) -> None:

@@ -18,8 +18,8 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.groups.blocked_member import blocking_refusals
-from berth_server.placement.standing.owners import Owner, Owners
 from berth_server.placement.standing.planner import Plan
+from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import build_standing
 from berth_server.placement.standing.rules import StandingRules
 from berth_server.queue.wait import WaitReason
@@ -29,26 +29,28 @@ from berth_server.state.holds import WaitingGang
 class WaitingGangs:
     """Stores and updates the records. The state ends one by itself when a member is placed or deleted."""
 
-    def __init__(self, context: ContextParts, owners: Owners, rules: StandingRules) -> None:
+    def __init__(self, context: ContextParts, recipients: Recipients, rules: StandingRules) -> None:
         self._reader = context.reader
         self._state = context.state
         self._queue = context.queue
-        self._owners = owners
+        self._recipients = recipients
         self._rules = rules
 
-    async def note(self, owner: Owner, pause: Pause) -> None:
-        """Store what the owner needs, if it is a gang that new Nodes could start."""
-        pods = [member for member in owner.members if member.pool == NODES]
-        can_use_nodes = pods and owner.is_gang and not await blocking_refusals(self._reader, owner.tree, "", pause)
-        if not can_use_nodes or not self._owners.still_waits(owner):
-            self.forget(owner.key.uid)
+    async def note(self, recipient: Recipient, pause: Pause) -> None:
+        """Store what the recipient needs, if it is a gang that new Nodes could start."""
+        pods = [member for member in recipient.members if member.pool == NODES]
+        can_use_nodes = (
+            pods and recipient.is_gang and not await blocking_refusals(self._reader, recipient.tree, "", pause)
+        )
+        if not can_use_nodes or not self._recipients.still_waits(recipient):
+            self.forget(recipient.key.uid)
             return
 
         view = self._state.view(pods[0])
         arrival = min(pod.arrival for pod in pods)
-        old = self._state.holds.waiting_gangs.get(owner.key.uid)
+        old = self._state.holds.waiting_gangs.get(recipient.key.uid)
         new_after = old.new_after if old else min([arrival, *view.facet("before starts", _times_before_starts)])
-        standing = build_standing(owner, Plan(), (), created_at=arrival, is_soft=True)
+        standing = build_standing(recipient, Plan(), (), created_at=arrival, is_soft=True)
         examples = tuple((equal[0].uid, len(equal)) for equal in classify(pods, by_labels=False))
         self._store(WaitingGang(standing, examples, new_after))
 

@@ -10,9 +10,9 @@ from berth_server.groups.model.tree import Composite, Leaf
 from berth_server.objects.clock import SECOND
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.standing.creator import HOPELESS_SECONDS
-from berth_server.placement.standing.owners import Owner
 from berth_server.placement.standing.planner import StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS
+from berth_server.placement.standing.recipients import Recipient
 from berth_server.placement.standing.rules import PERIOD_SECONDS
 from testkit.builders import NOW, ago
 from testkit.calls.holders import avoiding
@@ -274,7 +274,7 @@ RUNNING = Leaf("running", 1, seats=("n1", "n1"))
     ],
 )
 def test_an_owner_is_a_gang_if_several_more_members_must_start_together(tree, want):
-    assert Owner(None, None, tree, []).is_gang is want
+    assert Recipient(None, None, tree, []).is_gang is want
 
 
 # --- a new leader -----------------------------------------------------------------------------------------------------

@@ -2,14 +2,14 @@
 
 The Demand needs the Pod's own claims, and the devices that the Pod must leave alone. Reservations have chosen their
 devices already. A nomination or a standing reservation names only a Node, so this module chooses the devices that its
-owner would get there. Otherwise another Pod could take the GPU that a preemptor has just evicted a victim for.
+recipient would get there. Otherwise another Pod could take the GPU that a preemptor has just evicted a victim for.
 
 So `demand_of` calls itself, one level deep:
 
 1. `demand_of(pod)` asks `_allocations_of_others` which devices are taken.
-2. For each hold, that calls `demand_of(owner, assumed=...)` with the devices that are taken so far. A call with
+2. For each hold, that calls `demand_of(recipient, assumed=...)` with the devices that are taken so far. A call with
    `assumed` does not look at the holds again.
-3. `held_devices` chooses the owner's devices. They count as taken for the next owner, and for the Pod.
+3. `held_devices` chooses the recipient's devices. They count as taken for the next recipient, and for the Pod.
 """
 
 from berth_server.kinds.pod.devices import extended
@@ -83,29 +83,29 @@ def _has_leftover_claim(item: Item, index: DeviceIndex) -> bool:
 
 
 def _allocations_of_others(item: Item, view: View, own_claims: set[ClaimKey]) -> Assumed:
-    """Return the allocations of the reservations, plus those that the owners of holds would get.
+    """Return the allocations of the reservations, plus those that the recipients of holds would get.
 
-    If an owner shares one of `own_claims` with the Pod, that claim is left out, so that the Pod can allocate it.
+    If a recipient shares one of `own_claims` with the Pod, that claim is left out, so that the Pod can allocate it.
     """
 
-    def choose_for_owner(owner: Item, row: int, assumed: Assumed) -> Assumptions:
-        if not routing_of(owner).holds_devices:
-            return ()  # this server does not allocate the owner's claims
-        owner_demand = demand_of(owner, view, assumed)
-        if owner_demand is None:
+    def choose_for_recipient(recipient: Item, row: int, assumed: Assumed) -> Assumptions:
+        if not routing_of(recipient).holds_devices:
+            return ()  # this server does not allocate the recipient's claims
+        recipient_demand = demand_of(recipient, view, assumed)
+        if recipient_demand is None:
             return ()
-        chosen = held_devices(owner_demand, row)
+        chosen = held_devices(recipient_demand, row)
         return tuple(assumption for assumption in chosen if assumption.claim not in own_claims)
 
-    return with_held_claims(item, view, DYNAMIC_RESOURCES, choose_for_owner)
+    return with_held_claims(item, view, DYNAMIC_RESOURCES, choose_for_recipient)
 
 
 def held_devices(demand: Demand, row: int) -> Assumptions:
-    """Return the devices to keep for the owner of a hold on its Node. `demand` is the owner's.
+    """Return the devices to keep for the recipient of a hold on its Node. `demand` is the recipient's.
 
-    These are the devices that the owner would get now, or else those that it would get as other Pods end. Free devices
-    are chosen first, so that each device is kept as soon as it is freed. A chosen device that is still in use counts as
-    allocated twice, which keeps its counters from other Pods too.
+    These are the devices that the recipient would get now, or else those that it would get as other Pods end. Free
+    devices are chosen first, so that each device is kept as soon as it is freed. A chosen device that is still in use
+    counts as allocated twice, which keeps its counters from other Pods too.
     """
     if demand.refusal is not None:
         return ()

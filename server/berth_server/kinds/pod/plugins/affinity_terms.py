@@ -61,23 +61,23 @@ def placed_terms_matching(item: Item, view: View) -> CountedTerms:
 
 
 def holds_matching(terms: tuple[Term, ...], view: View) -> list[HeldRow]:
-    """Return the holds whose owner matches all of the terms, on Nodes that have the topology keys."""
+    """Return the holds whose recipient matches all of the terms, on Nodes that have the topology keys."""
     holds = []
-    for row, owner in view.holds:
-        if all(term_matches_pod(term, owner, view) and _has_topology_key(term, row, view) for term in terms):
-            holds.append((row, owner))
+    for row, recipient in view.holds:
+        if all(term_matches_pod(term, recipient, view) and _has_topology_key(term, row, view) for term in terms):
+            holds.append((row, recipient))
     return holds
 
 
 def holds_repelling(item: Item, view: View) -> dict[str, list[HeldRow]]:
-    """Return the holds whose owner's required anti-affinity matches this Pod, by topology key."""
+    """Return the holds whose recipient's required anti-affinity matches this Pod, by topology key."""
     by_key: dict[str, list[HeldRow]] = {}
-    for row, owner in view.holds:
-        if not owner.effects:
+    for row, recipient in view.holds:
+        if not recipient.effects:
             continue
-        for term in needs_of(owner).affinities.repelled:
+        for term in needs_of(recipient).affinities.repelled:
             if term_matches_pod(term, item, view) and _has_topology_key(term, row, view):
-                by_key.setdefault(term.topology_key, []).append((row, owner))
+                by_key.setdefault(term.topology_key, []).append((row, recipient))
     return by_key
 
 

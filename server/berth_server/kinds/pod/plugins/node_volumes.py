@@ -253,10 +253,10 @@ def _nodes_ruled_out_by(use: ClaimUse, view: View) -> Mask:
     another scheduler's Pod rules out only its own Node.
     """
     # A Pod's `terms` include the claims that it uses.
-    holds = [(row, owner) for row, owner in view.holds if use in owner.effects]
+    holds = [(row, recipient) for row, recipient in view.holds if use in recipient.effects]
     users_per_node = view.having(use, use.namespace)
     is_used = users_per_node.any()
-    if is_used or any(routing_of(owner).is_ours for _, owner in holds):
+    if is_used or any(routing_of(recipient).is_ours for _, recipient in holds):
         return np.ones(len(view.columns), np.bool_)
 
     is_nominated = np.zeros(len(view.columns), np.bool_)

@@ -83,7 +83,7 @@ def nodes_selected_by(view: View, needs: PodNeeds) -> Mask:
 
 
 def nodes_with_conflict(view: View, effect_type: type[T], conflicts: Callable[[T], bool]) -> Mask:
-    """Return the rows on which a placed Pod or the owner of a hold has an effect for which `conflicts` is true.
+    """Return the rows on which a placed Pod or the recipient of a hold has an effect for which `conflicts` is true.
 
     Only the entries of `Item.effects` of the type `effect_type` are checked, such as host ports or inline disks.
     """

@@ -107,8 +107,8 @@ def _global_minimum(spread: Spread, scope: _Scope, pods_per_domain: Int64s) -> i
 def _held_pods_by_row(spread: Spread, item: Item, view: View) -> Mapping[int, int]:
     """Count, by row, the waiting Pods that have a hold there and match the constraint's selector."""
     rows = []
-    for row, owner in view.holds:
-        if owner.namespace == item.namespace and spread.selector.matches(owner.labels):
+    for row, recipient in view.holds:
+        if recipient.namespace == item.namespace and spread.selector.matches(recipient.labels):
             rows.append(row)
     return Counter(rows) if rows else {}
 

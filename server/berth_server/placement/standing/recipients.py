@@ -1,7 +1,7 @@
 """Finds out what a key of the queue has to place, and whether the key may own a standing reservation.
 
-Keeping capacity helps only a key that would start once the capacity is free. So a key is no owner if, for example, its
-tree is incomplete, its binds keep failing, or it has a constraint that Berth cannot evaluate.
+Keeping capacity helps only a key that would start once the capacity is free. So a key is no recipient if, for example,
+its tree is incomplete, its binds keep failing, or it has a constraint that Berth cannot evaluate.
 """
 
 from berth_server.groups.algorithm.context import Pause
@@ -17,7 +17,7 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.queue.key import QueueKey
 
 
-class Owner(Frozen):
+class Recipient(Frozen):
     """A waiting item or tree of groups that may have a standing reservation. A lone item is a tree with one member."""
 
     key: QueueKey
@@ -29,16 +29,16 @@ class Owner(Frozen):
 
     @property
     def is_gang(self) -> bool:
-        """Whether the owner needs two or more further members to start together.
+        """Whether the recipient needs two or more further members to start together.
 
-        Such an owner may still wait when there is room for some of its members. An elastic job that runs with its
+        Such a recipient may still wait when there is room for some of its members. An elastic job that runs with its
         minimum is no gang in this sense, because each further member starts on its own.
         """
         return _needs_several(self.tree)
 
 
-class Owners:
-    """Reads owners from the current state."""
+class Recipients:
+    """Reads recipients from the current state."""
 
     def __init__(self, reader: Reader, health: BindHealth) -> None:
         self._reader = reader
@@ -46,7 +46,7 @@ class Owners:
         self._health = health
         self._trees = Trees(reader)
 
-    async def of_key(self, key: QueueKey, pause: Pause) -> Owner | None:
+    async def of_key(self, key: QueueKey, pause: Pause) -> Recipient | None:
         """Return what a key has to place, or None if it cannot be placed for a reason other than the filters."""
         if key.is_group:
             return await self._of_group_key(key, pause)
@@ -56,7 +56,7 @@ class Owners:
         tree_of_one = Leaf(item.name, minimum=1, pending=(item,))
         return await self.of_tree(key, item, tree_of_one, pause)
 
-    async def _of_group_key(self, key: QueueKey, pause: Pause) -> Owner | None:
+    async def _of_group_key(self, key: QueueKey, pause: Pause) -> Recipient | None:
         root = self._state.groups.get(key.uid)
         if root is None:
             return None
@@ -65,7 +65,7 @@ class Owners:
             return None  # the tree is incomplete or invalid
         return await self.of_tree(key, root, assembled.tree, pause)
 
-    async def of_tree(self, key: QueueKey, subject: Item | Group, tree: Tree, pause: Pause) -> Owner | None:
+    async def of_tree(self, key: QueueKey, subject: Item | Group, tree: Tree, pause: Pause) -> Recipient | None:
         """Like `of_key`, for a tree that is already assembled."""
         members = [item for leaf in leaves(tree) for item in leaf.pending]
         if not members:
@@ -74,16 +74,16 @@ class Owners:
             return None  # its binds keep failing
         if await self._has_unsupported_constraint(members, pause):
             return None
-        owner = Owner(key, subject, tree, members)
-        return owner if self._may_driver_try(owner) else None
+        recipient = Recipient(key, subject, tree, members)
+        return recipient if self._may_driver_try(recipient) else None
 
-    def still_waits(self, owner: Owner) -> bool:
+    def still_waits(self, recipient: Recipient) -> bool:
         """Whether no member has been placed or deleted during the pauses of an evaluation."""
-        for member in owner.members:
+        for member in recipient.members:
             item = self._state.items.get(member.uid)
             if item is None or item.assigned or item.uid in self._state.reserved:
                 return False
-        return self._may_driver_try(owner)
+        return self._may_driver_try(recipient)
 
     async def _has_unsupported_constraint(self, members: list[Item], pause: Pause) -> bool:
         """Whether a member has a constraint that Berth cannot evaluate."""
@@ -96,10 +96,10 @@ class Owners:
                 return True
         return False
 
-    def _may_driver_try(self, owner: Owner) -> bool:
-        """Whether the owner is not left to a caller, or that caller is waiting in line."""
-        groups = self._trees.below(owner.subject) if isinstance(owner.subject, Group) else ()
-        return why_left_to_caller(self._reader, [*groups, *owner.members]) is None
+    def _may_driver_try(self, recipient: Recipient) -> bool:
+        """Whether the recipient is not left to a caller, or that caller is waiting in line."""
+        groups = self._trees.below(recipient.subject) if isinstance(recipient.subject, Group) else ()
+        return why_left_to_caller(self._reader, [*groups, *recipient.members]) is None
 
 
 def _needs_several(tree: Tree) -> bool:
