@@ -12,7 +12,7 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.state.cluster import ClusterState
-from berth_server.state.holds import HOLD_KINDS
+from berth_server.state.kept_places import KEPT_PLACE_KINDS
 from berth_server.state.refusals import REFUSAL
 from berth_server.state.reservation_records import State
 from testkit.builders import KINDS
@@ -87,7 +87,9 @@ def check_same(harness: Harness) -> None:
         for resource in reversed(resources.values())
         for kind, _ in harness.kinds.followers(resource.kind)
     )
-    decided = (related for related in harness.service.state.related.values() if related.kind in (*HOLD_KINDS, REFUSAL))
+    decided = (
+        related for related in harness.service.state.related.values() if related.kind in (*KEPT_PLACE_KINDS, REFUSAL)
+    )
     check_rebuilt(harness, [*everything, *decided])
 
 
@@ -149,7 +151,7 @@ def check_nothing_left(harness: Harness) -> None:
     left = {
         "reservations": list(service.reservations),
         "holds": service.state.reserved,
-        "retries": [*service.binding.health._failures, *service.state.holds.records()],
+        "retries": [*service.binding.health._failures, *service.state.kept_places.records()],
         "use": list(service.state.occupancy.ledger.candidates()),
         "targets": service.state.occupancy.targets,
         "attempts": list(service.attempts),

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 
 from berth_server.config.queue import QueueConfig
-from berth_server.state.holds import Hold
+from berth_server.state.kept_places import KeptPlace
 from testkit.builders import Json
 from testkit.harness import Harness
 from testkit.objects.devices import allocated, device_claim, device_class, device_slice, uses
@@ -89,14 +89,14 @@ async def nominate(harness: Harness) -> None:
 
 async def retry(harness: Harness) -> None:
     state = harness.service.state
-    state.put_related(Hold("n1").related(state.items["ns/owner"]))
+    state.put_related(KeptPlace("n1").related(state.items["ns/owner"]))
 
 
 async def wait_long(harness: Harness) -> None:
     """Begin a hold as a standing reservation."""
     await harness.drive()
     await harness.service.standing.check(QueueConfig(reserve_after=1))
-    assert len(harness.service.state.holds.standings) == 1
+    assert len(harness.service.state.kept_places.standings) == 1
 
 
 async def waiting(need: Need, *, terminating: bool = False) -> Harness:

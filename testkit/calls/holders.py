@@ -130,7 +130,7 @@ async def assert_served(h, caller, call):
     held = call.result().reservations
     assert {(one.owner, one.candidate.name) for one in held} == {(ME, "n1")}
     assert (node_of(h, "mine"), h.condition("mine")["reason"]) == ("", "Reserved")
-    assert not h.service.state.holds
+    assert not h.service.state.kept_places
     await caller.reserve(h)
     assert caller.id == held[0].id
     await assert_binds(caller, h)

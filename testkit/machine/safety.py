@@ -169,10 +169,10 @@ class Safety:
         # The oracle knows neither the holds of failed binds nor refused places. Both can rule out its best candidate.
         state = self._replica.service.state
         avoids = state.indexes.get(Refusals).of(reservation.item, ())
-        want = choice.best if is_scored and not (avoids or state.holds) else choice.feasible
+        want = choice.best if is_scored and not (avoids or state.kept_places) else choice.feasible
         assert name in want, f"FIT: {uid_of(item)} is reserved on {name}, the oracle says {sorted(want)}"
         self._judged_at[reservation.id] = self._replica.service.state.generation
-        if is_scored and not state.holds:
+        if is_scored and not state.kept_places:
             check_priority(self._replica, reservation)
 
     def _held_all(self, held: list[Reservation]) -> None:

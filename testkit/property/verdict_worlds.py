@@ -6,7 +6,7 @@ from random import Random
 from typing import Final
 
 from berth_server.config.queue import QueueConfig
-from berth_server.state.holds import Hold
+from berth_server.state.kept_places import KeptPlace
 from testkit.builders import Json
 from testkit.groups.declared_gangs import SOURCES
 from testkit.groups.group_objects import pod_group, stage
@@ -125,7 +125,7 @@ def _fail_a_bind(harness: Harness, pod: Json, node: str) -> None:
     """Give a Pod what a failed PreBind leaves behind: a hold on the Node, which also ranks last."""
     service = harness.service
     item = service.state.items[pod["metadata"]["uid"]]
-    service.state.put_related(Hold(node).related(item))
+    service.state.put_related(KeptPlace(node).related(item))
     service.binding.health.refused_candidates.record_unusable(item, f"node/{node}")
 
 

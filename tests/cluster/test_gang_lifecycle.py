@@ -105,7 +105,9 @@ async def test_a_gang_gets_a_standing_reservation_that_survives_a_restart(bare_c
             await create(f"g{number}")
         for number in range(2):
             async with serving(cluster.kubeconfig(), config=config) as berth:
-                await until(lambda: bool(berth.service.state.holds.standings), "the gang has a standing reservation")
+                await until(
+                    lambda: bool(berth.service.state.kept_places.standings), "the gang has a standing reservation"
+                )
                 await api.delete(ObjectRef("Pod", namespace, f"old{number}"))
                 name = ("Pod", namespace, f"old{number}")
                 await until(lambda name=name: name not in berth.service.state.item_uids, "the slot is free")

@@ -204,7 +204,7 @@ async def test_kueue_preempts_for_an_urgent_job_and_resumes_the_other(tmp_path, 
         await here.running("low", 6)
         await here.apply(deployment("wide", 1, "8"))
         await here.refused("wide")
-        await until(lambda: not here.berth or here.berth.service.state.holds.standings, "the Node is kept")
+        await until(lambda: not here.berth or here.berth.service.state.kept_places.standings, "the Node is kept")
 
         await here.apply(queued("urgent", 6, priority="urgent"))
         urgent = await here.running("urgent", 6)

@@ -39,7 +39,7 @@ def random_object(random):
 def counted_from_scratch(view, wanted):
     for row, terms in view.placed_effects().on(range(len(view.columns))).items():
         node = view.columns.names[row]
-        held = [term for at, other in view.holds if at == row for term in other.effects]
+        held = [term for at, other in view.kept_places if at == row for term in other.effects]
         released = [term for gone in view.removed.values() if gone.assigned_name == node for term in gone.effects]
         used = set(csi_volumes_of(view, [*terms, *held]))
         attached = set(attached_csi_volumes(view, node) if view.departed is None else ()) - set(

@@ -138,7 +138,7 @@ async def test_all_calls_and_the_cycle_agree(seed, batch):
     seen, with_standing = Counter(), 0
     for number in range(WORLDS):
         world = await random_world(Random(f"{seed} {batch} {number}"))
-        with_standing += bool(world.harness.service.state.holds.standings)
+        with_standing += bool(world.harness.service.state.kept_places.standings)
         seen.update(await check_world(world))
     assert with_standing
     assert set(VerdictCode) - set(seen) == {VerdictCode.PLACED, VerdictCode.FAILED, VerdictCode.WITH_GROUP}

@@ -63,8 +63,8 @@ from berth_server.objects.related import ParentRef, Referring, Related
 from berth_server.objects.selectors import Operator, Requirement, Selector
 from berth_server.queue.key import KeyState, PendingRow, QueueKey, Rank
 from berth_server.queue.wait import WaitReason
-from berth_server.state.holds import Hold, HoldCause, Standing, WaitingGang
 from berth_server.state.journal import Table
+from berth_server.state.kept_places import KeepCause, KeptPlace, Standing, WaitingGang
 from berth_server.state.refusals import RefusedPlace
 from berth_server.state.reservation_records import Reservation, State
 
@@ -153,15 +153,15 @@ RECORDS: Final = Registry(
     Record("Assumption", Assumption),
     Record("StandingReservation", Standing),
     Record("WaitingGang", WaitingGang),
-    Record("RetryHold", Hold),
-    Record("HoldCause", HoldCause),
+    Record("RetryHold", KeptPlace),
+    Record("HoldCause", KeepCause),
     Record("RefusedPlace", RefusedPlace),
     Record("QueueEntry", PendingRow),
     Record("QueueKey", QueueKey),
     Record("QueueState", KeyState),
     Record("WaitReason", WaitReason),
     Record("QueueRank", Rank),
-    Record("JournalTable", Table),
+    Record("JournalTable", Table, renamed={"RESERVATIONS": "HOLDS"}),
     # Decisions
     Record("Decision", Decision),
     Record("DecisionBasis", Basis),

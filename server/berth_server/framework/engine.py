@@ -65,7 +65,7 @@ class Engine:
 
         # The item's rank says which nominations count against it. The nominated items themselves are left out, because
         # each new one would change the signature of every waiting item.
-        parts.append(view.rank_among_holds(item))
+        parts.append(view.rank_among_kept_places(item))
         return tuple(parts)
 
     def decide(self, cycle: Cycle) -> Choice:

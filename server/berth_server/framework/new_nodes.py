@@ -14,7 +14,7 @@ from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import ALL, Cycle
 from berth_server.framework.cycle_state import guarded
 from berth_server.objects.item import Item
-from berth_server.state.holds import WaitingGang
+from berth_server.state.kept_places import WaitingGang
 from berth_server.state.pool import Columns, Int64s
 from berth_server.state.view import View
 from berth_server.state.wanted import NewRows

@@ -201,8 +201,8 @@ class Profile:
         return implementers_by_name([score for score, _weight in self.scores], PreferenceScore)
 
     @cached_property
-    def hold_readers(self) -> tuple[str, ...]:
-        """The names of the filters through which a hold can cover more than capacity, such as a host port.
+    def kept_place_readers(self) -> tuple[str, ...]:
+        """The names of the filters through which a kept place can cover more than capacity, such as a host port.
 
         These are the built-in filters that are not row-local, and whose rejections other items can cause.
         """

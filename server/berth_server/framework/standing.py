@@ -2,7 +2,7 @@
 
 For example, a Pod that needs 8 CPUs has waited long, and is the recipient of a standing reservation on a Node with 5
 free CPUs. A later Pod that needs 1 CPU is rejected there until 9 are free. `View.standings` has the reservations that
-count against an item; see `state.hold_table`.
+count against an item; see `state.kept_place_table`.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -18,7 +18,7 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
-from berth_server.state.holds import Standing
+from berth_server.state.kept_places import Standing
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 

@@ -23,7 +23,7 @@ from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import Cycle, Ranked
 from berth_server.framework.cycle_state import assemble, guarded, prepare_some
 from berth_server.framework.new_nodes import find_new_rows
-from berth_server.state.holds import Standing
+from berth_server.state.kept_places import Standing
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 from berth_server.state.wanted import DISPLACES, Wanted, requested_amounts
@@ -73,7 +73,7 @@ class Steering:
     def must_spare(self) -> NDArray[np.bool_]:
         """Return for each row whether it is a new Node of a gang that the item does not outrank."""
         view = self._cycle.view
-        priority, _own_nomination = view.rank_among_holds(self._cycle.item)
+        priority, _own_nomination = view.rank_among_kept_places(self._cycle.item)
         must_spare = np.zeros(len(view.columns), np.bool_)
         must_spare[self._wanted.rows] = self._wanted.priority_for_new >= priority
         return must_spare
@@ -127,7 +127,7 @@ class Steering:
             return None
 
         blocked_view = cycle.view.blocked_by(self._wanted.standings)
-        prepared = prepare_some(cycle.profile, cycle.item, blocked_view, cycle.profile.hold_readers)
+        prepared = prepare_some(cycle.profile, cycle.item, blocked_view, cycle.profile.kept_place_readers)
         if all(value is None for value in prepared.values()):
             return None  # none of those filters applies to the item
 

@@ -48,7 +48,7 @@ def _count_gated_items(service: PlacementService) -> int:
 
 def _refresh_reservations(service: PlacementService) -> None:
     metrics = service.metrics
-    metrics.standing.set(len(service.state.holds.standings))
+    metrics.standing.set(len(service.state.kept_places.standings))
     metrics.assumed.set(len(service.reservations))
     metrics.assumed_oldest_age.set(_age_of_oldest_reservation(service))
 

@@ -14,12 +14,12 @@ from berth_server.objects.selectors import Selector
 from berth_server.objects.timestamps import instant
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.state.cluster import ClusterState
-from berth_server.state.holds import Standing
+from berth_server.state.kept_places import Standing
 
 
 def standing_rows(state: ClusterState, namespace: str, selector: Selector) -> Iterator[results.ReservationInfo]:
     """Yield a row for each candidate of each standing reservation that has a matching member."""
-    for standing in state.holds.standings:
+    for standing in state.kept_places.standings:
         is_in_namespace = not namespace or namespace == standing.namespace
         if not is_in_namespace or not _has_matching_member(state, standing, selector):
             continue
@@ -55,7 +55,7 @@ def _row_of_candidate(state: ClusterState, standing: Standing, candidate_uid: st
 
 def standing_notes(state: ClusterState, item: Item, now: int) -> list[str]:
     """Return a sentence if capacity is kept for the item. `now` is in wall microseconds."""
-    standing = state.holds.standing_of(item.uid)
+    standing = state.kept_places.standing_of(item.uid)
     if standing is None:
         return []
     if standing.is_soft:

@@ -22,7 +22,7 @@ class WaitReason(Enum):
     PREEMPTING = "Preempting"
     """The item's victims are terminating."""
     NOMINATED = "Nominated"
-    """A candidate is held for the item, but devices or volumes there are not released yet."""
+    """A candidate is kept for the item, but devices or volumes there are not released yet."""
     PREEMPTION_LIMITED = "PreemptionLimited"
     """A configured limit on evictions is reached."""
     PREEMPTION_CONTESTED = "PreemptionContested"

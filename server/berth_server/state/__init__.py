@@ -26,7 +26,7 @@ What is kept for items that are not assigned yet:
 - `reservation_records`: the record of a reservation, its states and its ends.
 - `reservation_ids`: the format of a reservation's ID.
 - `assumed`: the volumes and devices that reservations have chosen.
-- `holds`: the records of nominations, retries and standing reservations. `hold_table` indexes them.
+- `kept_places`: the records of nominations, retries and standing reservations. `kept_place_table` indexes them.
 - `nominees`: the waiting items for which one candidate is held.
 - `wanted`: the capacity that other items should use last, because standing reservations want it.
 - `held_amounts`: adds up held capacity as arrays.

@@ -8,14 +8,14 @@ waiting item may now fit. For example, `remove_item` of a running Pod lowers the
 CAPACITY_RELEASED. `placement` collects the events with `take_events`, and passes them to the queue.
 
 A candidate's *availability* is 0 if it accepts items, and otherwise a code for the reason. A *nominee* is a waiting
-item for which a candidate is held; see `state.holds`.
+item for which a candidate is kept; see `state.kept_places`.
 
 Three sorts of change take a less direct way:
 
 - Usage. A method only tells `Occupancy` where an item is. `Occupancy` updates the ledger and calls back
   `_on_occupancy_change`, which writes the pool's row and emits the events.
-- Holds. Their records arrive through `put_related`, like claims and Services, and are passed on to the `HoldTable`. A
-  nomination is also copied into its item, as `Item.nominated`.
+- Kept places. Their records arrive through `put_related`, like claims and Services, and are passed on to the
+  `KeptPlaceTable`. A nomination is also copied into its item, as `Item.nominated`.
 - Names. A Pod is assigned and reserved by the name of its Node. When a Node of that name appears or vanishes,
   `_relocate_items_on_name` moves the Pod's usage.
 """
@@ -32,14 +32,14 @@ from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.related import DEVICE_CLASS, Related, RelatedKey
 from berth_server.objects.resources import BaseNode
 from berth_server.state.assumed import Assumed
-from berth_server.state.events import StateEvent, candidate_events, change_of_availability, hold_ended
+from berth_server.state.events import StateEvent, candidate_events, change_of_availability, kept_place_ended
 from berth_server.state.freshness import Pulse
 from berth_server.state.groups import Groups
 from berth_server.state.heartbeats import Heartbeats
-from berth_server.state.hold_table import HoldTable
-from berth_server.state.holds import HOLD_KINDS, NOMINATION, STANDING, Standing
 from berth_server.state.indexes import Indexes
 from berth_server.state.journal import Journal, Table
+from berth_server.state.kept_place_table import KeptPlaceTable
+from berth_server.state.kept_places import KEPT_PLACE_KINDS, NOMINATION, STANDING, Standing
 from berth_server.state.occupancy import Named, Occupancy, Presence
 from berth_server.state.overcommits import Overcommits
 from berth_server.state.pool import Pool
@@ -77,7 +77,7 @@ class ClusterState:
         self.candidate_uids: dict[Named, str] = {}
         """Candidate UIDs by (kind of their items, namespace, name)."""
         self.related: dict[RelatedKey, Related] = {}
-        """The related objects. The records of holds and refusals are stored here too, so that dumps have them."""
+        """The related objects. The records of kept places and refusals are stored here too, so that dumps have them."""
         self.selectors = SelectorIndex()
         """Finds the Services that select a Pod."""
         self.references = ReferenceIndex()
@@ -91,7 +91,7 @@ class ClusterState:
         """Item UID -> candidate name, for reservations that move to a recreated candidate with the same name."""
         self.assumed: Assumed[str] = Assumed()
         """The volumes and devices that are held, by item UID or by the name of a batch of writes."""
-        self.holds = HoldTable(self.groups, self.items)
+        self.kept_places = KeptPlaceTable(self.groups, self.items)
         self.occupancy = Occupancy(self.candidate_uids.get, self._on_occupancy_change)
         """Which items are on which candidates, and the ledger of what they use."""
         self.overcommits = Overcommits()
@@ -104,7 +104,7 @@ class ClusterState:
             candidates=self.candidates,
             candidate_uids=self.candidate_uids,
             related=self.related,
-            holds=self.holds,
+            kept_places=self.kept_places,
             selectors=self.selectors,
             references=self.references,
             assumed=self.assumed,
@@ -117,10 +117,10 @@ class ClusterState:
     # --- observations ---------------------------------------------------------------------------------------------
 
     def put_item(self, item: Item) -> None:
-        """Add or update an item. A nomination in the table of holds overrides the one in the item's status."""
-        self._store_item(self.holds.with_nomination(item))
+        """Add or update an item. A nomination in the table of kept places overrides the one in the item's status."""
+        self._store_item(self.kept_places.with_nomination(item))
         if not is_waiting(item):
-            self._end_holds(item.uid)
+            self._end_kept_places(item.uid)
 
     def _store_item(self, item: Item) -> None:
         name = (item.kind, item.namespace, item.name)
@@ -158,8 +158,8 @@ class ClusterState:
         self.groups.update_membership(before=item, after=None)
         del self.item_uids[item.kind, item.namespace, item.name]
         self.occupancy.vacate(uid)
-        self._emit_hold_ended(self.holds.remove_nominee(uid))
-        self._end_holds(uid)
+        self._emit_kept_place_ended(self.kept_places.remove_nominee(uid))
+        self._end_kept_places(uid)
 
     def put_candidate(self, candidate: Candidate, *, monotonic: float, wall: int, pulse: Pulse | None = None) -> None:
         """Add or update a candidate. When loading a dump, pass `pulse` to set its heartbeat status permanently."""
@@ -234,8 +234,8 @@ class ClusterState:
         before = self.related.get(related.key)
         self._record_change(Table.RELATED, related.key, before)
         self.related[related.key] = related
-        if related.kind in HOLD_KINDS:
-            self._apply_hold_record(related, is_removed=False)
+        if related.kind in KEPT_PLACE_KINDS:
+            self._apply_kept_place(related, is_removed=False)
             return
 
         self.selectors.put(related)
@@ -258,8 +258,8 @@ class ClusterState:
         if related is None:
             return
         self._record_change(Table.RELATED, key, related)
-        if related.kind in HOLD_KINDS:
-            self._apply_hold_record(related, is_removed=True)
+        if related.kind in KEPT_PLACE_KINDS:
+            self._apply_kept_place(related, is_removed=True)
             return
 
         self.selectors.remove(key)
@@ -312,7 +312,7 @@ class ClusterState:
         if by_name:
             self._reserved_names[item.uid] = (item.kind, item.pool.namespace, by_name)
         self.occupancy.place(item, self.reserved_on(item.uid))
-        self._emit_hold_ended(self.holds.remove_nominee(item.uid))
+        self._emit_kept_place_ended(self.kept_places.remove_nominee(item.uid))
 
     def unreserve(self, item_uid: str) -> None:
         """End an item's reservation, because it was dropped or because the watch showed the assignment."""
@@ -338,7 +338,7 @@ class ClusterState:
     # --- reads ----------------------------------------------------------------------------------------------------
 
     def view(self, item: Item, besides: AbstractSet[str] = frozenset()) -> View:
-        """Return the cluster as a decision on `item` sees it now. The holds of the UIDs in `besides` are ignored."""
+        """Return the cluster as a decision on `item` sees it now. Places kept for `besides` are ignored."""
         return View(self._shared, self.pools.get(item.pool) or Pool(item.pool), item, self.generation, besides)
 
     def availability(self, candidate: Candidate) -> int:
@@ -395,14 +395,14 @@ class ClusterState:
     def _record_reservation_change(self, item_uid: str) -> None:
         """Journal an item's reservation before it changes, as the candidate's UID and its name or "".
 
-        Despite its name, `Table.HOLDS` has only reservations. The records of holds are in `Table.RELATED`.
+        The records of kept places are in `Table.RELATED`.
         """
         before = None
         candidate_uid = self.reserved.get(item_uid)
         if candidate_uid is not None:
             _kind, _namespace, candidate_name = self._reserved_names.get(item_uid, ("", "", ""))
             before = (candidate_uid, candidate_name)
-        self._record_change(Table.HOLDS, item_uid, before)
+        self._record_change(Table.RESERVATIONS, item_uid, before)
 
     def _withdraw_candidate(self, uid: str) -> None:
         """Take a candidate out of its pool. Its usage stays in the ledger, and its heartbeat is not forgotten."""
@@ -428,15 +428,15 @@ class ClusterState:
         for uid in (*self.occupancy.assigned_by_name(key), *reserved_by_name):
             self.occupancy.place(self.items[uid], self.reserved_on(uid))
 
-    def _apply_hold_record(self, record: Related, *, is_removed: bool) -> None:
-        """Update the table of holds, and wake the items that may use what is no longer held."""
+    def _apply_kept_place(self, record: Related, *, is_removed: bool) -> None:
+        """Update the table of kept places, and wake the items that may use what is no longer held."""
         if record.kind == STANDING:
-            before = self.holds.standing(record.uid)
-            self.holds.apply(record, is_removed=is_removed)
-            self._on_standing_change(before, self.holds.standing(record.uid))
+            before = self.kept_places.standing(record.uid)
+            self.kept_places.apply(record, is_removed=is_removed)
+            self._on_standing_change(before, self.kept_places.standing(record.uid))
             return
 
-        self.holds.apply(record, is_removed=is_removed)
+        self.kept_places.apply(record, is_removed=is_removed)
         if record.uid in self.items:
             self._sync_nomination(self.items[record.uid])
 
@@ -456,18 +456,20 @@ class ClusterState:
 
         if old is not None and may_admit_more_items(old, new):
             for key in old.pools:
-                self._events += hold_ended(key)
+                self._events += kept_place_ended(key)
 
-    def _end_holds(self, item_uid: str) -> None:
-        """End the holds of an item that no longer waits."""
-        for record in self.holds.records_of(item_uid):
+    def _end_kept_places(self, item_uid: str) -> None:
+        """End the kept places of an item that no longer waits."""
+        for record in self.kept_places.records_of(item_uid):
             self.remove_related(record.key)
 
     def _sync_nomination(self, item: Item) -> None:
-        """Bring the table of holds in line with the item's nomination. An item that has a reservation needs none."""
+        """Bring the table of kept places in line with the item's nomination. A reserved item needs none."""
         has_reservation = item.uid in self.reserved
-        freed_candidate = self.holds.remove_nominee(item.uid) if has_reservation else self.holds.update_nominee(item)
-        self._emit_hold_ended(freed_candidate)
+        freed_candidate = (
+            self.kept_places.remove_nominee(item.uid) if has_reservation else self.kept_places.update_nominee(item)
+        )
+        self._emit_kept_place_ended(freed_candidate)
 
     def _on_group_priority_change(self, group: Group) -> None:
         """Wake the items that the nominations of a group's members block, because the group's priority has changed.
@@ -475,16 +477,16 @@ class ClusterState:
         A nomination counts only against equal and lower priorities, and a member has the priority of its group.
         """
         member_uids = self.groups.linked(group)
-        for held_candidate in self.holds.candidates_held_for(member_uids):
-            self._emit_hold_ended(held_candidate)
+        for held_candidate in self.kept_places.candidates_kept_for(member_uids):
+            self._emit_kept_place_ended(held_candidate)
 
-    def _emit_hold_ended(self, name: Named | None) -> None:
-        """Emit the events for a hold that has ended on the named candidate. None means that no hold has ended."""
+    def _emit_kept_place_ended(self, name: Named | None) -> None:
+        """Emit the events for a kept place that has ended on the named candidate. With None, do nothing."""
         if name is None:
             return
         uid = self.candidate_uids.get(name)
         if uid is not None:
-            self._events += hold_ended(self.candidates[uid].pool, uid)
+            self._events += kept_place_ended(self.candidates[uid].pool, uid)
 
     def _on_occupancy_change(
         self, candidate_uid: str, item_uid: str, before: Presence | None, after: Presence | None

@@ -54,10 +54,10 @@ def change_of_availability(new_availability: int) -> ChangeKind:
     return ChangeKind.CANDIDATE_AVAILABLE if new_availability == AVAILABLE else ChangeKind.CANDIDATE_UNAVAILABLE
 
 
-def hold_ended(pool: PoolKey, subject: str = "") -> list[StateEvent]:
-    """Return the events that wake the items which a hold has blocked.
+def kept_place_ended(pool: PoolKey, subject: str = "") -> list[StateEvent]:
+    """Return the events that wake the items which a kept place has blocked.
 
-    A hold keeps capacity, host ports and anti-affinity domains, and volumes and devices. Each has its own event.
+    A kept place covers capacity, host ports and anti-affinity domains, and volumes and devices. Each has its own event.
     """
     return [
         StateEvent(ChangeKind.CAPACITY_RELEASED, pool, subject),

@@ -88,8 +88,8 @@ class Fork(ClusterState):
         self._copied_uids = state.item_uids.copy()
         self.related.update(state.related)
         self.reserved.update(state.reserved)
-        for record in state.holds.records():
-            self.holds.apply(record)
+        for record in state.kept_places.records():
+            self.kept_places.apply(record)
         for holder, assumed in state.assumed.by_holder.items():
             self.assumed.set(holder, assumed)
         return self._index_in_steps(captured, namespaces)
@@ -168,7 +168,7 @@ class Fork(ClusterState):
         item = replace(item, admitted=None)  # only an item that is still a manifest has an admission result
         self._save_for_undo(item.uid)
         self._set_item(item)
-        self._end_holds(item.uid)
+        self._end_kept_places(item.uid)
         self.reserve(item, candidate, assumed=assumed)
         self.take_events()
 
@@ -180,8 +180,8 @@ class Fork(ClusterState):
         self._save_for_undo(item.uid)
         self._record_change(Table.ITEMS, item.uid, before=None)
         self._set_item(item)
-        self.holds.remove_nominee(item.uid)
-        self._end_holds(item.uid)
+        self.kept_places.remove_nominee(item.uid)
+        self._end_kept_places(item.uid)
         self.occupancy.place(item, reserved_on=None)
         self._store_assumptions(item.uid, assumed)
         self.take_events()
@@ -221,8 +221,8 @@ class Fork(ClusterState):
         self.generation += 1
         self.groups.update_membership(before=item, after=None)
         self.occupancy.vacate(uid)
-        self.holds.remove_nominee(uid)
-        self._end_holds(uid)
+        self.kept_places.remove_nominee(uid)
+        self._end_kept_places(uid)
 
     def _delete_candidate(self, uid: str) -> None:
         self._on_undo(partial(self.set_candidate, self.candidates[uid]))

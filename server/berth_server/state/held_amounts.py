@@ -1,4 +1,4 @@
-"""Adds up the capacity that holds keep, as arrays that a filter can subtract from the free capacity of a pool.
+"""Adds up the capacity of the kept places, as arrays that a filter can subtract from the free capacity of a pool.
 
 Each array is int64[resources, candidates], with the shape and order of `Columns.used`.
 """
@@ -10,7 +10,7 @@ import numpy as np
 
 from berth_server.objects.item import Requests
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.state.holds import HeldRow, Standing
+from berth_server.state.kept_places import KeptRow, Standing
 from berth_server.state.pool import Columns, Int64s
 
 _MAX_HELD: Final = MAX_UNITS - 1
@@ -22,7 +22,7 @@ def zero_amounts(columns: Columns) -> Int64s:
     return np.zeros(columns.used.shape, np.int64)
 
 
-def sum_requests(columns: Columns, held_rows: Iterable[HeldRow]) -> Int64s:
+def sum_requests(columns: Columns, held_rows: Iterable[KeptRow]) -> Int64s:
     """Add up the requests of waiting items on the rows that are held for them. The result is read-only."""
     held = zero_amounts(columns)
     for row, item in held_rows:

@@ -29,10 +29,10 @@ class Table(Enum):
     """UID -> `Group`."""
     ITEMS = "items"
     """UID -> `Item`."""
-    HOLDS = "holds"
+    RESERVATIONS = "holds"
     """Reservations: item UID -> (candidate UID, candidate name). The name is empty unless the item binds by name.
 
-    Despite this member's name, the records of `state.holds`, such as nominations, are in RELATED.
+    The records of `state.kept_places`, such as nominations, are in RELATED.
     """
     ASSUMED = "assumed"
     """The UID of a reserved item, or the name of a batch of writes -> `Assumptions`."""

@@ -1,8 +1,7 @@
 """Indexes the nominees, and adds up the capacity that other items must leave free for them.
 
-A nominee is a waiting item for which one candidate is held: by a nomination, by a retry hold, or by a
-`nominatedNodeName` that another process has written. The index goes by the candidate's name, so the candidate need not
-be known.
+A nominee is a waiting item for which one candidate is kept: by a nomination, for a retry, or by a `nominatedNodeName`
+that another process has written. The index goes by the candidate's name, so the candidate need not be known.
 
 A nominee counts against items of equal and lower priority. The sums for the priority that was last asked for are
 cached, because the queue hands out the items of one priority after each other.
@@ -16,11 +15,11 @@ from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.state.groups import Groups
 from berth_server.state.held_amounts import add_to_row, sum_requests
-from berth_server.state.holds import HeldRow
+from berth_server.state.kept_places import KeptRow
 from berth_server.state.occupancy import Named
 from berth_server.state.pool import Columns, Int64s
 
-Nominees = tuple[Sequence[HeldRow], Int64s | None]
+Nominees = tuple[Sequence[KeptRow], Int64s | None]
 """The nominees with their rows, and the sum of their requests on each row. The sum is None without nominees."""
 _NO_NOMINEES: Final[Nominees] = (), None
 
@@ -32,7 +31,7 @@ class _NomineeSums(Mutable):
     priority: int
     groups_version: int
     """`Groups.version` when this was computed. A member has its group's priority, so any change of a group voids it."""
-    by_uid: dict[str, HeldRow]
+    by_uid: dict[str, KeptRow]
     held: Int64s
     """The sum of the nominees' requests. The array is replaced and never changed, because views share it."""
 
@@ -103,9 +102,9 @@ class NomineeIndex:
             self._cached_sums = _NomineeSums(columns, priority, groups_version, by_uid, held)
         return self._cached_sums
 
-    def _find_nominees(self, columns: Columns, priority: int) -> dict[str, HeldRow]:
+    def _find_nominees(self, columns: Columns, priority: int) -> dict[str, KeptRow]:
         """Return the nominees in this pool that have at least this priority, by UID."""
-        by_uid: dict[str, HeldRow] = {}
+        by_uid: dict[str, KeptRow] = {}
         for candidate, nominees in self._by_candidate.items():
             row = _row_of(columns, candidate)
             if row is None:
@@ -140,7 +139,7 @@ class NomineeIndex:
         sums.held = self._recount_candidates(sums, [candidate], counted=sums.by_uid)
 
     def _recount_candidates(
-        self, sums: _NomineeSums, candidates: Collection[Named], counted: Mapping[str, HeldRow]
+        self, sums: _NomineeSums, candidates: Collection[Named], counted: Mapping[str, KeptRow]
     ) -> Int64s:
         """Return a read-only copy of `sums.held`, in which these candidates have only the nominees in `counted`."""
         held = sums.held.copy()

@@ -11,7 +11,7 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.related import Related
 from berth_server.objects.resources import BaseNode
 from berth_server.objects.selectors import Selector
-from berth_server.state.holds import Standing
+from berth_server.state.kept_places import Standing
 from berth_server.state.occupancy import Presence
 from berth_server.state.refusals import REFUSAL
 

@@ -118,7 +118,7 @@ class Trial:
         self._evicted: dict[str, Item] = {}
         """The removed items that the state has on a candidate, by UID. Views show them as `View.removed`."""
         self._changed_uids: set[str] = set()
-        """The UIDs of all placed and removed items. Views ignore their holds."""
+        """The UIDs of all placed and removed items. Views ignore their kept places."""
 
         for uid in without:
             self.remove(uid)

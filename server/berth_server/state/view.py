@@ -6,10 +6,11 @@ leaves out the item itself, so that a reserved Pod that is checked again does no
 
 A *target* is a placed item, as far as its labels and effects go.
 
-A *hold* keeps a place for another item that still waits: see `state.holds`. A view has two sorts, and `holds` has both:
+Berth keeps places for other items that still wait: see `state.kept_places`. A view has two sorts, and `kept_places` has
+both:
 
-    sort                                        the holds       their capacity
-    nominations and retry holds                 `nominees`      `nominated`
+    sort                                        the places      their capacity
+    nominations and retries                     `nominees`      `nominated`
     standing reservations, after a long wait    `standings`     `kept()`
 
 A view also finds *related objects*, such as claims and Services, and tells which kinds of them Berth cannot list.
@@ -37,8 +38,8 @@ from berth_server.objects.related import FORBIDDEN, OLDER_API, UNDECODABLE, Rela
 from berth_server.objects.selectors import SelectingTerm, Selector
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
 from berth_server.state.held_amounts import sum_kept_capacity
-from berth_server.state.holds import HeldRow, Standing
 from berth_server.state.indexes import RelatedIndex
+from berth_server.state.kept_places import KeptRow, Standing
 from berth_server.state.occupancy import Occupancy, Presence
 from berth_server.state.placed_effects import PlacedEffects
 from berth_server.state.pool import Columns, Int64s, Pool
@@ -62,8 +63,8 @@ class View:
 
     Attributes:
         used: The resource usage, without the item's own.
-        nominees: The waiting items, each with its row, whose nomination or retry hold counts against the item.
-            Filters read `holds`, which adds the members of standing reservations.
+        nominees: The waiting items, each with its row, whose nomination or retry counts against the item.
+            Filters read `kept_places`, which adds the members of standing reservations.
         nominated: The capacity held for the nominees, or None if there is none.
         standings: The standing reservations that block the item.
         is_recipient: Whether a standing reservation blocks other items for this one.
@@ -97,7 +98,7 @@ class View:
         generation: int,
         changed_in_trial: AbstractSet[str] = frozenset(),
     ) -> None:
-        """`changed_in_trial` has the UIDs of the items that a trial has placed or removed. Their holds are ignored."""
+        """`changed_in_trial` has the UIDs that a trial has placed or removed. Their kept places are ignored."""
         self.pool = pool
         columns = pool.columns()
         self.columns = columns
@@ -120,13 +121,13 @@ class View:
         if is_placed:
             self._leave_out_item(own_presences)
 
-        holds = state.holds
-        self.nominees, self.nominated = holds.nominees_against(columns, item, changed_in_trial)
-        has_hard_standings = bool(holds.standings)
-        is_capacity_wanted = bool(holds.all_standings or holds.waiting_gangs)
+        kept_places = state.kept_places
+        self.nominees, self.nominated = kept_places.nominees_against(columns, item, changed_in_trial)
+        has_hard_standings = bool(kept_places.standings)
+        is_capacity_wanted = bool(kept_places.all_standings or kept_places.waiting_gangs)
         # An item that has its capacity already keeps it, so that a new standing reservation cannot fail a bind.
-        self.standings = holds.standings_against(item) if has_hard_standings and not is_placed else ()
-        self.is_recipient = has_hard_standings and holds.is_recipient(item.uid)
+        self.standings = kept_places.standings_against(item) if has_hard_standings and not is_placed else ()
+        self.is_recipient = has_hard_standings and kept_places.is_recipient(item.uid)
         self.steers = is_capacity_wanted and not is_placed
 
     def _leave_out_item(self, presences: Mapping[str, Presence]) -> None:
@@ -147,7 +148,7 @@ class View:
         """
         return self.used is self.columns.used and self.nominated is None and not self.is_recipient
 
-    # --- capacity and holds ---------------------------------------------------------------------------------------
+    # --- capacity and kept places ---------------------------------------------------------------------------------
 
     def free(self) -> Int64s:
         """Return the capacity that is neither used nor held for nominated items, as int64[R, N]."""
@@ -155,11 +156,11 @@ class View:
         return free if self.nominated is None else free - self.nominated
 
     @property
-    def holds(self) -> Sequence[HeldRow]:
-        """The waiting items whose place this item must leave alone, each with its row. See `state.holds`."""
+    def kept_places(self) -> Sequence[KeptRow]:
+        """The waiting items whose place this item must leave alone, each with its row. See `state.kept_places`."""
         if not self.standings:
             return self.nominees
-        members = self._state.holds.members_of(self.standings, self.columns, besides=self._changed_in_trial)
+        members = self._state.kept_places.members_of(self.standings, self.columns, besides=self._changed_in_trial)
         return [*self.nominees, *members]
 
     def kept(self) -> Int64s:
@@ -173,10 +174,12 @@ class View:
 
     def wanted_by_others(self, item: Item, profile: str, find_new_rows: FindNewRows) -> Wanted | None:
         """Return the capacity that the item should use last, or None if there is none."""
-        return self._state.holds.wanted_by_others(item, self.pool, profile, find_new_rows) if self.steers else None
+        return (
+            self._state.kept_places.wanted_by_others(item, self.pool, profile, find_new_rows) if self.steers else None
+        )
 
     def blocked_by(self, standings: tuple[Standing, ...]) -> "View":
-        """Return a copy in which the members of these standing reservations are among the `holds`.
+        """Return a copy in which the members of these standing reservations are among the `kept_places`.
 
         Steering runs filters on such a copy, to find the rows where the item would be in the way of those members.
         """
@@ -184,9 +187,9 @@ class View:
         view.standings = standings
         return view
 
-    def rank_among_holds(self, item: Item) -> tuple[int, str]:
+    def rank_among_kept_places(self, item: Item) -> tuple[int, str]:
         """Return what decides which nominations count against an item: its priority, and its UID if it is a nominee."""
-        own_nomination = item.uid if self._state.holds.is_nominee(item.uid) else ""
+        own_nomination = item.uid if self._state.kept_places.is_nominee(item.uid) else ""
         return self._state.groups.priority_of(item), own_nomination
 
     # --- the placed items -----------------------------------------------------------------------------------------

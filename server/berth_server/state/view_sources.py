@@ -13,8 +13,8 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.assumed import Assumed
 from berth_server.state.groups import Groups
-from berth_server.state.hold_table import HoldTable
 from berth_server.state.indexes import Indexes
+from berth_server.state.kept_place_table import KeptPlaceTable
 from berth_server.state.occupancy import Named, Occupancy, Scope
 from berth_server.state.pool import Int64s
 from berth_server.state.referring import ReferenceIndex
@@ -29,7 +29,7 @@ class SharedState(Frozen):
     candidates: Mapping[str, Candidate]
     candidate_uids: Mapping[Named, str]
     related: Mapping[RelatedKey, Related]
-    holds: HoldTable
+    kept_places: KeptPlaceTable
     selectors: SelectorIndex
     references: ReferenceIndex
     assumed: Assumed[str]

@@ -25,7 +25,7 @@ from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.held_amounts import sum_kept_capacity, sum_requests, zero_amounts
-from berth_server.state.holds import HeldRow, Standing, WaitingGang
+from berth_server.state.kept_places import KeptRow, Standing, WaitingGang
 from berth_server.state.pool import Columns, Int64s, Pool
 
 DELAYS: Final = 1
@@ -178,10 +178,10 @@ def _with_new_places(new_rows: Sequence[NewRows], columns: Columns) -> list[Stan
 
 def planned_members(
     standings: Iterable[Standing], columns: Columns, items: Mapping[str, Item], besides: Container[str] = ()
-) -> list[HeldRow]:
+) -> list[KeptRow]:
     """Return the members of these standing reservations with their planned rows, except the UIDs in `besides`."""
     row_of_uid = columns.row_of_uid
-    members: list[HeldRow] = []
+    members: list[KeptRow] = []
     for standing in standings:
         for member_uid, candidate_uid in standing.assignments:
             if candidate_uid in row_of_uid and member_uid in items and member_uid not in besides:

@@ -111,7 +111,7 @@ class CallersWorld(HoldsWorld):
         state, pods = self.replica.service.state, caller.unbound()
         if len(pods) < len(caller.names) or any(_scheduled(pod).get("reason") != "Unschedulable" for pod in pods):
             return False
-        return not any(uid in state.reserved or state.holds.is_nominee(uid) for uid in map(uid_of, pods))
+        return not any(uid in state.reserved or state.kept_places.is_nominee(uid) for uid in map(uid_of, pods))
 
 
 def _scheduled(pod: Json) -> Json:

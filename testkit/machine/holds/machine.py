@@ -193,7 +193,7 @@ class HoldsMachine(RuleBasedStateMachine):
         world, state = self.world, self.world.replica.service.state
         world.settle(12)
         world.check_standings()
-        standing = next(iter(state.holds.standings), None)
+        standing = next(iter(state.kept_places.standings), None)
         if standing is None:
             return
         waiting = [pod for pod in world.pods() if uid_of(pod) in dict(standing.assignments)]

@@ -68,7 +68,7 @@ class Promises:
 
     def check(self) -> None:
         """Close the promises that have been kept, or that a standing reservation of a higher priority overrides."""
-        for standing in self._replica.service.state.holds.standings:
+        for standing in self._replica.service.state.kept_places.standings:
             self.excuse(standing.priority)
         waiting = {uid_of(pod) for pod in self._replica.cluster.now("Pod").values() if not node_of(pod)}
         self._coverage.update(f"promises kept after {kept.cause}" for kept in self._open if not kept.pods & waiting)
@@ -85,7 +85,7 @@ class Promises:
     def _check_not_steered_away(self, item: Item) -> None:
         """The invariant STEER: a Pod that has found no place would find none without the soft reservations either."""
         service = self._replica.service
-        if not any(standing.is_soft for standing in service.state.holds.all_standings):
+        if not any(standing.is_soft for standing in service.state.kept_places.all_standings):
             return
         self._coverage["Pods rejected beside a soft reservation"] += 1
         view = service.state.view(item)

@@ -8,7 +8,7 @@ from typing import Final
 
 from berth_server.placement.binding.brake_lines import PROBE_SECONDS
 from berth_server.placement.binding.health import MOST_FAILURES
-from berth_server.placement.binding.retries import HOLD_SECONDS
+from berth_server.placement.binding.retries import KEEP_SECONDS
 from berth_server.placement.binding.scope_records import MOST_STALLED_OF_WORKLOAD
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
 from berth_server.queue.backoff import LIMIT
@@ -86,7 +86,7 @@ def an_abandoned_retry(world: HoldsWorld) -> None:
     _run(world, 1)
     world.cluster.edit(world.cluster.now("Node")["", _NODE], {"metadata": {"labels": {"disk": None}}})
     _create(world, "next", cpu=2)
-    _expect_bound(world, ["next"], HOLD_SECONDS + LIMIT)
+    _expect_bound(world, ["next"], KEEP_SECONDS + LIMIT)
 
 
 def a_lost_place(world: HoldsWorld) -> None:

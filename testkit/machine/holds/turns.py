@@ -53,7 +53,7 @@ def check_turn(world: HoldsWorld, coverage: Counter[str], pick: int) -> None:
     for _ in range(_MOST_CHECKS):
         world.settle(PERIOD_SECONDS)
         world.check_standings(IMPATIENT)
-        if any(standing.name.startswith("owner") for standing in world.replica.service.state.holds.standings):
+        if any(standing.name.startswith("owner") for standing in world.replica.service.state.kept_places.standings):
             break
     assert not _place(world, "kept", "rival"), "TURN: a small Pod takes the capacity of a standing reservation"
     world.fail_over(behind=pick % 3)

@@ -41,7 +41,7 @@ def _wait_until_kept(world: HoldsWorld) -> None:
     """Each check makes one reservation, and a partly bound gang goes before every priority."""
     for _ in range(_CHECKS):
         _run_checks(world, 1)
-        if any(standing.priority == _PRIORITY for standing in world.replica.service.state.holds.standings):
+        if any(standing.priority == _PRIORITY for standing in world.replica.service.state.kept_places.standings):
             return
     raise AssertionError("WAKE: a large Pod gets no standing reservation")
 

@@ -105,7 +105,7 @@ async def test_a_dump_has_the_wait_and_gives_the_same_preview(stage, reason, tex
     load_dump(other.service, dump.read(written.encode(), RECORDS))
     row = await row_of(other)
     assert (row.wait_reason, text in row.message) == (reason, True)
-    assert list(other.service.state.holds.records()) == list(harness.service.state.holds.records())
+    assert list(other.service.state.kept_places.records()) == list(harness.service.state.kept_places.records())
     assert await preview(other.service) == await preview(harness.service)
 
 

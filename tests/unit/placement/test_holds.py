@@ -46,7 +46,7 @@ async def test_a_hold_keeps_only_the_devices_that_its_owner_needs():
 async def test_an_owner_that_waits_for_devices_has_no_expected_start_and_takes_them_when_they_are_free():
     harness = await waiting(NEEDS["one of two devices"])
     await wait_long(harness)
-    assert [standing.expected_start for standing in harness.service.state.holds.standings] == [None]
+    assert [standing.expected_start for standing in harness.service.state.kept_places.standings] == [None]
     harness.put(pod_json("rival", priority=5, resourceClaims=uses("rival")))
     await harness.drive()
     await harness.delete("Pod", "running")
@@ -92,7 +92,7 @@ async def test_a_hold_has_no_gap_while_its_owner_waits_for_the_victim_of_an_equa
     held = []
 
     def look(*_):
-        held.append(harness.service.state.holds.is_nominee("ns/first"))
+        held.append(harness.service.state.kept_places.is_nominee("ns/first"))
 
     harness.store.admit = look  # a new plan would send a dry run, while other Pods are scheduled
     await harness.terminate(own_victim)

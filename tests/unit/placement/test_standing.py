@@ -53,7 +53,9 @@ async def settled(harness, config=ON, seconds=0.0):
 
 def kept(harness):
     names = harness.service.state.candidates
-    return {each.name: sorted(names[uid].name for uid in each.kept) for each in harness.service.state.holds.standings}
+    return {
+        each.name: sorted(names[uid].name for uid in each.kept) for each in harness.service.state.kept_places.standings
+    }
 
 
 async def half_free(members, *more, config=ON):
@@ -357,7 +359,7 @@ async def test_a_dump_has_the_reservation(members):
     text = "".join([chunk async for chunk in dump.write(taken, RECORDS)])
     other = await stage()
     load_dump(other.service, dump.read(text.encode(), RECORDS))
-    assert list(other.service.state.holds.standings) == list(harness.service.state.holds.standings) != []
+    assert list(other.service.state.kept_places.standings) == list(harness.service.state.kept_places.standings) != []
 
 
 @pytest.mark.parametrize(

@@ -74,7 +74,7 @@ async def waiting(*things, config=DEFAULTS):
 
 
 def owners(harness):
-    return {each.name: "soft" if each.is_soft else "hard" for each in harness.service.state.holds.all_standings}
+    return {each.name: "soft" if each.is_soft else "hard" for each in harness.service.state.kept_places.all_standings}
 
 
 TOGETHER = {
@@ -126,7 +126,7 @@ async def test_a_pod_that_ends_before_the_expected_start_is_steered_too():
     """The gang will not wait that long if its new Nodes stay free."""
     limited = [pod_json(f"on-{name}", on=name, activeDeadlineSeconds=600) for name in "abc"]
     harness = await waiting(*map(empty, "abc"), *limited, *gang())
-    assert harness.service.state.holds.all_standings[0].window > 60
+    assert harness.service.state.kept_places.all_standings[0].window > 60
     assert (await arrive(harness, empty("new"), pod_json("short", activeDeadlineSeconds=60)))["short"] != "new"
 
 
@@ -358,8 +358,8 @@ async def test_a_dump_has_the_soft_form():
     text = "".join([chunk async for chunk in dump.write(taken, RECORDS)])
     other = await stage()
     load_dump(other.service, dump.read(text.encode(), RECORDS))
-    assert other.service.state.holds.all_standings == harness.service.state.holds.all_standings != ()
-    assert other.service.state.holds.waiting_gangs == harness.service.state.holds.waiting_gangs != {}
+    assert other.service.state.kept_places.all_standings == harness.service.state.kept_places.all_standings != ()
+    assert other.service.state.kept_places.waiting_gangs == harness.service.state.kept_places.waiting_gangs != {}
 
 
 @pytest.mark.parametrize("seed", range(6))

@@ -52,7 +52,7 @@ async def successor(old, config=ON):
 
 
 def kept(harness):
-    nodes, standings = harness.service.state.candidates, harness.service.state.holds.all_standings
+    nodes, standings = harness.service.state.candidates, harness.service.state.kept_places.all_standings
     return {each.name: (each.is_soft, sorted(nodes[uid].name for uid in each.kept)) for each in standings}
 
 

@@ -106,7 +106,7 @@ def test_the_end_of_it_is_told_as_room_that_came_free() -> None:
     assert kept(state, item("b")) == {"p2": 1}
     state.remove_item(COMING.uid)
     assert told() == ["ns/p2"]
-    assert not state.holds
+    assert not state.kept_places
 
 
 def test_one_that_is_placed_in_a_trial_takes_its_room_there() -> None:

@@ -118,10 +118,10 @@ class PlacementContext:
         """Whether a member has preferences of its own, so that it cannot be counted with others that look the same.
 
         That is so if capacity is held for the member, as after a preemption, or if the member avoids candidates that
-        have refused it. A hold counts against the other members only until this member is placed.
+        have refused it. A kept place counts against the other members only until this member is placed.
         """
-        has_hold = item.nominated or self._state.holds.is_nominee(item.uid)
-        return bool(has_hold or candidates_that_refused(item, self._refusals))
+        has_kept_place = item.nominated or self._state.kept_places.is_nominee(item.uid)
+        return bool(has_kept_place or candidates_that_refused(item, self._refusals))
 
     def count_refused(self, placed: Iterable[Placed]) -> int:
         """Count the members that are placed on a candidate that has earlier refused them, or a similar item."""
@@ -156,11 +156,11 @@ class PlacementContext:
     def _candidates_wanted_by_gangs(self, placed: Sequence[Placed]) -> set[str]:
         """Return the UIDs of the candidates that gangs have planned or gathered, and of the new Nodes in `placed`."""
         wanted = set()
-        if gangs := self._state.holds.waiting_gangs.values():
+        if gangs := self._state.kept_places.waiting_gangs.values():
             new_after = min(gang.new_after for gang in gangs)
             candidates = (self._state.candidates.get(member.candidate) for member in placed)
             wanted = {candidate.uid for candidate in candidates if candidate and candidate.created > new_after}
-        for standing in self._state.holds.all_standings:
+        for standing in self._state.kept_places.all_standings:
             for _member_uid, candidate_uid in (*standing.assignments, *standing.gathered):
                 wanted.add(candidate_uid)
         return wanted

@@ -250,7 +250,7 @@ def _sort_key(state: ClusterState, wave: Wave, minimum: int) -> _WaveSortKey:
         is_placed=not unassigned,
         is_unreserved=not any(uid in state.reserved for uid in unassigned),
         is_incomplete=wave.size < minimum,
-        is_not_nominated=not any(state.holds.is_nominee(uid) for uid in unassigned),
+        is_not_nominated=not any(state.kept_places.is_nominee(uid) for uid in unassigned),
         missing=max(len(unassigned) - spare, 1),
         has_minimum=len(unassigned) <= spare,
     )

@@ -221,7 +221,7 @@ def _can_only_go_where_cluster_changes(pending_set: PendingSet, cycle: Cycle) ->
     if not are_candidates_independent or not pending_set.is_uniform:
         return False
     # Capacity that is held for other waiting items links the candidates too.
-    return not cycle.view.holds
+    return not cycle.view.kept_places
 
 
 def _first_topology_key(tree: Tree) -> str | None:

@@ -109,7 +109,7 @@ def _generations_of_reservations(dump: Dump) -> dict[str, list[int]]:
     generations_by_item = defaultdict(list)
     for generation, table, uid, replaced in dump.journal:
         # Despite its name, the table HOLDS has the reservations, by the UID of their item.
-        is_new_reservation = table is Table.HOLDS and replaced is None
+        is_new_reservation = table is Table.RESERVATIONS and replaced is None
         if is_new_reservation:
             generations_by_item[uid].append(generation)
     return generations_by_item

@@ -88,7 +88,7 @@ class StateRewinder:
                 state.put_group(value)
             case Table.ITEMS:
                 self._put_item(value)
-            case Table.HOLDS:
+            case Table.RESERVATIONS:
                 self._put_reservation(key, value)
             case Table.ASSUMED:
                 state.assume(key, value)
@@ -117,7 +117,7 @@ class StateRewinder:
                 state.remove_group(key)
             case Table.ITEMS:
                 state.remove_item(key)
-            case Table.HOLDS:
+            case Table.RESERVATIONS:
                 state.unreserve(key)
             case Table.ASSUMED:
                 state.assume(key, ())

@@ -11,7 +11,7 @@
 - `unmade_claims`: the claims that Kubernetes has yet to create for a new Pod.
 - `caveats`: the constraints of a Pod that Berth cannot evaluate.
 - `plugins/`: the filters and scores. They choose volumes with `volumes/`, and devices with `devices/`.
-- `holds`: what a waiting Pod's hold covers beyond its own Node.
+- `kept_places`: what a waiting Pod's kept place covers beyond its own Node.
 - `preemption`: what the search for victims needs to know about Pods.
 - `preemption_taint`: keeps other schedulers off the Nodes of a preemption.
 - `budgets`: decodes and translates PodDisruptionBudgets.

@@ -234,7 +234,7 @@ def with_ownership(item: Item, ownership: Ownership) -> Item:
     if _why_not_ours(item, ownership) is not None:
         return item
 
-    # If the server allocates the devices, a hold for the waiting Pod keeps them too.
+    # If the server allocates the devices, the waiting Pod's kept place covers them too.
     allocates = ownership.allocates_devices
     status = replace(routing_of(item), allocates=allocates, holds_devices=allocates)
     return replace(item, status=status)

@@ -3,12 +3,12 @@
 Otherwise one error of a webhook would give the place to the next item in the queue. A gang would then stay partly
 bound, and a Pod whose volume was made for one Node would lose that Node.
 
-So when the reservation ends, a *hold* takes its place: capacity that is kept for an item that still waits. Each failed
-retry starts the hold again. The item must give the place up in three cases:
+So when the reservation ends, Berth keeps the place for the item. Each failed retry extends that time. The item must
+give the place up in three cases:
 
 - It has used up its retries.
 - Its workload is paused, because its binds keep being refused. Another of its items is then tried each time, so the
-  workload's holds would never end.
+  workload's kept places would never end.
 - It is a Run, and the API server has refused its bind, for example because of an admission policy.
 
 In the last two cases, an item that may find no other place keeps its own.
@@ -21,16 +21,16 @@ from berth_server.placement.binding.failures import UNREACHABLE
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
-from berth_server.state.holds import Hold, HoldCause
+from berth_server.state.kept_places import KeepCause, KeptPlace
 from berth_server.state.reservation_records import End, Reservation
 
-HOLD_SECONDS: Final = 20.0
-"""How long a hold waits for the next retry."""
+KEEP_SECONDS: Final = 20.0
+"""How long a place is kept for the next retry."""
 _FAILED_WRITES: Final = frozenset({End.REFUSED, End.INVALIDATED, End.PRE_BIND_FAILED})
 
 
 def keep_place(reader: Reader, ingest: Ingest, health: BindHealth, reservation: Reservation, end: End) -> None:
-    """Replace a driver's reservation by a hold if its write has failed. Outside callers retry by themselves."""
+    """Replace a driver's reservation by a kept place if its write has failed. Outside callers retry by themselves."""
     if end not in _FAILED_WRITES or not reservation.attempt_id:
         return
     item = reader.state.items.get(reservation.item.uid)
@@ -43,17 +43,18 @@ def keep_place(reader: Reader, ingest: Ingest, health: BindHealth, reservation: 
     yields_at_refusal = was_refused and not reader.kind(item).writes.keeps_place_after_refusal
     must_yield_place = (is_paused or yields_at_refusal) and not _may_find_no_other_place(item, reservation)
 
-    # The state stores a hold as a related object. `put_own` adds one that stems from this process and not from a watch.
-    hold = Hold(reservation.candidate.name).related(item)
+    # The state stores a kept place as a related object. `put_own` adds one that stems from this process and not from a
+    # watch.
+    kept_place = KeptPlace(reservation.candidate.name).related(item)
     if failures.has_used_up_retries or must_yield_place:
-        reader.state.remove_related(hold.key)  # an earlier failure may have left a hold
+        reader.state.remove_related(kept_place.key)  # an earlier failure may have left a kept place
         return
-    ingest.put_own(hold, HOLD_SECONDS)
+    ingest.put_own(kept_place, KEEP_SECONDS)
 
-    if _has_begun_pre_bind(reservation) and reader.state.holds.is_preempting(item.uid):
-        # A preemptor's nomination overrides a retry hold. But the claims may now tie the item to this candidate, so
-        # move the nomination here.
-        nomination = Hold(reservation.candidate.name, HoldCause.PREEMPTION).related(item)
+    if _has_begun_pre_bind(reservation) and reader.state.kept_places.is_preempting(item.uid):
+        # A preemptor's nomination overrides a place kept for a retry. But the claims may now tie the item to this
+        # candidate, so move the nomination here.
+        nomination = KeptPlace(reservation.candidate.name, KeepCause.PREEMPTION).related(item)
         ingest.put_own(nomination)
 
 

@@ -56,7 +56,7 @@ class Lending:
 
         A standing reservation blocks equal and lower priorities. It must be older than `old`, on the same candidate.
         """
-        for standing in self._reader.state.holds.standings:
+        for standing in self._reader.state.kept_places.standings:
             blocks_only_the_item = item.priority <= standing.priority < old.item.priority
             if blocks_only_the_item and old.candidate.uid in standing.kept and standing.created_at <= old.created_at:
                 return True

@@ -74,7 +74,7 @@ class ReservationRecords:
         """Remove the record, and with it the nomination, which would keep the capacity."""
         self._due_records.cancel(reservation.id)
         # The nomination of a Pod that is preempting is the preemption's, and must stay.
-        if not self._reader.state.holds.is_preempting(reservation.item.uid):
+        if not self._reader.state.kept_places.is_preempting(reservation.item.uid):
             self.withdraw(reservation.item, LOSSES[end], reservation.id)
 
     def withdraw(self, item: Item, loss: Loss, reservation_id: str = "") -> None:

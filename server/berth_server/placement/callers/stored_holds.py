@@ -64,7 +64,7 @@ class StoredHoldReader:
         """Return all stored holds. The highest priority comes first, and then the newest."""
         state = self._reader.state
         # A record comes with a `nominatedNodeName`, so only the nominated items can have one.
-        nominated_items = [state.items[uid] for uid in sorted(state.holds.nominees())]
+        nominated_items = [state.items[uid] for uid in sorted(state.kept_places.nominees())]
 
         pods_by_hold: defaultdict[_HoldIdentity, list[RecordedPod]] = defaultdict(list)
         for item in nominated_items:

@@ -35,7 +35,7 @@ from berth_server.placement.cycle.descriptions import (
 from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.cycle.reserve import in_progress, row_of
 from berth_server.placement.cycle.rows import rejection_at
-from berth_server.state.holds import above_holds
+from berth_server.state.kept_places import above_kept_places
 from berth_server.state.reservation_ids import ITEM_DIGITS, item_digits
 from berth_server.state.reservation_records import End, Reservation, State
 from berth_server.state.trial import Trial
@@ -193,7 +193,7 @@ class Transfers:
         row = row_of(cycle, old.candidate.ref, self._reader.kind(item))
         rejection_code = cycle.filter_one(row)  # 0 if the item fits
         if rejection_code and self._may_use_kept_capacity(old, item, cycle, row, without_stand_in):
-            view_with_nothing_kept = without_stand_in.view(above_holds(item))
+            view_with_nothing_kept = without_stand_in.view(above_kept_places(item))
             cycle = Cycle(cycle.profile, item, view_with_nothing_kept)
             rejection_code = cycle.filter_one(row)
         if rejection_code:

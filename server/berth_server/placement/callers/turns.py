@@ -32,7 +32,7 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.parts import PreemptionParts
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.status.reporter import Reporter
-from berth_server.state.holds import Hold
+from berth_server.state.kept_places import KeptPlace
 from berth_server.state.reservation_records import End, Reservation
 
 UNKNOWN_OWNER: Final = ""
@@ -154,15 +154,16 @@ class Turns:
         return places
 
     def _free_kept_capacity(self, uid: str) -> None:
-        """End the key's standing reservation, and the holds that kept its places between two calls."""
+        """End the key's standing reservation, and free the places that were kept between two calls."""
         state = self._reader.state
-        standing = state.holds.standing(uid)
+        standing = state.kept_places.standing(uid)
         if standing is not None:
             state.remove_related(standing.related.key)
         for item in self._waiting_items(uid):
-            # The state stores a hold as a related object. Its key does not depend on the candidate, so any name does.
-            key_of_hold = Hold("").related(item).key
-            state.remove_related(key_of_hold)
+            # The state stores a kept place as a related object. Its key does not depend on the candidate, so any name
+            # does.
+            key_of_place = KeptPlace("").related(item).key
+            state.remove_related(key_of_place)
         self._context.ingest.flush_events()
 
     # --- the words NO_CALLER in the status ------------------------------------------------------------------------

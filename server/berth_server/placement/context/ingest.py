@@ -352,7 +352,7 @@ class Ingest(Timed):
         self._advance_to(event.kind, event.version)
 
     def put_own(self, related: Related, seconds: float | None = None) -> None:
-        """Store a decision of this process, such as a hold. With `seconds`, it is removed after that time.
+        """Store a decision of this process, such as a kept place. With `seconds`, it is removed after that time.
 
         Call `flush_events` after the last change, if one may have freed capacity.
         """

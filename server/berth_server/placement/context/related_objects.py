@@ -2,7 +2,7 @@
 
 - A new volume counts against the reported storage capacity only for a while. At its deadline, it is replaced by a copy
   that does not count.
-- Berth stores some of its own decisions as related objects, such as the hold that keeps a Node for the retry of a bind.
+- Berth stores some of its own decisions as related objects, such as a place that is kept for the retry of a bind.
   `Ingest.put_own` stores those without `put`, and may set a deadline in `deadlines`. Then the object is removed.
 - If a DRA driver stops publishing an allocated device, the counters that the device consumes must be remembered.
 

@@ -24,7 +24,7 @@ from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.quota import Quota
 from berth_server.queue.key import Rank
 from berth_server.queue.wait import Wait, WaitReason
-from berth_server.state.holds import Hold
+from berth_server.state.kept_places import KeptPlace
 
 WAITING_FOR_CALLER: Final = "WaitingForCaller"
 PARTLY_BOUND: Final = "PartlyBound"
@@ -140,6 +140,6 @@ def keep_places(context: ContextParts, placed: Iterable[Placed], until: float) -
     seconds = until - context.reader.clock.monotonic()
     for member in placed:
         if candidate := context.state.candidates.get(member.candidate):
-            # The state stores a hold as a related object, which is removed after `seconds`.
-            context.ingest.put_own(Hold(candidate.name).related(member.item), seconds)
+            # The state stores a kept place as a related object, which is removed after `seconds`.
+            context.ingest.put_own(KeptPlace(candidate.name).related(member.item), seconds)
     context.ingest.flush_events()

@@ -163,7 +163,7 @@ class Quota(Frozen):
 
     def _items_with_kept_place(self, waiter: Waiter) -> list[Item]:
         """Return the items of a wait for which the queue keeps a candidate, for example after a preemption."""
-        kept_places = self._reader.state.holds
+        kept_places = self._reader.state.kept_places
         return [item for item in waiter.items if kept_places.is_nominee(item.uid)]
 
     def _excess_of_count(self, hold_count: int) -> str | None:

@@ -3,9 +3,9 @@
 For example, a Pod ends and frees 4 cpu on a Node. One Pod of Berth and one of kube-scheduler each wait for 4 cpu. The
 same event wakes both schedulers, and the API server accepts both binds, so the Node is overcommitted.
 
-Another scheduler ignores Berth's holds unless a *guard* keeps it away: the extender, or the taint of a preemption. So
-without a guard, the rival gets a *head start*: Berth puts its own key back for a few seconds, and then sees whether the
-capacity is still free.
+Another scheduler ignores Berth's kept places unless a *guard* keeps it away: the extender, or the taint of a
+preemption. So without a guard, the rival gets a *head start*: Berth puts its own key back for a few seconds, and then
+sees whether the capacity is still free.
 
 A key is put back only if all of this holds:
 
@@ -40,7 +40,7 @@ from berth_server.placement.context.updates import Update
 from berth_server.placement.cycle.rival_table import RivalTable, first_of
 from berth_server.queue.wait import WaitReason
 from berth_server.state.cluster import ClusterState
-from berth_server.state.holds import above_holds
+from berth_server.state.kept_places import above_kept_places
 from berth_server.state.trial import Trial
 
 HEAD_START_SECONDS: Final = 3.0
@@ -62,7 +62,7 @@ def extender_marker(kind: str) -> Related:
 
 
 def has_extender(state: ClusterState, kind: str) -> bool:
-    """Whether the extender guards the holds of this kind of item."""
+    """Whether the extender guards the kept places of this kind of item."""
     return extender_marker(kind).key in state.related
 
 
@@ -226,8 +226,8 @@ def place_rival(
     `contested` has the UIDs of the candidates that Berth wants for its own items. Without `only_contested`, the rival
     may go to any candidate, but prefers a contested one unless another scores clearly better.
     """
-    # The other scheduler does not see Berth's holds, so use a copy of the rival against which none counts.
-    cycle = reader.new_cycle(above_holds(rival), trial=trial)
+    # The other scheduler does not see Berth's kept places, so use a copy of the rival against which none counts.
+    cycle = reader.new_cycle(above_kept_places(rival), trial=trial)
     columns = cycle.view.columns
     rows_of_contested = [columns.row_of_uid[uid] for uid in contested if uid in columns.row_of_uid]
     contested_rows = np.array(sorted(rows_of_contested), np.intp)

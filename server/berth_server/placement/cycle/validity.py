@@ -86,7 +86,7 @@ def _settle_contest(reader: Reader, reservations: Reservations, own: Reservation
     contenders = _find_contenders(reader, reservations, own)
 
     # Nominees are left out too. A preemptor's victims are still there, so its capacity would count twice.
-    left_out = set(reader.state.holds.nominees())
+    left_out = set(reader.state.kept_places.nominees())
     for contender in contenders:
         left_out.update(contender.item_uids)
     trial = Trial(reader.state, without=left_out)
@@ -277,7 +277,7 @@ def _cause_of_crowding(reader: Reader, reservation: Reservation, item: Item, los
 
 def _fits_without(reader: Reader, reservation: Reservation, item: Item, uids: Collection[str]) -> bool:
     """Whether the reservation would be valid without the items that have these UIDs, and without all nominees."""
-    left_out = {*uids, *reader.state.holds.nominees()} - {item.uid}
+    left_out = {*uids, *reader.state.kept_places.nominees()} - {item.uid}
     cycle = reader.new_cycle(item, reservation.profile, Trial(reader.state, without=left_out))
     objection = recheck(reader.kind(item), cycle, reservation.candidate.uid, _waived_codes(cycle, reservation))
     return objection is None
@@ -298,7 +298,7 @@ def cycle_of(reader: Reader, reservation: Reservation) -> Cycle:
     is_bound_at_once = not (reservation.is_callers or has_begun_pre_bind)
     if is_bound_at_once:
         return cycle
-    view_without_nominees = state.view(cycle.item, state.holds.nominees())
+    view_without_nominees = state.view(cycle.item, state.kept_places.nominees())
     return Cycle(cycle.profile, cycle.item, view_without_nominees)
 
 

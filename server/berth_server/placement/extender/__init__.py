@@ -8,5 +8,5 @@ plugins to those Pods. The HTTP listener is in `berth_server.extender`.
 - `checks`: rejects and scores Nodes, with the guard and the custom plugins.
 - `guard`: finds the Nodes on which a Pod would take what Berth holds.
 - `binding`: checks a Node once more, reserves it and binds the Pod.
-- `waker`: makes kube-scheduler retry a rejected Pod when a hold has ended.
+- `waker`: makes kube-scheduler retry a rejected Pod when a kept place has ended.
 """

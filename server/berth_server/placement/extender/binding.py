@@ -23,7 +23,7 @@ from berth_server.placement.binding.binder import DEFAULT_HOLD_SECONDS, Binder
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.extender.checks import Checks
 from berth_server.placement.extender.guard import GuardFilters
-from berth_server.state.holds import above_holds
+from berth_server.state.kept_places import above_kept_places
 from berth_server.state.reservation_records import EXTENDER, Reservation
 from berth_server.state.reservations import Reservations
 
@@ -127,8 +127,8 @@ class ExtenderBinder:
         # A resource that the candidate does not advertise is skipped: devices or another extender may provide it.
         capacity = candidate.capacity or {}
         advertised = tuple((resource, amount) for resource, amount in item.requests if capacity.get(resource))
-        # `above_holds` returns a copy against which no hold counts. `Checks` has dealt with the holds.
-        checked = replace(above_holds(item), requests=advertised)
+        # `above_kept_places` returns a copy against which no kept place counts. `Checks` has dealt with those.
+        checked = replace(above_kept_places(item), requests=advertised)
         view = self._reader.state.view(checked)
         for filters in (self._filters.capacity, self._filters.conflicts):
             # What other items cannot have caused, such as a missing neighbour, is left to the other scheduler.

@@ -23,7 +23,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.cycle.rows import plugin_and_reason
-from berth_server.placement.extender.guard import HoldGuard
+from berth_server.placement.extender.guard import PlaceGuard
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
 
@@ -36,7 +36,7 @@ class Checks(Frozen):
     """Evaluates an item on the candidates that its scheduler offers. `custom` has only the custom plugins."""
 
     _reader: Reader
-    _guard: HoldGuard
+    _guard: PlaceGuard
     _custom: Profile
 
     def rejections(self, item: Item, names: Sequence[str], gone: Collection[str] = ()) -> dict[str, str]:
@@ -47,22 +47,22 @@ class Checks(Frozen):
         """
         state = self._reader.state
         custom = self._custom
-        if not (custom.filters or state.reserved or state.holds):
+        if not (custom.filters or state.reserved or state.kept_places):
             return {}  # nothing could reject a candidate
 
         view = Trial(state, without=gone).view(item) if gone else state.view(item)
-        holds = self._guard.holds(view)
-        if not (custom.filters or holds):
+        kept_places = self._guard.kept_places(view)
+        if not (custom.filters or kept_places):
             return {}  # the state has only the other scheduler's own binds and nominations
 
         rows = _rows_of_known(view, names)
         reason_by_name: dict[str, str] = {}
         with _reporting_plugin_failure(item):
-            for reason, guarded_rows in self._guard.rejections(item, view, rows, holds, gone):
+            for reason, guarded_rows in self._guard.rejections(item, view, rows, kept_places, gone):
                 for row in guarded_rows.tolist():
                     reason_by_name[view.columns.names[row]] = reason
             if custom.filters:
-                # A plugin's reason replaces the guard's, because it will outlast the hold.
+                # A plugin's reason replaces the guard's, because it will outlast the kept place.
                 reason_by_name.update(self._custom_rejections(item, view, rows, names))
         return reason_by_name
 

@@ -1,14 +1,16 @@
 """Finds the candidates on which another scheduler's item would take what Berth holds.
 
 For example, a caller has reserved 6 of the 8 cpu of a Node. kube-scheduler sees 8 cpu free, and offers that Node for a
-Pod of 4 cpu. The guard rejects it. A hold is a reservation, or one of the records of `state.holds`.
+Pod of 4 cpu. The guard rejects it. A kept place is a reservation, or one of the records of `state.kept_places`.
 
-The other scheduler has run its own filters, and remains the authority on them. It only lacks Berth's holds. So the
-guard runs the filters through which a hold can reject, and keeps only the rejections that a hold explains:
+The other scheduler has run its own filters, and remains the authority on them. It only lacks Berth's kept places. So
+the guard runs the filters through which a kept place can reject, and keeps only the rejections that a kept place
+explains:
 
-- `_rejected_only_by_holds` proves that, by running the filters again without the holds.
-- On a row with a hold, a shortage needs no proof. A preemption may have evicted a *victim* there for the hold. Berth
-  may still count the victim's use, while the other scheduler has seen it go and would take what it has freed.
+- `_rejected_only_by_kept_places` proves that, by running the filters again without the kept places.
+- On a row with a kept place, a shortage needs no proof. A preemption may have evicted a *victim* there for the kept
+  place. Berth may still count the victim's use, while the other scheduler has seen it go and would take what it has
+  freed.
 
 A row is the index of a candidate in the pool. A code is the number of a rejection reason, or 0 for none.
 """
@@ -26,7 +28,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.state.holds import HeldRow
+from berth_server.state.kept_places import KeptRow
 from berth_server.state.reservation_records import EXTENDER
 from berth_server.state.reservations import Reservations
 from berth_server.state.trial import Trial
@@ -38,7 +40,7 @@ CONFLICTS: Final = "node(s) had a host port or affinity conflict with a Pod rese
 
 
 class GuardFilters(Frozen):
-    """The built-in filters through which a hold can reject.
+    """The built-in filters through which a kept place can reject.
 
     `capacity` compares resources, `claims` devices and volumes, and `conflicts` host ports and affinity.
     """
@@ -55,8 +57,8 @@ class _TrialWithout(NamedTuple):
     trial: Trial
 
 
-class HoldGuard:
-    """Protects the holds of one kind of item."""
+class PlaceGuard:
+    """Protects the kept places of one kind of item."""
 
     def __init__(self, reader: Reader, reservations: Reservations, kind: str, filters: GuardFilters) -> None:
         self._reader = reader
@@ -67,31 +69,33 @@ class HoldGuard:
         """Kept for the next call, because a large gang makes a trial slow to build."""
 
     def rejections(
-        self, item: Item, view: View, rows: Rows, holds: list[HeldRow], gone: Collection[str]
+        self, item: Item, view: View, rows: Rows, kept_places: list[KeptRow], gone: Collection[str]
     ) -> Iterator[tuple[str, Rows]]:
         """Yield each reason with the rows that it applies to.
 
         `gone` has the UIDs of the items that the other scheduler plans to evict. `view` already lacks them.
         """
-        if not holds:
+        if not kept_places:
             return
         filters = self._filters
-        held_rows = _rows_with_hold(view, rows, holds)
+        held_rows = _rows_with_kept_place(view, rows, kept_places)
 
-        yield CONFLICTS, self._rejected_only_by_holds(filters.conflicts, item, view, rows, holds, gone)
+        yield CONFLICTS, self._rejected_only_by_kept_places(filters.conflicts, item, view, rows, kept_places, gone)
         yield CLAIMED, self._short_of_devices_or_volumes(item, view, held_rows)
         # A held device or volume can also be missing on other rows, if several candidates reach it.
-        yield CLAIMED, self._rejected_only_by_holds(filters.claims, item, view, rows, holds, gone)
-        yield RESERVED, self._short_of_held_resources(item, view, held_rows, holds)
+        yield CLAIMED, self._rejected_only_by_kept_places(filters.claims, item, view, rows, kept_places, gone)
+        yield RESERVED, self._short_of_held_resources(item, view, held_rows, kept_places)
 
-    def holds(self, view: View) -> list[HeldRow]:
-        """Return (row, the item that it is held for) for each hold that counts against the view's item.
+    def kept_places(self, view: View) -> list[KeptRow]:
+        """Return (row, the item that it is kept for) for each kept place that counts against the view's item.
 
-        The holds of the other scheduler's own items are left out, because it knows them.
+        The kept places of the other scheduler's own items are left out, because it knows them.
         """
         reader = self._reader
-        holds = [
-            (row, recipient) for row, recipient in view.holds if reader.kind(recipient).eligibility.is_ours(recipient)
+        kept_places = [
+            (row, recipient)
+            for row, recipient in view.kept_places
+            if reader.kind(recipient).eligibility.is_ours(recipient)
         ]
 
         row_of_uid = view.columns.row_of_uid
@@ -100,13 +104,13 @@ class HoldGuard:
                 continue
             candidate_uid = reader.state.reserved_on(reservation.item.uid)
             if candidate_uid is not None and candidate_uid in row_of_uid:
-                holds.append((row_of_uid[candidate_uid], reservation.item))
-        return holds
+                kept_places.append((row_of_uid[candidate_uid], reservation.item))
+        return kept_places
 
     def _short_of_devices_or_volumes(self, item: Item, view: View, held_rows: Rows) -> Rows:
         """Return the rows on which others use the devices or volumes that the item needs.
 
-        Those are the rejections that an eviction could end. No hold explains any other, such as a missing claim.
+        Those are the rejections that an eviction could end. No kept place explains any other, such as a missing claim.
         """
         claim_filters = self._filters.claims
         codes = self._run_filters(claim_filters, item, view, held_rows)
@@ -114,12 +118,12 @@ class HoldGuard:
         short_rows: Rows = held_rows[np.isin(codes, shortage_codes)]
         return short_rows
 
-    def _short_of_held_resources(self, item: Item, view: View, held_rows: Rows, holds: list[HeldRow]) -> Rows:
-        """Return the rows that have too little of a resource that a hold needs too.
+    def _short_of_held_resources(self, item: Item, view: View, held_rows: Rows, kept_places: list[KeptRow]) -> Rows:
+        """Return the rows that have too little of a resource that a kept place needs too.
 
         No other resource is compared, because the other scheduler may be configured to ignore it.
         """
-        distinct_requests = {recipient.requests for _row, recipient in holds}
+        distinct_requests = {recipient.requests for _row, recipient in kept_places}
         held_resources: set[str] = set()
         for requests in distinct_requests:
             held_resources.update(resource for resource, _amount in requests)
@@ -129,19 +133,19 @@ class HoldGuard:
         short_rows: Rows = held_rows[codes != FEASIBLE]
         return short_rows
 
-    def _rejected_only_by_holds(
-        self, filters: Profile, item: Item, view: View, rows: Rows, holds: list[HeldRow], gone: Collection[str]
+    def _rejected_only_by_kept_places(
+        self, filters: Profile, item: Item, view: View, rows: Rows, kept_places: list[KeptRow], gone: Collection[str]
     ) -> Rows:
-        """Return the rows that the filters reject, and would accept without the holds and their victims."""
+        """Return the rows that the filters reject, and would accept without the kept places and their victims."""
         codes = self._run_filters(filters, item, view, rows)
         rejected_rows: Rows = rows[codes != FEASIBLE]
         if not len(rejected_rows):
             return rejected_rows
 
-        left_out = _uids_of_recipients_and_victims(view, holds).union(gone)
-        view_without_holds = self._trial_without(left_out).view(item)
-        codes_without_holds = self._run_filters(filters, item, view_without_holds, rejected_rows)
-        explained_rows: Rows = rejected_rows[codes_without_holds == FEASIBLE]
+        left_out = _uids_of_recipients_and_victims(view, kept_places).union(gone)
+        view_without_kept_places = self._trial_without(left_out).view(item)
+        codes_without_kept_places = self._run_filters(filters, item, view_without_kept_places, rejected_rows)
+        explained_rows: Rows = rejected_rows[codes_without_kept_places == FEASIBLE]
         return explained_rows
 
     def _trial_without(self, uids: set[str]) -> Trial:
@@ -153,18 +157,18 @@ class HoldGuard:
         return Evaluation(self._reader, Cycle(filters, item, view)).codes_of(rows)
 
 
-def _rows_with_hold(view: View, rows: Rows, holds: list[HeldRow]) -> Rows:
-    """Return those of the `rows` on which something is held."""
-    has_hold = np.zeros(len(view.columns), np.bool_)
-    has_hold[[row for row, _recipient in holds]] = True
-    held_rows: Rows = rows[has_hold[rows]]
+def _rows_with_kept_place(view: View, rows: Rows, kept_places: list[KeptRow]) -> Rows:
+    """Return those of the `rows` on which something is kept."""
+    has_kept_place = np.zeros(len(view.columns), np.bool_)
+    has_kept_place[[row for row, _recipient in kept_places]] = True
+    held_rows: Rows = rows[has_kept_place[rows]]
     return held_rows
 
 
-def _uids_of_recipients_and_victims(view: View, holds: list[HeldRow]) -> set[str]:
-    """Return the items that the holds are for, and the terminating items on the held rows."""
-    uids = {recipient.uid for _row, recipient in holds}
-    held_rows = {row for row, _recipient in holds}
+def _uids_of_recipients_and_victims(view: View, kept_places: list[KeptRow]) -> set[str]:
+    """Return the items that the kept places are for, and the terminating items on the held rows."""
+    uids = {recipient.uid for _row, recipient in kept_places}
+    held_rows = {row for row, _recipient in kept_places}
     for row in held_rows:
         uids.update(view.leaving(row))
     return uids

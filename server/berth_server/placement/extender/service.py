@@ -20,7 +20,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.cycle.rivals import extender_marker
 from berth_server.placement.extender.binding import ExtenderBinder
 from berth_server.placement.extender.checks import UNKNOWN, Checks
-from berth_server.placement.extender.guard import CLAIMED, CONFLICTS, RESERVED, GuardFilters, HoldGuard
+from berth_server.placement.extender.guard import CLAIMED, CONFLICTS, RESERVED, GuardFilters, PlaceGuard
 from berth_server.placement.extender.waker import Waker
 from berth_server.placement.service import PlacementService
 
@@ -37,7 +37,7 @@ class ExtenderService(Extender):
         reader = service.reader
         self._reader = reader
         self._kind = kind
-        guard = HoldGuard(reader, service.reservations, kind, filters)
+        guard = PlaceGuard(reader, service.reservations, kind, filters)
         checks = Checks(reader, guard, custom)
         self._checks = checks
         self._binder = ExtenderBinder(

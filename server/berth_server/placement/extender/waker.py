@@ -1,7 +1,7 @@
 """Wakes the Pods that the extender rejected, once one of their candidates would pass.
 
-The end of a hold is no event for kube-scheduler, which would retry the Pod only after five minutes. Any update
-of the Pod makes it retry at once, so the waker changes an annotation. It writes through the status subresource, which
+The end of a kept place is no event for kube-scheduler, which would retry the Pod only after five minutes. Any update of
+the Pod makes it retry at once, so the waker changes an annotation. It writes through the status subresource, which
 cannot change the Pod's spec.
 
 A Pod is woken in three cases:
@@ -53,7 +53,7 @@ class _RejectedItem(Frozen):
     names: frozenset[str]
     """The candidates on which it was rejected."""
     may_be_blocked_remotely: bool
-    """Whether the hold in its way may be on another candidate, through anti-affinity or a shared claim."""
+    """Whether the kept place in its way may be on another candidate, through anti-affinity or a shared claim."""
 
 
 class _ChangesSinceReview(Mutable):
@@ -91,7 +91,7 @@ class Waker:
     def cancel_wake_up(self, item: Item) -> None:
         """Cancel the wake-up of an item that kube-scheduler is filtering again anyway.
 
-        A member of a group keeps its wake-up, because the group's cycle may have begun before the hold ended.
+        A member of a group keeps its wake-up, because the group's cycle may have begun before the kept place ended.
         """
         if item.group is None:
             self._reconciler.forget((_WRITE_KEY, item.uid))

@@ -66,7 +66,7 @@ def merge_members(state: ClusterState, groups: Groups, new_members: Mapping[Kind
 
     # To decide whether a nominated Pod outranks a member, the state uses the priority of the member's group, or the
     # member's own priority if that group is not in the cluster. So copy the group's priority to each member.
-    if state.holds:
+    if state.kept_places:
         members = [replace(item, priority=groups.priority_of(item)) for item in members]
     return {item.uid: item for item in members}
 

@@ -14,7 +14,7 @@ that are leaving anyway, such as the victims of an earlier plan. Three more thin
 - Two preemptions count on the same victims. If the lower priority calls its evictions off, both must plan again. The
   lower one may then have to *give way*: it does not preempt for a while, so that the higher one plans first.
 - The plan's candidates have nominees of a lower priority. Those are *displaced* once the writes are done.
-- The preemptor does not use the freed capacity within HOLD_SECONDS. The preemption then ends.
+- The preemptor does not use the freed capacity within KEEP_SECONDS. The preemption then ends.
 """
 
 import asyncio
@@ -39,12 +39,12 @@ from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.status.reporter import Reporter
-from berth_server.state.holds import Hold, HoldCause
+from berth_server.state.kept_places import KeepCause, KeptPlace
 from berth_server.state.reservation_records import State
 
 RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
 """The pauses after a failed write. After the last, the preemptor gets a new plan instead."""
-HOLD_SECONDS: Final = 60.0
+KEEP_SECONDS: Final = 60.0
 """How long capacity stays held after the last victim has gone, if the preemptor does not use it."""
 GIVE_WAY_SECONDS: Final = 15.0
 """How long a key may not preempt after a higher priority has taken over its victims.
@@ -163,13 +163,13 @@ class Actuator:
                 self._reporter.withdraw(item.uid, message)
 
     def _drop_place_kept_for_caller(self, item: Item) -> None:
-        """Drop the hold that kept an item's place between two calls of its caller. The new plan replaces that hold.
+        """Drop the place that was kept for an item between two calls of its caller. The new plan replaces it.
 
-        If the hold stayed, it would outlive a plan that is called off, and take the place from the other plans that
-        count on the same victims. Those would be called off too, and all would start again for ever.
+        If the kept place stayed, it would outlive a plan that is called off, and take the place from the other plans
+        that count on the same victims. Those would be called off too, and all would start again for ever.
         """
-        retry_hold = Hold(candidate="", cause=HoldCause.RETRY)  # the candidate is no part of a hold's key
-        self._reader.state.remove_related(retry_hold.related(item).key)
+        kept_for_retry = KeptPlace(candidate="", cause=KeepCause.RETRY)  # the candidate is no part of the key
+        self._reader.state.remove_related(kept_for_retry.related(item).key)
 
     def _add_record(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str) -> Ongoing:
         waiting = {member.item.uid for member in plan.placed}
@@ -183,8 +183,8 @@ class Actuator:
     def take_over(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str) -> Ongoing:
         """Take over a preemption of an earlier leader: its members are nominated, and only have to wait."""
         for member in plan.placed:
-            hold = Hold(member.item.nominated, HoldCause.PREEMPTION)
-            self._ingest.put_own(hold.related(member.item))
+            kept_place = KeptPlace(member.item.nominated, KeepCause.PREEMPTION)
+            self._ingest.put_own(kept_place.related(member.item))
         ongoing = self._add_record(preemptor, plan, profile)
         self._writer.request_taints(ongoing)
         return ongoing
@@ -333,7 +333,7 @@ class Actuator:
         nominees: list[Item] = []
         for uid in candidate_uids:
             if candidate := state.candidates.get(uid):
-                nominees += state.holds.nominees_on(candidate)
+                nominees += state.kept_places.nominees_on(candidate)
         return [nominee for nominee in nominees if state.groups.priority_of(nominee) < plan.priority]
 
     async def _call_off_if_displaced(self, ongoing: Ongoing) -> None:
@@ -372,10 +372,10 @@ class Actuator:
             self._wake_if_drained(ongoing)
 
     def _wake_if_drained(self, ongoing: Ongoing) -> None:
-        """If the writes are done and the last awaited item has gone, wake the preemptor and start HOLD_SECONDS."""
+        """If the writes are done and the last awaited item has gone, wake the preemptor and start KEEP_SECONDS."""
         if ongoing.awaited or ongoing.is_writing:
             return
-        self._set_timer(ongoing, HOLD_SECONDS)
+        self._set_timer(ongoing, KEEP_SECONDS)
         if ongoing.had_to_wait:
             self.wake(ongoing.uid, skip_backoff=True)
 
@@ -387,7 +387,7 @@ class Actuator:
         self._retry_or_hold_timers.set(ongoing.uid, self._reader.clock.monotonic() + seconds)
 
     def _retry_or_end(self, uid: str) -> None:
-        """Handle a preemption's timer: retry its writes, or end it because HOLD_SECONDS have passed."""
+        """Handle a preemption's timer: retry its writes, or end it because KEEP_SECONDS have passed."""
         ongoing = self.ongoing[uid]
         if ongoing.is_writing:
             ongoing.try_ended.clear()

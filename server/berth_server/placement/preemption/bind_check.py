@@ -7,7 +7,7 @@ A dry run of a binding passes through authorization and admission, so a webhook 
 awaited in a scheduling cycle. So there are two ways in:
 
 - Usually the preemption starts, holds its capacity, and awaits `dry_run` in the background. If that fails, or is
-  *overdue* after HOLD_SECONDS, the preemption is called off.
+  *overdue* after KEEP_SECONDS, the preemption is called off.
 - From then on, `objection` stops the preemptors of that namespace before they start, and only reads stored results.
   It sends a preemptor's own dry run in the background, whose success clears that preemptor and wakes it.
 """
@@ -28,7 +28,7 @@ from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.requests import try_bind
 from berth_server.queue.pending import PendingQueue
 
-HOLD_SECONDS: Final = 2.0
+KEEP_SECONDS: Final = 2.0
 """How long a preemption may hold capacity without an answer. Then it is called off, and the dry run goes on alone."""
 
 
@@ -48,9 +48,9 @@ class BindCheck:
     The success counts only while that number is unchanged.
     """
     _in_flight: dict[str, asyncio.Event] = field(default_factory=dict)
-    """The dry runs in flight, by the UID of the item. The event is set by the answer, or after HOLD_SECONDS."""
+    """The dry runs in flight, by the UID of the item. The event is set by the answer, or after KEEP_SECONDS."""
     _namespace_of_overdue: dict[str, str] = field(default_factory=dict)
-    """For each dry run in flight that has exceeded HOLD_SECONDS, by the item's UID: the item's namespace."""
+    """For each dry run in flight that has exceeded KEEP_SECONDS, by the item's UID: the item's namespace."""
 
     def objection(self, key_uid: str, plan: Preemption) -> str:
         """Return why the plan's members are not expected to be bound, or "".
@@ -84,7 +84,7 @@ class BindCheck:
         return False
 
     async def dry_run(self, key_uid: str, plan: Preemption) -> str:
-        """Return "" if the API server would bind, or else why not. This takes at most HOLD_SECONDS."""
+        """Return "" if the API server would bind, or else why not. This takes at most KEEP_SECONDS."""
         member = self._choose_member_to_try(plan)
         if self._is_cleared_to_bind(member):
             return ""
@@ -123,7 +123,7 @@ class BindCheck:
             self._in_flight[item.uid].set()
 
         clock = self._reader.clock
-        timer = clock.call_at(clock.monotonic() + HOLD_SECONDS, stop_waiting)
+        timer = clock.call_at(clock.monotonic() + KEEP_SECONDS, stop_waiting)
         try:
             why = await self._send(item, target)
             has_delayed_preemptor = item.uid in self._why_failed or item.uid in self._namespace_of_overdue

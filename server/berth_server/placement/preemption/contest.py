@@ -35,7 +35,7 @@ from berth_server.placement.cycle.rivals import Rivals, has_extender, place_besi
 from berth_server.placement.preemption.lost_places import paused_until
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.shapes import possible_rows
-from berth_server.state.holds import above_holds
+from berth_server.state.kept_places import above_kept_places
 from berth_server.state.trial import Trial
 
 ROUNDS: Final = 6
@@ -161,7 +161,9 @@ class Contest:
             candidate = state.candidates.get(uid)
             if candidate is None:
                 continue
-            rivals = [item for item in state.holds.nominees_on(candidate) if is_rival(item, self._reader.kind(item))]
+            rivals = [
+                item for item in state.kept_places.nominees_on(candidate) if is_rival(item, self._reader.kind(item))
+            ]
             if rivals and not self._has_terminating_item(uid):
                 being_bound += [Placed(rival, uid) for rival in rivals]
         return being_bound
@@ -178,11 +180,11 @@ class Contest:
         """Return the UIDs of the candidates to which items of Berth are nominated."""
         state = self._reader.state
         candidate_uids = set()
-        for name in state.holds.candidates_held_for(state.items.keys()):
+        for name in state.kept_places.candidates_kept_for(state.items.keys()):
             uid = state.candidate_uids.get(name)
             if not uid:
                 continue
-            nominees = state.holds.nominees_on(state.candidates[uid])
+            nominees = state.kept_places.nominees_on(state.candidates[uid])
             if any(self._reader.kind(item).eligibility.is_ours(item) for item in nominees):
                 candidate_uids.add(uid)
         return candidate_uids
@@ -302,7 +304,7 @@ class Contest:
         """Avoid every candidate on which evictions could make one of the intruders fit."""
         one_per_template = {intruder.item.template: intruder.item for intruder in intruders}
         for rival in one_per_template.values():
-            cycle = self._new_cycle_ignoring_holds(rival)
+            cycle = self._new_cycle_ignoring_kept_places(rival)
             rows = np.flatnonzero(possible_rows(cycle))
             self._avoided_candidate_names.update(cycle.view.columns.names[row] for row in rows)
 
@@ -329,16 +331,16 @@ class Contest:
         key = rival.namespace, rival.template, rival.uid
         if key not in self._cached_fits_somewhere:
             try:
-                rejection_codes = self._new_cycle_ignoring_holds(rival).filter()
+                rejection_codes = self._new_cycle_ignoring_kept_places(rival).filter()
                 is_rejected_everywhere = rejection_codes.all()
                 self._cached_fits_somewhere[key] = not is_rejected_everywhere
             except PluginError:
                 self._cached_fits_somewhere[key] = False
         return self._cached_fits_somewhere[key]
 
-    def _new_cycle_ignoring_holds(self, rival: Item) -> Cycle:
-        """Return a cycle in which Berth's holds do not count against a rival, because its scheduler ignores them."""
-        return self._reader.new_cycle(above_holds(rival))
+    def _new_cycle_ignoring_kept_places(self, rival: Item) -> Cycle:
+        """Return a cycle in which Berth's kept places do not count against a rival, whose scheduler ignores them."""
+        return self._reader.new_cycle(above_kept_places(rival))
 
 
 def _queue_order(rival: Item) -> tuple[int, int, str]:

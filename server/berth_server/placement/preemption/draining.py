@@ -152,7 +152,7 @@ class DrainCheck:
             item = state.items.get(member.uid)
             if item is None or not item.nominated or not is_waiting(item):
                 continue
-            if state.holds.is_preempting(item.uid):
+            if state.kept_places.is_preempting(item.uid):
                 continue
             if candidate := state.candidate_named(item.pool, item.nominated):
                 placed.append(Placed(item, candidate.uid))

@@ -102,7 +102,7 @@ class PlaceReviewer:
         candidate = state.candidate_named(item.pool, item.assigned_name)
         if candidate is None:
             return
-        for nominee in state.holds.nominees_on(candidate):
+        for nominee in state.kept_places.nominees_on(candidate):
             ongoing = self._table.find_by_member(nominee.uid)
             # A higher priority may take what was freed, with any scheduler.
             if ongoing is not None and state.groups.priority_of(item) <= ongoing.plan.priority:

@@ -235,7 +235,7 @@ class Requeuer:
         item = self._reader.state.items.get(key_uid)
         pending_items = self._groups.waiting(key_uid) if item is None else [item]
         for pending in pending_items:
-            if pending.nominated and not self._reader.state.holds.is_preempting(pending.uid):
+            if pending.nominated and not self._reader.state.kept_places.is_preempting(pending.uid):
                 self._reporter.withdraw(pending.uid, f"it {wait.message}", WAITING_FOR_CALLER)
 
     def _report_tree(self, attempt: Attempt, wait: Wait, reason: str) -> None:

@@ -43,7 +43,7 @@ def _can_share_verdict(reader: Reader, top: Group, waiting: Sequence[Item]) -> b
     """Whether the tree is small, and its verdict depends on nothing but its rules and its waiting members."""
     if not 0 < len(waiting) <= MOST_MEMBERS:
         return False
-    if any(reader.state.holds.is_nominee(item.uid) for item in waiting):
+    if any(reader.state.kept_places.is_nominee(item.uid) for item in waiting):
         return False  # capacity is held for this tree, which an equal tree could not use
     if len(waiting) < _member_count(reader, top):
         return False  # some members are placed or have finished

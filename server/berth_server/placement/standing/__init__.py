@@ -26,5 +26,5 @@ Where it goes:
 - `gathering`: finds where some members of a gang fit right now.
 - `waiting_gangs`: records what each gang needs, so that new Nodes are used last without any planning.
 
-This package only maintains the records (`state.holds.Standing`). The filters and `framework.steering` apply them.
+This package only maintains the records (`state.kept_places.Standing`). The filters and `framework.steering` apply them.
 """

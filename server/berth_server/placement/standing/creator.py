@@ -66,7 +66,7 @@ class StandingCreator:
                 # A recipient that is too young for the hard form is passed over only until it is due.
                 seconds = seconds_until_due if seconds_until_due > 0 else hopeless_seconds
                 self._rules.pass_over(key, seconds, is_soft=is_soft)
-            elif not is_soft and self._reader.state.holds.is_recipient(recipient.members[0].uid):
+            elif not is_soft and self._reader.state.kept_places.is_recipient(recipient.members[0].uid):
                 return  # the hard reservation was made
 
     def _line_up(self, keys: Iterable[QueueKey], *, is_soft: bool) -> list[QueueKey]:

@@ -56,7 +56,7 @@ class StandingKeeper:
     def __init__(self, context: ContextParts, health: BindHealth) -> None:
         self._reader = context.reader
         self._clock = context.reader.clock
-        self._holds = context.state.holds
+        self._kept_places = context.state.kept_places
         self._queue = context.queue
         self._ingest = context.ingest
         self._log = context.telemetry.log
@@ -99,7 +99,7 @@ class StandingKeeper:
         """Return the keys that wait for capacity, each once."""
         # The queue lists only the first key of each class of equal keys. The recipient of a soft reservation stays in
         # its class, and must not hide the equal gangs behind it.
-        soft_recipient_uids = {standing.uid for standing in self._holds.all_standings if standing.is_soft}
+        soft_recipient_uids = {standing.uid for standing in self._kept_places.all_standings if standing.is_soft}
         keys_with_repeats = self._queue.short_of_capacity(whole_class_if_first=soft_recipient_uids)
         keys_by_uid = {key.uid: key for key in keys_with_repeats}
         return list(keys_by_uid.values())
@@ -123,7 +123,7 @@ class StandingKeeper:
 
         # A gang whose soft reservation was given up counts as if it had arrived only then.
         key = self._rules.key_in_line(queued_key, is_soft=True)
-        has_reservation = self._holds.standing(key.uid) is not None
+        has_reservation = self._kept_places.standing(key.uid) is not None
         if not has_reservation and not self._rules.is_within_limit(key, is_soft=True, has_gathered=True):
             return
 
@@ -131,7 +131,7 @@ class StandingKeeper:
         if not self._recipients.still_waits(recipient):
             return
 
-        standing = self._holds.standing(key.uid)
+        standing = self._kept_places.standing(key.uid)
         if standing is not None:
             self._records.update_gathered(standing, gathered)
         elif gathered and self._rules.is_within_limit(

@@ -21,7 +21,7 @@ from berth_server.placement.standing.progress import REVIEW_SECONDS, StandingPro
 from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords, build_standing
 from berth_server.placement.standing.rules import StandingRules
-from berth_server.state.holds import Standing
+from berth_server.state.kept_places import Standing
 
 
 class StandingMaintainer:
@@ -41,7 +41,7 @@ class StandingMaintainer:
 
     async def maintain_all(self, planner: StandingPlanner) -> list[int]:
         """Update or end each reservation. Return the priorities of the hard ones that were given up."""
-        standings = self._state.holds.all_standings
+        standings = self._state.kept_places.all_standings
         # A reservation whose progress is not tracked comes from a dump, and is left as it is.
         recipient_uids = [standing.uid for standing in standings if self._records.progress_of(standing.uid) is not None]
 
@@ -55,7 +55,7 @@ class StandingMaintainer:
 
     async def _maintain(self, uid: str, planner: StandingPlanner) -> Standing | None:
         """Update or end the reservation of one recipient. Return the reservation if it was given up."""
-        before = self._state.holds.standing(uid)
+        before = self._state.kept_places.standing(uid)
         progress = self._records.progress_of(uid)
         if before is None or progress is None:
             return None  # the recipient was placed during a pause
@@ -178,4 +178,4 @@ class StandingMaintainer:
         """Return the reservation that `progress` belongs to, or None if it has ended or was replaced during a pause."""
         if self._records.progress_of(uid) is not progress:
             return None
-        return self._state.holds.standing(uid)
+        return self._state.kept_places.standing(uid)

@@ -17,7 +17,7 @@ from berth_server.objects.frozen import Mutable
 from berth_server.placement.standing.outlook import Outlook
 from berth_server.placement.standing.patience import Patience
 from berth_server.placement.standing.planner import Plan
-from berth_server.state.holds import Standing
+from berth_server.state.kept_places import Standing
 
 REVIEW_SECONDS: Final = 30.0
 """How often a reservation is validated, and compared with the best alternative."""

@@ -23,7 +23,7 @@ from berth_server.placement.standing.planner import Plan
 from berth_server.placement.standing.progress import REVIEW_SECONDS, StandingProgress
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
-from berth_server.state.holds import Standing
+from berth_server.state.kept_places import Standing
 
 
 class StandingRecords:
@@ -32,7 +32,7 @@ class StandingRecords:
     def __init__(self, context: ContextParts, rules: StandingRules) -> None:
         self._clock = context.reader.clock
         self._state = context.state
-        self._holds = context.state.holds
+        self._kept_places = context.state.kept_places
         self._queue = context.queue
         self._telemetry = context.telemetry
         self._rules = rules
@@ -79,7 +79,7 @@ class StandingRecords:
 
     def store(self, standing: Standing) -> None:
         """Put a record into the state, unless the state has an equal one."""
-        if standing != self._holds.standing(standing.uid):
+        if standing != self._kept_places.standing(standing.uid):
             self._state.put_related(standing.related)
 
     def store_with_outlook(self, standing: Standing, outlook: Outlook) -> None:
@@ -117,7 +117,7 @@ class StandingRecords:
 
     def _has_further_new_node(self, standing: Standing, gathered: Sequence[Placed]) -> bool:
         """Whether `gathered` has a Node that is new for the gang, and that the reservation has not gathered yet."""
-        gang = self._holds.waiting_gangs.get(standing.uid)
+        gang = self._kept_places.waiting_gangs.get(standing.uid)
         if gang is None:
             return False
         further_uids = {member.candidate for member in gathered} - {uid for _member, uid in standing.gathered}
@@ -135,7 +135,7 @@ class StandingRecords:
 
     def forget_ended(self) -> None:
         """Account for the reservations that the state has ended, because a member was placed or deleted."""
-        ended_recipients = [uid for uid in self._progress_by_recipient if self._holds.standing(uid) is None]
+        ended_recipients = [uid for uid in self._progress_by_recipient if self._kept_places.standing(uid) is None]
         for uid in ended_recipients:
             progress = self._progress_by_recipient.pop(uid)
             if progress.is_soft:

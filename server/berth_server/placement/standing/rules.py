@@ -17,7 +17,7 @@ from berth_server.placement.standing.patience import Patience
 from berth_server.placement.standing.planner import StandingPlanner
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.queue.key import QueueKey
-from berth_server.state.holds import Standing
+from berth_server.state.kept_places import Standing
 
 PERIOD_SECONDS: Final = 5.0
 """How often `StandingKeeper.check` must be called."""
@@ -33,7 +33,7 @@ class StandingRules:
         """How long hard reservations have kept each candidate without progress."""
         self._reader = context.reader
         self._clock = context.reader.clock
-        self._holds = context.state.holds
+        self._kept_places = context.state.kept_places
         self._queue = context.queue
         self._passed_over_until: dict[tuple[str, bool], float] = {}
         """Until when a key that could not get a reservation is passed over, by (UID, is_soft). In monotonic seconds."""
@@ -51,7 +51,7 @@ class StandingRules:
         """Whether a key lacks this form of reservation, and may qualify for it. This check is cheap."""
         if (key.uid, is_soft) in self._passed_over_until:
             return False
-        existing = self._holds.standing(key.uid)
+        existing = self._kept_places.standing(key.uid)
         if is_soft:
             was_denied_hard_form = (key.uid, False) in self._passed_over_until
             return existing is None and (key.is_group or was_denied_hard_form)
@@ -70,13 +70,13 @@ class StandingRules:
     def is_within_limit(self, key: QueueKey, *, is_soft: bool, has_gathered: bool = False) -> bool:
         """Whether a reservation for the key would be among the first `maxReservations`. It displaces later ones."""
         rank = _Rank(is_soft, is_soft and not has_gathered, key.order)
-        others = [standing for standing in self._holds.all_standings if standing.uid != key.uid]
+        others = [standing for standing in self._kept_places.all_standings if standing.uid != key.uid]
         ahead = [standing for standing in others if _rank_of(standing) < rank]
         return len(ahead) < self.config.max_reservations
 
     def beyond_limit(self) -> list[Standing]:
         """Return the reservations that are not among the first `maxReservations`."""
-        return sorted(self._holds.all_standings, key=_rank_of)[self.config.max_reservations :]
+        return sorted(self._kept_places.all_standings, key=_rank_of)[self.config.max_reservations :]
 
     def latest_due_arrival(self) -> int:
         """Return the wall time, in microseconds, by which a key must have arrived to have waited for `reserveAfter`."""

@@ -23,7 +23,7 @@ from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import build_standing
 from berth_server.placement.standing.rules import StandingRules
 from berth_server.queue.wait import WaitReason
-from berth_server.state.holds import WaitingGang
+from berth_server.state.kept_places import WaitingGang
 
 
 class WaitingGangs:
@@ -48,7 +48,7 @@ class WaitingGangs:
 
         view = self._state.view(pods[0])
         arrival = min(pod.arrival for pod in pods)
-        old = self._state.holds.waiting_gangs.get(recipient.key.uid)
+        old = self._state.kept_places.waiting_gangs.get(recipient.key.uid)
         new_after = old.new_after if old else min([arrival, *view.facet("before starts", _times_before_starts)])
         standing = build_standing(recipient, Plan(), (), created_at=arrival, is_soft=True)
         examples = tuple((equal[0].uid, len(equal)) for equal in classify(pods, by_labels=False))
@@ -56,12 +56,12 @@ class WaitingGangs:
 
     def forget(self, uid: str) -> None:
         """Remove the record of the gang with this root UID, if it has one."""
-        if gang := self._state.holds.waiting_gangs.get(uid):
+        if gang := self._state.kept_places.waiting_gangs.get(uid):
             self._state.remove_related(gang.related.key)
 
     async def check(self, pause: ShortSteps) -> None:
         """Forget the gangs that no longer wait for capacity, and the Nodes that are no longer new."""
-        gangs = self._state.holds.waiting_gangs
+        gangs = self._state.kept_places.waiting_gangs
         async for uid in pause.each(list(gangs)):
             if uid not in self._queue or self._queue.waits_for(uid, WaitReason.NOT_ELIGIBLE):
                 self.forget(uid)
@@ -78,7 +78,7 @@ class WaitingGangs:
         created = creation_times(self._state.view(example))
         is_too_old = created <= self._reader.clock.wall() - round(self._rules.config.give_up_after * SECOND)
         current = replace(gang, new_after=int(created.max(where=is_too_old, initial=gang.new_after)))
-        if current != self._state.holds.waiting_gangs.get(gang.standing.uid):
+        if current != self._state.kept_places.waiting_gangs.get(gang.standing.uid):
             self._state.put_related(current.related)
 
 

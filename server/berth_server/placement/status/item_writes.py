@@ -19,7 +19,7 @@ from berth_server.placement.status.wanted_status import StatusComparer, WantedSt
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import WriteRequest, note_item
-from berth_server.state.holds import Hold, HoldCause
+from berth_server.state.kept_places import KeepCause, KeptPlace
 from berth_server.state.reservation_records import State
 from berth_server.state.reservations import Reservations
 
@@ -27,8 +27,8 @@ STATUS_MESSAGE: Final = "a status message"
 """With an item's UID, the key of its write in the reconciler."""
 WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
 """The reason of a reserved item whose bind waits for its claims."""
-WITHDRAWN_NOMINATION: Final = Hold("", HoldCause.WITHDRAWN)
-"""Stands in the table of holds for a nomination that has ended, but that the item's status may still show."""
+WITHDRAWN_NOMINATION: Final = KeptPlace("", KeepCause.WITHDRAWN)
+"""Stands in the table of kept places for a nomination that has ended, but that the item's status may still show."""
 NOTE_PAUSE_SECONDS: Final = 60.0
 """The least time between two messages of an item. An urgent message waits only _URGENT_PAUSE_SECONDS."""
 _URGENT_PAUSE_SECONDS: Final = 1.0
@@ -111,7 +111,7 @@ class ItemStatusWrites:
         if not wanted.owes_nomination:  # the message that follows a nomination must not wait for it
             self._last_sent_at[uid] = self._reader.clock.monotonic()
 
-        nomination = self._reader.state.holds.nomination(item)
+        nomination = self._reader.state.kept_places.nomination(item)
         nominated_candidate = nomination.candidate if nomination else None
         message = self._comparer.full_message(item, wanted)
         patch = self._reader.kind(item).writes.waiting(message, wanted.reason, nominated_candidate)
@@ -136,6 +136,6 @@ class ItemStatusWrites:
         item = self._reader.state.items.get(uid)
         if item is None or not written.owes_nomination:
             return
-        if self._reader.state.holds.nomination(item) == WITHDRAWN_NOMINATION:
+        if self._reader.state.kept_places.nomination(item) == WITHDRAWN_NOMINATION:
             # The record hides the old nomination until the watch shows this version of the item.
             self._ingest.put_own(replace(WITHDRAWN_NOMINATION.related(item), version=version))

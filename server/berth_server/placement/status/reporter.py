@@ -2,9 +2,9 @@
 
 An attempt reports why the item waits. The reporter records an Event, and has `item_writes` write the new status.
 
-A nomination (`nominatedNodeName`) changes in the table of holds at once, and its write is *owed* until it succeeds. A
-nomination that cannot come true is withdrawn with the message that says why. If the item only waits for its group, the
-nomination lasts for `GROUP_WAIT_SECONDS` first.
+A nomination (`nominatedNodeName`) changes in the table of kept places at once, and its write is *owed* until it
+succeeds. A nomination that cannot come true is withdrawn with the message that says why. If the item only waits for its
+group, the nomination lasts for `GROUP_WAIT_SECONDS` first.
 
 A preemption writes its preemptor's nomination through `nominate` and `confirm`. While it runs, attempts record only
 Events for that item. A reserved item that waits for its claims or its caller is nominated too, through `reserved`.
@@ -37,7 +37,7 @@ from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import ref_of
 from berth_server.queue.pending import PendingQueue
-from berth_server.state.holds import Hold, HoldCause
+from berth_server.state.kept_places import KeepCause, KeptPlace
 from berth_server.state.reservations import Reservations
 
 GROUP_WAIT_SECONDS: Final = 60.0
@@ -50,8 +50,8 @@ _END_OF_NOMINATION: Final = "the end of a nomination"
 """With an item's UID, the key under which the reconciler times GROUP_WAIT_SECONDS."""
 _NEXT_OF_BACKLOG: Final = (STATUS_MESSAGE, "")
 """The reconciler's key for the next report from a backlog. It has no UID, because the item is not known yet."""
-_SLOW_BIND: Final = HoldCause.CLAIMS
-"""The cause of a reserved item's hold, whether the item waits for its claims or for its caller."""
+_SLOW_BIND: Final = KeepCause.CLAIMS
+"""The cause of a reserved item's kept place, whether the item waits for its claims or for its caller."""
 
 
 class Reporter:
@@ -95,7 +95,7 @@ class Reporter:
             return  # it does not wait for a place
         text = event_text or wanted.message
         self._telemetry.recorder.record(ref_of(item), "FailedScheduling", text, decision_id=wanted.decision_id)
-        if self._reader.state.holds.is_preempting(item.uid):
+        if self._reader.state.kept_places.is_preempting(item.uid):
             return  # the preemption writes the item's status
 
         self._schedule_end_of_nomination(item, wanted)
@@ -130,7 +130,7 @@ class Reporter:
         """
         if not self._has_wrong_ending(item):
             return
-        if self._reader.state.holds.is_preempting(item.uid):
+        if self._reader.state.kept_places.is_preempting(item.uid):
             return  # the preemption writes the item's status
 
         wanted = self._writes.wanted.get(item.uid) or WantedStatus(item.message.removesuffix(NO_CALLER))
@@ -233,7 +233,7 @@ class Reporter:
         """Hold a candidate for a preemptor at once. Nothing is written until `confirm` or `withdraw`."""
         item = self._waiting_item(uid)
         if item is not None:
-            self._change_nomination(item, Hold(candidate, HoldCause.PREEMPTION), message)
+            self._change_nomination(item, KeptPlace(candidate, KeepCause.PREEMPTION), message)
 
     async def confirm(self, uid: str) -> bool:
         """Write a preemptor's nomination, unless it is written already. Return False if that must be tried again.
@@ -248,7 +248,7 @@ class Reporter:
         """Return the UIDs of the items whose status lacks a change of their nomination, except preemptors."""
         uids = []
         for uid, wanted in self._writes.wanted.items():
-            if not wanted.owes_nomination or self._reader.state.holds.is_preempting(uid):
+            if not wanted.owes_nomination or self._reader.state.kept_places.is_preempting(uid):
                 continue
             if self._writes.needed_write(uid) is not None:
                 uids.append(uid)
@@ -259,8 +259,8 @@ class Reporter:
         item = self._waiting_item(uid)
         if item is None:
             return
-        cause = HoldCause.PREEMPTION if self._reader.state.holds.is_preempting(uid) else _SLOW_BIND
-        self._change_nomination(item, Hold(candidate, cause), message, reason)
+        cause = KeepCause.PREEMPTION if self._reader.state.kept_places.is_preempting(uid) else _SLOW_BIND
+        self._change_nomination(item, KeptPlace(candidate, cause), message, reason)
         self._writes.schedule(item)
 
     def withdraw(self, uid: str, message: str, reason: str = "") -> None:
@@ -272,7 +272,7 @@ class Reporter:
             return
         if self._is_reserved_by_caller(uid):
             # Its preemption is over, but its status goes on showing its reservation.
-            self._put_in_table_of_holds(item, Hold(item.nominated, _SLOW_BIND))
+            self._keep_place(item, KeptPlace(item.nominated, _SLOW_BIND))
         elif is_waiting(item):
             self._change_nomination(item, WITHDRAWN_NOMINATION, message, reason)
             self._writes.schedule_without_pause(uid)
@@ -282,16 +282,16 @@ class Reporter:
         item = self._reader.state.items.get(uid)
         return item if is_waiting(item) else None
 
-    def _change_nomination(self, item: Item, hold: Hold, message: str, reason: str = "") -> None:
+    def _change_nomination(self, item: Item, kept_place: KeptPlace, message: str, reason: str = "") -> None:
         """Change a waiting item's nomination at once, and owe the write. This does not schedule the write."""
         self.forget(item.uid)
         self._writes.wanted[item.uid] = WantedStatus(message, reason, owes_nomination=True)
-        self._put_in_table_of_holds(item, hold)
+        self._keep_place(item, kept_place)
         self._ingest.flush_events()
 
-    def _put_in_table_of_holds(self, item: Item, hold: Hold) -> None:
-        # The state stores a hold as a related object that comes from this process, and not from a watch.
-        self._ingest.put_own(hold.related(item))
+    def _keep_place(self, item: Item, kept_place: KeptPlace) -> None:
+        # The state stores a kept place as a related object that comes from this process, and not from a watch.
+        self._ingest.put_own(kept_place.related(item))
 
     def _has_futile_nomination(self, item: Item, wanted: WantedStatus) -> bool:
         """Whether the item has a nomination that can no longer come true."""
@@ -320,5 +320,5 @@ class Reporter:
     def _expire_nomination(self, uid: str, wanted: WantedStatus) -> None:
         state = self._reader.state
         # The tree may have become complete since the message. A reservation or a preemption then owns the nomination.
-        if uid not in state.reserved and not state.holds.is_preempting(uid):
+        if uid not in state.reserved and not state.kept_places.is_preempting(uid):
             self.withdraw(uid, wanted.message, wanted.reason)

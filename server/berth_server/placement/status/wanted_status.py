@@ -36,7 +36,7 @@ class WantedStatus(Frozen):
     tree_awaits_termination: bool = False
     """For a group member: whether items are terminating on a candidate to which a member of its tree is nominated."""
     owes_nomination: bool = False
-    """Whether Berth has changed the nomination in its table of holds, and has yet to write that to the status.
+    """Whether Berth has changed the nomination in its table of kept places, and has yet to write that to the status.
 
     This is a flag, because the view cannot show whether the status has the change.
     """

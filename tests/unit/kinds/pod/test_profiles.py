@@ -177,7 +177,7 @@ async def test_a_standing_reservation_awaits_the_pod_that_a_default_constraint_c
     harness = await driven([spreading(1)], SERVICE, *nodes, *pods)
     await harness.advance(QueueConfig().reserve_after + 1)
     await harness.service.standing.check(QueueConfig())
-    assert [standing.uid for standing in harness.service.state.holds.standings] == ["ns/a"]
+    assert [standing.uid for standing in harness.service.state.kept_places.standings] == ["ns/a"]
 
 
 @pytest.mark.parametrize("wanted", [1, 2], ids=["in-use", "too-few"])

@@ -7,7 +7,7 @@ import pytest
 
 from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
 from berth_server.config.queue import QueueConfig
-from berth_server.placement.binding.retries import HOLD_SECONDS
+from berth_server.placement.binding.retries import KEEP_SECONDS
 from testkit.builders import ago, metadata
 from testkit.calls.replays import check_replay
 from testkit.groups.group_objects import member_pod, pod_group
@@ -64,7 +64,7 @@ async def test_a_gang_keeps_the_place_of_a_member_whose_bind_fails(stage, error,
     harness.store.admit = lambda name, _: errors.pop() if name == "b" and errors else None
     await harness.run_for(15)
     assert [node_of(harness, name) for name in ("a", "b", "small")] == ["n1", "n1", ""]
-    assert not harness.service.state.holds
+    assert not harness.service.state.kept_places
     await check_replay(harness, tmp_path)
 
 
@@ -107,7 +107,7 @@ async def test_a_pod_keeps_its_place_when_the_write_of_its_claim_fails(stage):
 async def test_a_pod_that_is_always_refused_lets_others_run_and_preempts_once_it_is_admitted(stage, error):
     refused = pod_json("refused", cpu="2", priority=10)
     harness = await stage(node_json(), refused, pod_json("small"), refuses="refused", error=error)
-    await harness.run_for(2 * HOLD_SECONDS)
+    await harness.run_for(2 * KEEP_SECONDS)
     assert node_of(harness, "small") == "n1"
     await harness.run_for(1000, 20)
     assert harness.evicted == []
@@ -119,18 +119,18 @@ async def test_a_pod_that_is_always_refused_lets_others_run_and_preempts_once_it
 
 async def test_a_pod_that_is_always_refused_gets_no_standing_reservation(stage):
     harness = await stage(node_json(), pod_json("refused", cpu="2", **NEVER), pod_json("small"), refuses="refused")
-    await harness.run_for(3 * HOLD_SECONDS)
+    await harness.run_for(3 * KEEP_SECONDS)
     await harness.service.standing.check(QueueConfig(reserve_after=1))
-    assert (node_of(harness, "small"), len(harness.service.state.holds.standings)) == ("n1", 0)
+    assert (node_of(harness, "small"), len(harness.service.state.kept_places.standings)) == ("n1", 0)
 
 
 async def test_a_hold_ends_with_its_owner(stage):
     harness = await stage(node_json(), pod_json("refused"), refuses="refused")
     await harness.drive()
-    assert harness.service.state.holds.is_nominee("ns/refused")
+    assert harness.service.state.kept_places.is_nominee("ns/refused")
     await harness.delete("Pod", "refused")
     await harness.drive()
-    assert not harness.service.state.holds
+    assert not harness.service.state.kept_places
     check_nothing_left(harness)
 
 
@@ -372,5 +372,5 @@ async def test_a_preemptor_keeps_the_node_of_its_volume_and_not_that_of_its_vict
     await harness.rest()
     await harness.drive()
     state = harness.service.state
-    assert [item.name for item in state.holds.nominees_on(state.candidates["node/n2"])] == ["a"]
+    assert [item.name for item in state.kept_places.nominees_on(state.candidates["node/n2"])] == ["a"]
     assert not node_of(harness, "small")

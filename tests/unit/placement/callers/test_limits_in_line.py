@@ -85,4 +85,4 @@ async def test_short_waits_keep_no_more_than_the_limit():
     h.put(node_json("new", cpu="6"))
     h.put(pod_json("rival", cpu="3"))
     await h.run_for(3)
-    assert (len(h.service.state.holds.nominees()), node_of(h, "rival")) == (1, "new")
+    assert (len(h.service.state.kept_places.nominees()), node_of(h, "rival")) == (1, "new")

@@ -84,7 +84,7 @@ async def test_nothing_is_evicted_or_kept_for_a_caller_that_has_gone(caller, has
     h.store.held = not has_evicted
     await h.driver.step(wait=0)
     await h.rest()
-    assert h.service.state.holds
+    assert h.service.state.kept_places
     call.cancel()
     await h.rest()
     await caller.give_up(h)
@@ -92,7 +92,7 @@ async def test_nothing_is_evicted_or_kept_for_a_caller_that_has_gone(caller, has
     for write in list(h.store.writes):
         await h.store.answer(write)
     await h.run_for(3)
-    assert (bool(h.evicted), bool(h.service.state.holds), h.nominated("mine")) == (has_evicted, False, "")
+    assert (bool(h.evicted), bool(h.service.state.kept_places), h.nominated("mine")) == (has_evicted, False, "")
     await h.delete("Pod", "running")
     await h.run_for(3)
     assert (h.reservations, node_of(h, "mine")) == ([], "")

@@ -64,7 +64,7 @@ async def test_every_call_tells_the_cause(caller, cause, happen, first):
     assert await cause_of(caller.renew(h, owner="user:other")) is None
     await h.run_for(1)
     assert not h.service.reservations.of_callers()
-    assert not h.service.state.holds.nominees()
+    assert not h.service.state.kept_places.nominees()
     assert not h.evicted
 
 
@@ -256,7 +256,7 @@ async def test_the_next_leader_frees_what_it_cannot_restore(caller, meanwhile, c
     h = await successor(h)
     assert await cause_of(caller.renew(h)) == cause
     assert not h.nominated("mine")
-    assert not h.service.state.holds
+    assert not h.service.state.kept_places
 
 
 async def test_an_ended_one_does_not_return(caller):

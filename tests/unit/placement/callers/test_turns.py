@@ -9,7 +9,7 @@ from berth_server.api.requests import PlanRequest, ReleaseRequest, WaitRequest
 from berth_server.config.queue import QueueConfig
 from berth_server.objects.conditions import NO_CALLER
 from berth_server.placement.callers.inheritance import RETURN_SECONDS
-from berth_server.state.holds import RETRY_HOLD
+from berth_server.state.kept_places import KEPT_FOR_RETRY
 from testkit.calls.holders import ME, MINE, OnePod, assert_served, error_of, full, holding, successor, waiting
 from testkit.pods import named, node_json, node_of, pod_json
 from testkit.victims.preempting import Preempting
@@ -125,9 +125,9 @@ async def broken_before_its_eviction(caller):
 async def test_a_new_preemption_replaces_what_was_kept_of_the_last(caller):
     """Two holds for one item would make two preemptors on one Node call each other off for ever."""
     h = await broken_before_its_eviction(caller)
-    assert RETRY_HOLD in {record.kind for record in h.service.state.holds.records()}
+    assert KEPT_FOR_RETRY in {record.kind for record in h.service.state.kept_places.records()}
     call = await waiting(h)
-    assert RETRY_HOLD not in {record.kind for record in h.service.state.holds.records()}
+    assert KEPT_FOR_RETRY not in {record.kind for record in h.service.state.kept_places.records()}
     await h.terminate("running")
     await assert_served(h, caller, call)
 
@@ -135,7 +135,7 @@ async def test_a_new_preemption_replaces_what_was_kept_of_the_last(caller):
 async def test_an_eviction_that_is_not_sent_yet_ends_with_the_call(caller):
     h = await broken_before_its_eviction(caller)
     await h.run_for(RETURN_SECONDS + 1)
-    assert (h.evicted, bool(h.service.state.holds), h.nominated("mine")) == ([], False, "")
+    assert (h.evicted, bool(h.service.state.kept_places), h.nominated("mine")) == ([], False, "")
 
 
 async def test_giving_up_ends_a_call_whose_cancellation_has_not_arrived(caller):

@@ -180,7 +180,7 @@ async def test_it_gets_a_standing_reservation(source):
     harness = await start(node_json("a", cpu="4"), pod_json("running", on="a"), *gang(source))
     await harness.advance(QueueConfig().reserve_after + 1)
     await harness.service.standing.check(QueueConfig())
-    assert [standing.uid for standing in harness.service.state.holds.standings] == [
+    assert [standing.uid for standing in harness.service.state.kept_places.standings] == [
         next(iter(harness.service.state.groups)).uid
     ]
 

@@ -97,7 +97,7 @@ async def test_calls_without_an_attempt_never_evict():
     await h.service.plan(PlanRequest(named("high"), "caller"))
     await h.service.reserve_group(ReserveGroupRequest(GroupRef("PodGroup", "ns", "g"), "caller"))
     await h.service.drain()
-    assert not h.service.state.holds
+    assert not h.service.state.kept_places
     assert not h.evicted
 
 
@@ -264,7 +264,7 @@ async def test_a_run_that_is_claimed_after_the_decision_keeps_running():
     assert h.service.preemption.post_filter.actuator.ongoing
     await h.run_for(10)
     assert (h.status("low")["phase"], h.status("high")["phase"]) == ("Running", "Pending")
-    assert not h.service.state.holds
+    assert not h.service.state.kept_places
 
 
 @pytest.mark.parametrize("cpu", ["1", "2"], ids=["shares one victim", "shares two victims"])

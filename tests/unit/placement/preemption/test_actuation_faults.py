@@ -118,7 +118,7 @@ async def test_a_gang_that_becomes_incomplete_does_not_hold_capacity_for_ever():
     await h.terminate("v0", "v1")
     await h.run_for(70, 10)
     assert h.nominated("g0") == ""
-    assert not h.service.state.holds
+    assert not h.service.state.kept_places
 
 
 async def test_a_preemptor_that_was_deleted_behind_the_view_evicts_nobody():

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from berth_server.placement.preemption import plan_fit
-from berth_server.placement.preemption.actuator import HOLD_SECONDS
+from berth_server.placement.preemption.actuator import KEEP_SECONDS
 from testkit.groups.group_objects import member_pod, pod_group
 from testkit.objects.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.pods import node_json, node_of, pod_json
@@ -55,7 +55,7 @@ async def half_released(preemptor):
 async def test_a_preemptor_waits_for_the_devices_of_its_victims(preemptor):
     harness = await half_released(preemptor)
     add(harness, wanting("lower", 1, 2))
-    await harness.run_for(HOLD_SECONDS - 10, step=5)
+    await harness.run_for(KEEP_SECONDS - 10, step=5)
     assert (harness.evicted, harness.nominated("high"), node_of(harness, "lower")) == (["low0", "low1"], "n1", "")
     await harness.delete("ResourceClaim", "low1", "ns")
     await harness.run_for(2)
@@ -77,7 +77,7 @@ async def test_a_pod_says_once_that_it_waits_for_the_devices():
     harness = await half_released(wanting("high", 2, 10))
     assert harness.condition("high")["message"].endswith("on the nominated node are being deallocated")
     written = harness.store.written
-    await harness.run_for(HOLD_SECONDS - 10, step=5)
+    await harness.run_for(KEEP_SECONDS - 10, step=5)
     assert (harness.store.written, harness.nominated("high")) == (written, "n1")
 
 

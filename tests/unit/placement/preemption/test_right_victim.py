@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth_server.placement.preemption.actuator import HOLD_SECONDS
+from berth_server.placement.preemption.actuator import KEEP_SECONDS
 from testkit.builders import ago
 from testkit.groups.group_objects import stage
 from testkit.objects.devices import allocated, device_claim, device_class, device_slice, uses
@@ -125,7 +125,7 @@ def with_volumes():
 )
 async def test_nobody_is_evicted_for_what_is_about_to_be_released(objects, leftover, is_released):
     h = await Preempting(*NODES, *objects).start()
-    await h.run_for(HOLD_SECONDS - 10, step=5)
+    await h.run_for(KEEP_SECONDS - 10, step=5)
     assert (h.evicted, h.nominated("high")) == ([], "n1")
     assert h.condition("high")["message"].endswith("deallocated" if leftover[0] == "ResourceClaim" else "detached")
     if is_released:

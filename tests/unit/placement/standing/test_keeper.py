@@ -52,12 +52,12 @@ def gang(size, name="g", cpu="1", **group):
 
 
 def standing(harness):
-    [only] = harness.service.state.holds.all_standings
+    [only] = harness.service.state.kept_places.all_standings
     return only
 
 
 def places(harness):
-    standings = harness.service.state.holds.all_standings
+    standings = harness.service.state.kept_places.all_standings
     return {each.name: sorted(uid.removeprefix("node/") for uid in each.kept) for each in standings}
 
 
@@ -157,8 +157,8 @@ async def test_an_owner_blocks_others_from_the_moment_that_it_has_waited_long_en
         for thing in things
     ]
     harness = await checked(await started(*nodes("a"), on("a"), *young), 9)
-    assert not harness.service.state.holds.standings
-    assert (await checked(harness, 1)).service.state.holds.standings
+    assert not harness.service.state.kept_places.standings
+    assert (await checked(harness, 1)).service.state.kept_places.standings
 
 
 @pytest.mark.parametrize(("owner", "config"), [([BIG], ON), (gang(2, "big", "2"), SOFT)], ids=["hard", "soft"])
@@ -231,7 +231,7 @@ async def test_a_gang_gathers_in_the_domain_in_which_most_members_fit():
 
 async def test_one_check_gives_each_waiting_gang_its_soft_reservation():
     harness = await started(*nodes("a", "b"), on("a"), on("b"), *gang(7), *gang(8, "h"), config=SOFT)
-    assert [each.name for each in harness.service.state.holds.all_standings if each.is_soft] == ["g", "h"]
+    assert [each.name for each in harness.service.state.kept_places.all_standings if each.is_soft] == ["g", "h"]
 
 
 @pytest.mark.parametrize("is_composite", [False, True], ids=["one group", "a composite"])
@@ -356,7 +356,7 @@ async def test_a_change_in_any_pause_leaves_no_reservation_for_what_is_gone(occa
             break  # it has no more pauses
         countdown = None
         if happen is not deletes_its_node:
-            assert not any("ns/g0" in each.members for each in harness.service.state.holds.all_standings)
+            assert not any("ns/g0" in each.members for each in harness.service.state.kept_places.all_standings)
             continue
         if occasion != "a review":
             assert places(harness).get("g") != ["a"]

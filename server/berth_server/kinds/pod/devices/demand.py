@@ -9,8 +9,8 @@ A Pod usually has the same claims on all Nodes. The exception is an extended res
 that advertises the resource serves it without a claim, and the other Nodes need one. Each case is a `Variant`.
 
 A search reads which devices are in use from `index.usage`. All Demands share that one table, although they differ in
-what counts as in use: a what-if may have freed devices, and a hold may keep some from this Pod. So a method switches
-the table to its own Demand before it searches or builds a variant. The table stays so until anybody switches it again.
+what counts as in use: a what-if may have freed devices, and some may be kept for another Pod. So a method switches the
+table to its own Demand before it searches or builds a variant. The table stays so until anybody switches it again.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -59,7 +59,7 @@ class Demand:
     item: Item
     view: View
     _assumed: Mapping[ClaimKey, Assumption]
-    """The allocations that reservations and holds have chosen, by claim. Their devices count as in use."""
+    """The allocations that reservations and kept places have chosen, by claim. Their devices count as in use."""
     refusal: DeviceRefusal | None = None
     """Set if the Pod fits on no Node whatever its devices are, for example because a claim does not exist."""
     variants: list[Variant] = field(default_factory=list)

@@ -7,8 +7,8 @@ recipient would get there. Otherwise another Pod could take the GPU that a preem
 So `demand_of` calls itself, one level deep:
 
 1. `demand_of(pod)` asks `_allocations_of_others` which devices are taken.
-2. For each hold, that calls `demand_of(recipient, assumed=...)` with the devices that are taken so far. A call with
-   `assumed` does not look at the holds again.
+2. For each kept place, that calls `demand_of(recipient, assumed=...)` with the devices that are taken so far. A call
+   with `assumed` does not look at the kept places again.
 3. `held_devices` chooses the recipient's devices. They count as taken for the next recipient, and for the Pod.
 """
 
@@ -21,7 +21,7 @@ from berth_server.kinds.pod.devices.pod_claims import freed_by, pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
 from berth_server.kinds.pod.devices.resources import unlisted_resource
 from berth_server.kinds.pod.devices.site_search import DeviceSolution
-from berth_server.kinds.pod.holds import Assumed, with_held_claims
+from berth_server.kinds.pod.kept_places import Assumed, with_held_claims
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
 from berth_server.objects.assumptions import Assumptions, ClaimKey
@@ -33,7 +33,8 @@ def demand_of(item: Item, view: View, assumed: Assumed | None = None) -> Demand 
     """Return the Pod's Demand, or None if the Pod needs no devices.
 
     Claims that Berth cannot evaluate are skipped, and get a caveat. `assumed` has the allocations that others have
-    chosen. By default those are the allocations of all reservations, and of the holds that count against this Pod.
+    chosen. By default those are the allocations of all reservations, and of the kept places that count against this
+    Pod.
     """
     index = view.index(DeviceIndex)
     # An extended resource, such as `example.com/gpu`, may be served by the devices of a DeviceClass.
@@ -83,7 +84,7 @@ def _has_leftover_claim(item: Item, index: DeviceIndex) -> bool:
 
 
 def _allocations_of_others(item: Item, view: View, own_claims: set[ClaimKey]) -> Assumed:
-    """Return the allocations of the reservations, plus those that the recipients of holds would get.
+    """Return the allocations of the reservations, plus those that the recipients of kept places would get.
 
     If a recipient shares one of `own_claims` with the Pod, that claim is left out, so that the Pod can allocate it.
     """
@@ -101,7 +102,7 @@ def _allocations_of_others(item: Item, view: View, own_claims: set[ClaimKey]) ->
 
 
 def held_devices(demand: Demand, row: int) -> Assumptions:
-    """Return the devices to keep for the recipient of a hold on its Node. `demand` is the recipient's.
+    """Return the devices to keep for the recipient of a kept place on its Node. `demand` is the recipient's.
 
     These are the devices that the recipient would get now, or else those that it would get as other Pods end. Free
     devices are chosen first, so that each device is kept as soon as it is freed. A chosen device that is still in use

@@ -66,7 +66,7 @@ class VariantBuilder(Frozen):
     view: View
     index: DeviceIndex
     assumed: Mapping[ClaimKey, Assumption]
-    """The assumptions of all reservations and holds, by claim."""
+    """The assumptions of all reservations and kept places, by claim."""
 
     def build(
         self, rows: Mask | None, own_claims: Sequence[Claim], needed_claim: Claim | None, extended_spec: str

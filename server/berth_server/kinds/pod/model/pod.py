@@ -53,7 +53,7 @@ class Routing(Frozen):
     allocates: bool = True
     """False if the Pod is this server's and may need devices, but the configuration turns their allocation off."""
     holds_devices: bool = False
-    """Whether this server allocates the Pod's devices, so that a hold of the Pod covers them.
+    """Whether this server allocates the Pod's devices, so that a kept place of the Pod covers them.
 
     `kinds.pod.eligibility` sets this and `allocates` after `build_routing`. There are three cases:
 
@@ -90,7 +90,7 @@ def tolerations_of(item: Item) -> tuple[Toleration, ...]:
     """Return a Pod's tolerations.
 
     Berth's own Pods also tolerate the taint of a preemption. That taint is for other schedulers: Berth keeps its own
-    Pods off the freed capacity with the preemptor's hold.
+    Pods off the freed capacity with the preemptor's kept place.
     """
     stated = needs_of(item).tolerations
     return (*stated, IGNORES_PREEMPTING) if routing_of(item).is_ours else stated

@@ -1,7 +1,7 @@
 """Finds the Pods that inter-pod affinity terms match, for the plugin InterPodAffinity.
 
 Matching goes both ways: the new Pod's terms match other Pods, and the terms of other Pods match the new Pod. The other
-Pods are either placed on a Node, or still wait and have a hold on one.
+Pods are either placed on a Node, or still wait and have a kept place on one.
 """
 
 from functools import reduce
@@ -12,7 +12,7 @@ from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.related import NAMESPACE, namespace_labels
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import EVERYTHING, NOTHING
-from berth_server.state.holds import HeldRow
+from berth_server.state.kept_places import KeptRow
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
@@ -60,19 +60,19 @@ def placed_terms_matching(item: Item, view: View) -> CountedTerms:
     return view.terms_selecting(item, lambda placed: placed.term.matches(namespace, labels_of_namespace, labels))
 
 
-def holds_matching(terms: tuple[Term, ...], view: View) -> list[HeldRow]:
-    """Return the holds whose recipient matches all of the terms, on Nodes that have the topology keys."""
-    holds = []
-    for row, recipient in view.holds:
+def kept_places_matching(terms: tuple[Term, ...], view: View) -> list[KeptRow]:
+    """Return the kept places whose recipient matches all of the terms, on Nodes that have the topology keys."""
+    kept_places = []
+    for row, recipient in view.kept_places:
         if all(term_matches_pod(term, recipient, view) and _has_topology_key(term, row, view) for term in terms):
-            holds.append((row, recipient))
-    return holds
+            kept_places.append((row, recipient))
+    return kept_places
 
 
-def holds_repelling(item: Item, view: View) -> dict[str, list[HeldRow]]:
-    """Return the holds whose recipient's required anti-affinity matches this Pod, by topology key."""
-    by_key: dict[str, list[HeldRow]] = {}
-    for row, recipient in view.holds:
+def kept_places_repelling(item: Item, view: View) -> dict[str, list[KeptRow]]:
+    """Return the kept places whose recipient's required anti-affinity matches this Pod, by topology key."""
+    by_key: dict[str, list[KeptRow]] = {}
+    for row, recipient in view.kept_places:
         if not recipient.effects:
             continue
         for term in needs_of(recipient).affinities.repelled:

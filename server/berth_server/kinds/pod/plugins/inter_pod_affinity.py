@@ -6,8 +6,8 @@ The rules are those of kube-scheduler's InterPodAffinity:
 - If no existing Pod matches those terms but the new Pod does, the new Pod may go to any Node with the topology keys.
   Otherwise the first of a set of Pods with affinity to each other could never be placed.
 - The required anti-affinity of existing Pods is enforced like the new Pod's own.
-- A waiting Pod that has a hold counts in anti-affinity, but not in affinity. The hold of one of Berth's Pods counts in
-  its whole domain, and that of another scheduler's Pod only on its own Node.
+- A waiting Pod that has a kept place counts in anti-affinity, but not in affinity. The kept place of one of Berth's
+  Pods counts in its whole domain, and that of another scheduler's Pod only on its own Node.
 
 In `Affinities`, `required` is the required affinity, `repelled` is the required anti-affinity, and `preferred` has the
 preferred terms of both, with a negative weight for anti-affinity.
@@ -25,15 +25,15 @@ from typing_extensions import override
 
 from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, Codes, PreferenceScore, Score
 from berth_server.framework.fast_paths import Alike, Excluding, Repeatable
-from berth_server.kinds.pod.holds import held_domains
+from berth_server.kinds.pod.kept_places import kept_domains
 from berth_server.kinds.pod.model.affinity import Affinities, Term, TermRole
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.affinity_terms import (
     CountedTerms,
     count_matching_pods,
     covers_namespace,
-    holds_matching,
-    holds_repelling,
+    kept_places_matching,
+    kept_places_repelling,
     placed_terms_matching,
     term_matches_pod,
 )
@@ -44,7 +44,7 @@ from berth_server.kinds.pod.plugins.nodes import Mask
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
-from berth_server.state.holds import HeldRow
+from berth_server.state.kept_places import KeptRow
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -101,11 +101,11 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, PreferenceScor
         """Find the Pods that match this Pod's terms, and the terms of existing Pods that match this Pod."""
         own = needs_of(item).affinities
         existing_terms = _existing_terms(item, view)
-        repelling_holds = holds_repelling(item, view)
-        if own == _NO_TERMS and not existing_terms and not repelling_holds:
+        repelling_kept_places = kept_places_repelling(item, view)
+        if own == _NO_TERMS and not existing_terms and not repelling_kept_places:
             return None
 
-        codes = _filter_codes(item, own, existing_terms, repelling_holds, view)
+        codes = _filter_codes(item, own, existing_terms, repelling_kept_places, view)
         return _Prepared(codes, self._sum_weights(own, existing_terms, view))
 
     def _sum_weights(self, own: Affinities, existing_terms: CountedTerms, view: View) -> Int64s:
@@ -138,7 +138,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, PreferenceScor
         """Return the class key, or None if the Pod has no terms and no other Pod's term selects it."""
         if needs_of(item).affinities != _NO_TERMS:
             return self.class_key(item)
-        if _existing_terms(item, view) or holds_repelling(item, view):
+        if _existing_terms(item, view) or kept_places_repelling(item, view):
             return self.class_key(item)
         return None
 
@@ -159,8 +159,8 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, PreferenceScor
         existing_terms = frozenset(placed for placed, _ in placed_terms_matching(item, view))
 
         held_rows: list[tuple[str, int]] = []
-        for topology_key, holds in holds_repelling(item, view).items():
-            held_rows.extend((topology_key, row) for row, _ in holds)
+        for topology_key, kept_places in kept_places_repelling(item, view).items():
+            held_rows.extend((topology_key, row) for row, _ in kept_places)
         return own, item.namespace, matches_itself, existing_terms, tuple(held_rows)
 
     @override
@@ -223,7 +223,11 @@ def _existing_terms(item: Item, view: View) -> CountedTerms:
 
 
 def _filter_codes(
-    item: Item, own: Affinities, existing_terms: CountedTerms, repelling_holds: Mapping[str, list[HeldRow]], view: View
+    item: Item,
+    own: Affinities,
+    existing_terms: CountedTerms,
+    repelling_kept_places: Mapping[str, list[KeptRow]],
+    view: View,
 ) -> Codes:
     """Return the code of each row.
 
@@ -231,7 +235,7 @@ def _filter_codes(
     order, and a row ends up with the reason that kube-scheduler finds first.
     """
     codes = np.zeros(len(view.columns), np.uint8)
-    _reject_for_existing_anti_affinity(codes, existing_terms, repelling_holds, view)
+    _reject_for_existing_anti_affinity(codes, existing_terms, repelling_kept_places, view)
     _reject_for_own_anti_affinity(codes, own.repelled, view)
     if own.required:
         _reject_for_own_affinity(codes, own.required, item, view)
@@ -239,11 +243,11 @@ def _filter_codes(
 
 
 def _reject_for_existing_anti_affinity(
-    codes: Codes, existing_terms: CountedTerms, repelling_holds: Mapping[str, list[HeldRow]], view: View
+    codes: Codes, existing_terms: CountedTerms, repelling_kept_places: Mapping[str, list[KeptRow]], view: View
 ) -> None:
     """Reject the domains that have a Pod whose required anti-affinity matches the new Pod."""
-    for topology_key, holds in repelling_holds.items():
-        codes[held_domains(view, topology_key, holds)] = _EXISTING_ANTI_AFFINITY
+    for topology_key, kept_places in repelling_kept_places.items():
+        codes[kept_domains(view, topology_key, kept_places)] = _EXISTING_ANTI_AFFINITY
 
     for placed, pods_per_node in existing_terms:
         if placed.role is TermRole.REPELS:
@@ -258,9 +262,9 @@ def _reject_for_own_anti_affinity(codes: Codes, terms: tuple[Term, ...], view: V
         is_occupied = _pods_in_domain_of_row(term, pods_per_node, view) > 0
         codes[is_occupied] = _ANTI_AFFINITY
 
-        holds = holds_matching((term,), view)
-        if holds:
-            codes[held_domains(view, term.topology_key, holds)] = _ANTI_AFFINITY
+        kept_places = kept_places_matching((term,), view)
+        if kept_places:
+            codes[kept_domains(view, term.topology_key, kept_places)] = _ANTI_AFFINITY
 
 
 def _reject_for_own_affinity(codes: Codes, terms: tuple[Term, ...], item: Item, view: View) -> None:
@@ -268,7 +272,7 @@ def _reject_for_own_affinity(codes: Codes, terms: tuple[Term, ...], item: Item, 
     is_unsatisfied = ~_nodes_satisfying(terms, item, view)
     # A nominated Pod cannot satisfy the terms. But kube-scheduler first filters with that Pod on its Node, so it
     # reports an anti-affinity conflict there, if there is one. Keep that code.
-    for row, _ in holds_matching(terms, view):
+    for row, _ in kept_places_matching(terms, view):
         if codes[row] != FEASIBLE:
             is_unsatisfied[row] = False
     codes[is_unsatisfied] = _AFFINITY

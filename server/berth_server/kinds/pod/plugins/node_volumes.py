@@ -249,17 +249,17 @@ def _is_claim_in_use_everywhere(item: Item, view: View) -> bool:
 def _nodes_ruled_out_by(use: ClaimUse, view: View) -> Mask:
     """Return the Nodes that a ReadWriteOncePod claim rules out.
 
-    That is every Node if another Pod uses the claim, or if a Pod of Berth's that needs it has a hold. The nomination of
-    another scheduler's Pod rules out only its own Node.
+    That is every Node if another Pod uses the claim, or if a Pod of Berth's that needs it has a kept place. The
+    nomination of another scheduler's Pod rules out only its own Node.
     """
     # A Pod's `terms` include the claims that it uses.
-    holds = [(row, recipient) for row, recipient in view.holds if use in recipient.effects]
+    kept_places = [(row, recipient) for row, recipient in view.kept_places if use in recipient.effects]
     users_per_node = view.having(use, use.namespace)
     is_used = users_per_node.any()
-    if is_used or any(routing_of(recipient).is_ours for _, recipient in holds):
+    if is_used or any(routing_of(recipient).is_ours for _, recipient in kept_places):
         return np.ones(len(view.columns), np.bool_)
 
     is_nominated = np.zeros(len(view.columns), np.bool_)
-    for row, _ in holds:
+    for row, _ in kept_places:
         is_nominated[row] = True
     return is_nominated

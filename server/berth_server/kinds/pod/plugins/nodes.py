@@ -83,14 +83,14 @@ def nodes_selected_by(view: View, needs: PodNeeds) -> Mask:
 
 
 def nodes_with_conflict(view: View, effect_type: type[T], conflicts: Callable[[T], bool]) -> Mask:
-    """Return the rows on which a placed Pod or the recipient of a hold has an effect for which `conflicts` is true.
+    """Return the rows on which a placed Pod, or one with a kept place, has an effect that `conflicts`.
 
     Only the entries of `Item.effects` of the type `effect_type` are checked, such as host ports or inline disks.
     """
     taken = np.zeros(len(view.columns), np.bool_)
     for _, counts in view.effects(effect_type, conflicts):
         taken |= counts > 0
-    for row, other in view.holds:  # the waiting Pods for which a Node is kept
+    for row, other in view.kept_places:  # the waiting Pods for which a Node is kept
         taken[row] |= any(isinstance(effect, effect_type) and conflicts(effect) for effect in other.effects)
     return taken
 

@@ -6,8 +6,9 @@ is the *global minimum*. It counts as 0 if there are fewer domains than `minDoma
 
 Not every Node counts for its domain: see `_Scope`. A Node that lacks the topology key is rejected for that reason.
 
-A waiting Pod that has a hold on a Node counts only while that Node is evaluated, as a nominated Pod does in
-kube-scheduler. With a hold in the third zone above, its Node sees 2, 2 and 2 Pods. All other Nodes see 2, 2 and 1.
+A waiting Pod that has a kept place on a Node counts only while that Node is evaluated, as a nominated Pod does in
+kube-scheduler. With a kept place in the third zone above, its Node sees 2, 2 and 2 Pods. All other Nodes see 2, 2 and
+1.
 """
 
 from collections import Counter
@@ -74,7 +75,7 @@ def _nodes_above_max_skew(spread: Spread, scope: _Scope, item: Item, view: View)
     minimum = _global_minimum(spread, scope, pods_per_domain)
     pods_in_domain_of_row = domains.spread(pods_per_domain)  # copies each domain's count to its rows
 
-    # Add the waiting Pods that have a hold, each to its own row only.
+    # Add the waiting Pods that have a kept place, each to its own row only.
     for row, held_pods in _held_pods_by_row(spread, item, view).items():
         if not scope.is_counted[row]:
             continue
@@ -105,9 +106,9 @@ def _global_minimum(spread: Spread, scope: _Scope, pods_per_domain: Int64s) -> i
 
 
 def _held_pods_by_row(spread: Spread, item: Item, view: View) -> Mapping[int, int]:
-    """Count, by row, the waiting Pods that have a hold there and match the constraint's selector."""
+    """Count, by row, the waiting Pods that have a kept place there and match the constraint's selector."""
     rows = []
-    for row, recipient in view.holds:
+    for row, recipient in view.kept_places:
         if recipient.namespace == item.namespace and spread.selector.matches(recipient.labels):
             rows.append(row)
     return Counter(rows) if rows else {}

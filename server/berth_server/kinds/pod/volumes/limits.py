@@ -7,7 +7,7 @@ include its claims and inline disks, from which `csi_volumes_of` finds its CSI v
 Counting the volumes of every Node for every Pod would be slow. So the limit is checked in two steps:
 
 1. All Nodes get an upper bound: the count that `VolumeCounts` has cached, plus the Pod's volumes, plus one for each
-   effect that a trial or a hold adds. A Node whose bound is within the limit can take the Pod.
+   effect that a trial or a kept place adds. A Node whose bound is within the limit can take the Pod.
 2. Any other Node is counted exactly if its bound may be too high, and else rejected. For example, a Node has 25 of 25
    volumes, so its bound is 26. But if a Pod there already uses the wanted volume, the exact count is 25.
 """
@@ -30,7 +30,7 @@ from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.sites import cached
 from berth_server.kinds.pod.volumes.volume_counts import VOLUME_EFFECTS, VolumeCounts
 from berth_server.objects.item import Item
-from berth_server.state.holds import HeldRow
+from berth_server.state.kept_places import KeptRow
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
@@ -76,7 +76,7 @@ class _AttachLimitCheck:
         self._limits_by_driver = limits_by_driver
         self._cached_counts = view.index(VolumeCounts)
         self._placed_effects = view.placed_effects()
-        self._holds = view.holds
+        self._kept_places = view.kept_places
         self._unused_volumes_are_detached = view.departed is not None
         """A what-if about a later time, when some Pods have departed, assumes that unused volumes are gone by then."""
 
@@ -92,7 +92,7 @@ class _AttachLimitCheck:
 
         # 2. The exact count.
         removed_effects = _effects_of_removed_pods(self._view)
-        held_effects = _effects_of_held_pods(self._holds)
+        held_effects = _effects_of_held_pods(self._kept_places)
         may_be_overestimated = self._rows_with_inexact_bound(added_effects, removed_effects)
         rows_to_count = np.flatnonzero(is_over_limit & may_be_overestimated).tolist()
         for row, placed_effects in self._placed_effects.on(rows_to_count).items():
@@ -101,9 +101,9 @@ class _AttachLimitCheck:
         return is_over_limit
 
     def _count_added_effects(self) -> Int64s:
-        """Count for each row the effects that the cached counts lack: those that a trial adds, and those of holds."""
+        """Count for each row the effects that the cached counts lack: those of a trial and of kept places."""
         added_effects = self._placed_effects.added_by_row(VOLUME_EFFECTS)
-        for row, held_pod in self._holds:
+        for row, held_pod in self._kept_places:
             added_effects[row] += len(held_pod.effects)
         return added_effects
 
@@ -118,7 +118,7 @@ class _AttachLimitCheck:
     def _rows_with_inexact_bound(self, added_effects: Int64s, removed_effects: _EffectsByNode) -> Mask:
         """Return the rows on which the bound may be too high.
 
-        These are the rows where a trial or a hold adds Pods or takes some away, where a Pod already uses a wanted
+        These are the rows where a trial or a kept place adds Pods or takes some away, where a Pod already uses a wanted
         volume, or where the what-if detaches an unused volume.
         """
         left_out_effects = self._placed_effects.left_out_by_row(VOLUME_EFFECTS)
@@ -133,7 +133,7 @@ class _AttachLimitCheck:
         return is_inexact
 
     def _is_over_limit_exactly(self, row: int, effects: Sequence[Hashable], removed_effects: _EffectsByNode) -> bool:
-        """Count the volumes of one row. `effects` are those of the Pods that are on the row or have a hold there."""
+        """Count the volumes of one row. `effects` are those of its Pods, including the ones with a kept place."""
         node = self._view.columns.names[row]
         used_csi_volumes = csi_volumes_of(self._view, effects)
         volume_counts = self._csi_volumes_still_attached(node, removed_effects).union(used_csi_volumes)
@@ -164,10 +164,10 @@ def _effects_of_removed_pods(view: View) -> _EffectsByNode:
     return effects_by_node
 
 
-def _effects_of_held_pods(holds: Sequence[HeldRow]) -> dict[int, list[Hashable]]:
-    """Return the effects of the waiting Pods for which a place is held, by row."""
+def _effects_of_held_pods(kept_places: Sequence[KeptRow]) -> dict[int, list[Hashable]]:
+    """Return the effects of the waiting Pods for which a place is kept, by row."""
     effects_by_row: dict[int, list[Hashable]] = {}
-    for row, held_pod in holds:
+    for row, held_pod in kept_places:
         effects_by_row.setdefault(row, []).extend(held_pod.effects)
     return effects_by_row
 

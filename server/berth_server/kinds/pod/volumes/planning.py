@@ -23,7 +23,7 @@ from typing import Any
 
 import numpy as np
 
-from berth_server.kinds.pod.holds import Assumed, with_held_claims
+from berth_server.kinds.pod.kept_places import Assumed, with_held_claims
 from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING
 from berth_server.kinds.pod.volumes.choices import VolumeChoice
@@ -51,8 +51,8 @@ from berth_server.state.view import Rows, View
 def plan_volumes(item: Item, view: View) -> "VolumePlan | None":
     """Plan a Pod's waiting claims, or return None if it has no such claim.
 
-    The Pod cannot get a volume that was chosen for a reserved Pod. Nor can it get a volume that a Pod with a hold, such
-    as a nominated preemptor, will need on the held Node.
+    The Pod cannot get a volume that was chosen for a reserved Pod. Nor can it get a volume that a Pod with a kept
+    place, such as a nominated preemptor, will need on the held Node.
     """
     claims = waiting_claims(item, view)
     if not claims:

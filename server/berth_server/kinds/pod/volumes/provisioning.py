@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 
 import numpy as np
 
-from berth_server.kinds.pod.holds import Assumed
+from berth_server.kinds.pod.kept_places import Assumed
 from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.volumes.capacity import ClassCapacity, Unreported
 from berth_server.kinds.pod.volumes.choices import VolumeChoice

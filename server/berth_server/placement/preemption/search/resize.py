@@ -70,7 +70,7 @@ def _held_for_nominees(units: Units, candidate: str) -> Counter[str]:
     that much more.
     """
     state = units.state
-    nominees = state.holds.nominees_on(state.candidates[candidate])
+    nominees = state.kept_places.nominees_on(state.candidates[candidate])
     return _total_granted(nominee for nominee in nominees if state.groups.priority_of(nominee) >= units.priority)
 
 

@@ -199,7 +199,7 @@ class CoverFinder:
         return names
 
     def _is_something_still_in_the_way(self, member: Placed, rejection: CandidateGone | Rejected | None) -> bool:
-        """Whether a rejection is caused by an item or a hold that remains, as a taken host port is.
+        """Whether a rejection is caused by an item or a kept place that remains, as a taken host port is.
 
         That is not so if something is missing, such as a Pod to which the member has affinity.
         """

@@ -1,8 +1,8 @@
-"""Works out what a hold covers beyond the capacity of its own Node: topology domains, volumes and devices.
+"""Works out what a kept place covers beyond the capacity of its own Node: topology domains, volumes and devices.
 
-A hold is a place that is kept for a waiting Pod, the hold's recipient: see `state.holds`. For example, a preemptor has
-an anti-affinity by zone, and waits for its victims on a Node in zone a. If a matching Pod were bound anywhere in zone a
-meanwhile, the victims would have been evicted for nothing. The filters use this file to prevent that.
+Berth keeps places for waiting Pods: see `state.kept_places`. For example, a preemptor has an anti-affinity by zone, and
+waits for its victims on a Node in zone a. If a matching Pod were bound anywhere in zone a meanwhile, the victims would
+have been evicted for nothing. The filters use this file to prevent that.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -13,29 +13,29 @@ from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
 from berth_server.objects.item import Item
-from berth_server.state.holds import HeldRow
+from berth_server.state.kept_places import KeptRow
 from berth_server.state.view import View
 
 Assumed = Mapping[ClaimKey, Assumption]
 """The volumes and devices that are chosen for claims, but that the watch does not show yet."""
 
 
-def held_domains(view: View, key: str, holds: Iterable[HeldRow]) -> Mask:
-    """Return the Nodes that `holds` cover for an anti-affinity term with the topology key `key`.
+def kept_domains(view: View, key: str, kept_places: Iterable[KeptRow]) -> Mask:
+    """Return the Nodes that `kept_places` cover for an anti-affinity term with the topology key `key`.
 
-    The hold of one of Berth's Pods covers every Node of its domain. That of another scheduler's Pod covers only its own
-    Node, as a nomination does in kube-scheduler.
+    The kept place of one of Berth's Pods covers every Node of its domain. That of another scheduler's Pod covers only
+    its own Node, as a nomination does in kube-scheduler.
     """
     domains = view.domains(key)
     size = len(view.columns)
-    holds_of_ours = np.zeros(size, np.int64)
+    kept_places_of_ours = np.zeros(size, np.int64)
     held_by_others = np.zeros(size, np.bool_)
-    for row, recipient in holds:
+    for row, recipient in kept_places:
         if routing_of(recipient).is_ours:
-            holds_of_ours[row] = 1
+            kept_places_of_ours[row] = 1
         else:
             held_by_others[row] = True
-    in_held_domain = domains.around(holds_of_ours) > 0  # `around` sums over each Node's domain
+    in_held_domain = domains.around(kept_places_of_ours) > 0  # `around` sums over each Node's domain
     has_topology_key = domains.present  # a term does not apply to a Node without that label
     return in_held_domain | (held_by_others & has_topology_key)
 
@@ -45,20 +45,20 @@ def with_held_claims(
 ) -> Assumed:
     """Return the volumes or devices that `item` must treat as taken.
 
-    These are the assumptions of the Reserve plugin named `plugin`, and what the recipients of the holds that count
-    against `item` would get. `choose(recipient, row, assumed)` returns what one recipient would get on its row, if
-    `assumed` is taken.
+    These are the assumptions of the Reserve plugin named `plugin`, and what the recipients of the kept places that
+    count against `item` would get. `choose(recipient, row, assumed)` returns what one recipient would get on its row,
+    if `assumed` is taken.
     """
-    holds = view.holds
+    kept_places = view.kept_places
     assumed = view.assumed(plugin)
-    if not holds:
+    if not kept_places:
         return assumed
-    # A reserved item has made its choice already, and the recipients of holds must choose around it.
+    # A reserved item has made its choice already, and the recipients of kept places must choose around it.
     if view.is_placed(item.uid):
         return assumed
 
     taken = dict(assumed)
-    for row, recipient in holds:
+    for row, recipient in kept_places:
         if not routing_of(recipient).is_ours:
             continue  # Berth chooses nothing for another scheduler's Pod
         if _is_in_same_group(item, recipient):

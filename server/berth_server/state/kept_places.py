@@ -1,21 +1,21 @@
-"""The records of holds: places that Berth keeps for items that still wait.
+"""The records of the places that Berth keeps for items that still wait.
 
-For example, a Pod has evicted two victims from a Node, and one of them is still terminating. Without a hold, the next
-small Pod would take what the first victim has freed. A reservation is a hold too, but it counts as the placed item
-itself, so `state.reservations` keeps it.
+For example, a Pod has evicted two victims from a Node, and one of them is still terminating. Without a kept place, the
+next small Pod would take what the first victim has freed. A reservation keeps a place too, but it counts as the placed
+item itself, so `state.reservations` keeps it.
 
-A hold covers all that its recipient, the waiting item or tree, needs on one candidate, also while only a part of that
-is free: capacity, host ports, devices, volumes, attachments, and anti-affinity in the topology domain. It counts
+A kept place covers all that its recipient, the waiting item or tree, needs on one candidate, also while only a part of
+that is free: capacity, host ports, devices, volumes, attachments, and anti-affinity in the topology domain. It counts
 against items of equal and lower priority, and ends when its recipient no longer waits.
 
     record                  cause                           also ends when
     nomination              preemption, or a slow bind      the recipient cannot fit there any more
-    retry hold              a failed bind                   the time for the next retry has passed
+    kept for a retry        a failed bind                   the time for the next retry has passed
     standing reservation    a long wait                     the recipient makes no progress
 
 A nomination is shown as the Pod's `nominatedNodeName`. Each record is a related object, so it is part of dumps, replays
-and simulations. `state.hold_table` indexes the records, and filters read them as `View.holds`. Scores ignore holds, and
-so does required affinity: the recipient may never come.
+and simulations. `state.kept_place_table` indexes the records, and filters read them as `View.kept_places`. Scores
+ignore kept places, and so does required affinity: the recipient may never come.
 
 A standing reservation also has a *soft* form, which no filter reads. It only changes the order of the feasible
 candidates: see `framework.steering`. So does a `WaitingGang`, which names no candidate at all.
@@ -31,20 +31,20 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.related import Related
 
-HeldRow = tuple[int, Item]
-"""The row of a candidate, and the waiting item for which it is held."""
+KeptRow = tuple[int, Item]
+"""The row of a candidate, and the waiting item for which it is kept."""
 NOMINATION: Final = "Nomination"
-RETRY_HOLD: Final = "RetryHold"
+KEPT_FOR_RETRY: Final = "RetryHold"
 STANDING: Final = "StandingReservation"
 WAITING_GANG: Final = "WaitingGang"
-HOLD_KINDS: Final = (NOMINATION, RETRY_HOLD, STANDING, WAITING_GANG)
+KEPT_PLACE_KINDS: Final = (NOMINATION, KEPT_FOR_RETRY, STANDING, WAITING_GANG)
 """The kinds of the related objects. A recipient can have one of each."""
 _ABOVE_ALL: Final = 2**31
 """A priority above all real ones, which are 32-bit integers."""
 
 
-class HoldCause(Enum):
-    """Why one item has a hold."""
+class KeepCause(Enum):
+    """Why one item has a kept place."""
 
     PREEMPTION = "preemption"
     """The item has evicted others from the candidate."""
@@ -53,26 +53,26 @@ class HoldCause(Enum):
     RETRY = "retry"
     """The item's bind has failed, and is about to be tried again."""
     WITHDRAWN = "withdrawn"
-    """Holds nothing: the nomination has ended, but the item's status may still show it.
+    """Keeps nothing: the nomination has ended, but the item's status may still show it.
 
-    The record hides that status until the watch shows the write that clears it. See `HoldTable.nomination`.
+    The record hides that status until the watch shows the write that clears it. See `KeptPlaceTable.nomination`.
     """
 
 
-class Hold(Frozen):
-    """The hold of one item. `candidate` is the name of the candidate that is kept for it."""
+class KeptPlace(Frozen):
+    """The kept place of one item. `candidate` is the name of the candidate that is kept for it."""
 
     candidate: str
-    cause: HoldCause = HoldCause.RETRY
+    cause: KeepCause = KeepCause.RETRY
 
     def related(self, item: Item) -> Related:
         """Return the object that the state stores."""
-        kind = RETRY_HOLD if self.cause is HoldCause.RETRY else NOMINATION
+        kind = KEPT_FOR_RETRY if self.cause is KeepCause.RETRY else NOMINATION
         return Related(item.pool, kind, item.namespace, name=item.uid, uid=item.uid, version=0, value=self)
 
 
 class Standing(Frozen):
-    """A standing reservation: the hold of an item or a tree that has waited long.
+    """A standing reservation: the kept place of an item or a tree that has waited long.
 
     `uid`, `kind`, `namespace` and `name` are those of its recipient: the item, or the root group of the tree.
     """
@@ -149,7 +149,7 @@ class WaitingGang(Frozen):
         return replace(self.standing.related, kind=WAITING_GANG, value=self)
 
 
-def above_holds(item: Item) -> Item:
-    """Return a copy of the item against which no hold counts, to predict where another scheduler could put it."""
+def above_kept_places(item: Item) -> Item:
+    """Return a copy of the item against which no kept place counts, to predict where another scheduler could put it."""
     # The copy leaves its group, because a member has the priority of its group.
     return replace(item, priority=_ABOVE_ALL, group=None, nominated="")

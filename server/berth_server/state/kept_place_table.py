@@ -1,6 +1,7 @@
-"""The table of holds, which tells each `View` what its item must leave free for items that still wait.
+"""The table of kept places, which tells each `View` what its item must leave free for items that still wait.
 
-`state.holds` explains the holds and their records. The table stores these records, and answers three questions:
+`state.kept_places` explains the kept places and their records. The table stores these records, and answers three
+questions:
 
 - Which standing reservations go before an item? Each keeps capacity on one or more candidates for its recipient, an
   item or a tree of groups. A *soft* one blocks no item, and only makes others use that capacity last.
@@ -25,14 +26,14 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.objects.related import Related
 from berth_server.state.groups import Groups
-from berth_server.state.holds import (
+from berth_server.state.kept_places import (
+    KEPT_FOR_RETRY,
     NOMINATION,
-    RETRY_HOLD,
     STANDING,
     WAITING_GANG,
-    HeldRow,
-    Hold,
-    HoldCause,
+    KeepCause,
+    KeptPlace,
+    KeptRow,
     Standing,
     WaitingGang,
 )
@@ -44,8 +45,8 @@ from berth_server.state.wanted import FindNewRows, Wanted, compute_wanted, plann
 _NO_CANDIDATE: Final = ""
 
 
-class HoldTable:
-    """All holds. The table is false while it blocks no item. A reserved or assigned item must not be a nominee."""
+class KeptPlaceTable:
+    """All kept places. The table is false while it blocks no item. No reserved or assigned item may be a nominee."""
 
     __slots__ = (
         "_gang_of_member",
@@ -115,15 +116,13 @@ class HoldTable:
         if not self._records:
             return []
         standing = self.standing_of(uid)
-        standing_recipient = (
-            standing.uid if standing else uid
-        )  # for a member of a tree, the recipient is the root group
-        keys = [(NOMINATION, uid), (RETRY_HOLD, uid), (STANDING, standing_recipient)]
+        standing_recipient = standing.uid if standing else uid  # for a member of a tree, that is the root group
+        keys = [(NOMINATION, uid), (KEPT_FOR_RETRY, uid), (STANDING, standing_recipient)]
         if uid in self._gang_of_member:
             keys.append((WAITING_GANG, self._gang_of_member[uid].standing.uid))
         return [self._records[key] for key in keys if key in self._records]
 
-    def nomination(self, item: Item) -> Hold | None:
+    def nomination(self, item: Item) -> KeptPlace | None:
         """Return this process's own nomination of an item, or None if the item's status is to be believed.
 
         A withdrawn nomination keeps a record, which hides the outdated status until the watch has caught up:
@@ -138,20 +137,20 @@ class HoldTable:
         has_version_of_clearing_write = record.version > 0
         if has_version_of_clearing_write and item.version >= record.version:
             return None
-        hold: Hold = record.value
-        return hold
+        kept_place: KeptPlace = record.value
+        return kept_place
 
     def with_nomination(self, item: Item) -> Item:
         """Return an observed item with the nomination of the table, which its status may not show yet."""
-        hold = self.nomination(item) if self._records else None
-        if hold is None or not is_waiting(item):
+        kept_place = self.nomination(item) if self._records else None
+        if kept_place is None or not is_waiting(item):
             return item
-        return replace(item, nominated=hold.candidate)
+        return replace(item, nominated=kept_place.candidate)
 
     def is_preempting(self, uid: str) -> bool:
         """Whether an ongoing preemption holds a place for the item."""
         record = self._records.get((NOMINATION, uid))
-        return record is not None and record.value.cause is HoldCause.PREEMPTION
+        return record is not None and record.value.cause is KeepCause.PREEMPTION
 
     # --- standing reservations ------------------------------------------------------------------------------------
 
@@ -203,7 +202,7 @@ class HoldTable:
             self._wanted[cache_key] = wanted
         return wanted if len(wanted.rows) else None
 
-    def members_of(self, standings: Iterable[Standing], columns: Columns, besides: Container[str]) -> list[HeldRow]:
+    def members_of(self, standings: Iterable[Standing], columns: Columns, besides: Container[str]) -> list[KeptRow]:
         """Return the members of these standing reservations with their planned rows, except the UIDs in `besides`."""
         return planned_members(standings, columns, self._items, besides)
 
@@ -213,7 +212,7 @@ class HoldTable:
         """Make the item a nominee of the candidate that is now held for it, if any.
 
         Return the candidate that was held before, because other items may fit there now. Return None if there was none,
-        or if the hold is unchanged.
+        or if the kept place is unchanged.
         """
         old_item = self._nominees.get(item.uid)
         old_candidate = self._nominees.remove(item.uid)
@@ -234,12 +233,12 @@ class HoldTable:
         if item.stage is not Stage.PENDING or item.assigned or item.terminating:
             return _NO_CANDIDATE
         if item.nominated:
-            return item.nominated  # a nomination goes before the hold for the retry of a failed bind
-        record = self._records.get((RETRY_HOLD, item.uid))
+            return item.nominated  # a nomination goes before the place kept for the retry of a failed bind
+        record = self._records.get((KEPT_FOR_RETRY, item.uid))
         if record is None:
             return _NO_CANDIDATE
-        retry_hold: Hold = record.value
-        return retry_hold.candidate
+        kept_for_retry: KeptPlace = record.value
+        return kept_for_retry.candidate
 
     def remove_nominee(self, uid: str) -> Named | None:
         """End an item's time as a nominee, but keep its records. Return the candidate that was held for it, or None."""
@@ -256,8 +255,8 @@ class HoldTable:
         """Return the items that are nominated to a candidate."""
         return self._nominees.on_candidate((candidate.pool.kind, candidate.pool.namespace, candidate.name))
 
-    def candidates_held_for(self, uids: AbstractSet[str]) -> list[Named]:
-        """Return the candidates that are held for any of these items, by a nomination or a retry hold."""
+    def candidates_kept_for(self, uids: AbstractSet[str]) -> list[Named]:
+        """Return the candidates that are kept for any of these items, by a nomination or for a retry."""
         return sorted({name for uid, name in self._nominees.candidate_of.items() if uid in uids})
 
     def nominees(self) -> AbstractSet[str]:
@@ -265,7 +264,7 @@ class HoldTable:
         return self._nominees.candidate_of.keys()
 
     def is_nominee(self, uid: str) -> bool:
-        """Whether the item has a nomination or a retry hold. A standing reservation does not count."""
+        """Whether the item has a nomination or a place kept for a retry. A standing reservation does not count."""
         return uid in self._nominees.candidate_of
 
     def __bool__(self) -> bool:
